@@ -342,7 +342,7 @@ async fn serve(
     let fence = actix_rt::spawn(fence::keep(shared.clone()));
     let memory = actix_rt::spawn(memory_monitor::keep(shared.clone(), settings.memory_threshold));
     members::acquainted(&shared).await;
-    shared.folder.publish(&shared.card)?;
+    shared.folder.publish(|| shared.card_now())?;
     let reported = ready(&shared.card);
     tokio::select! {
         () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),

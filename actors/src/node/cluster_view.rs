@@ -133,7 +133,7 @@ impl NodeShared {
             let shards = self.gcs_addresses().into_iter().enumerate();
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));
         }
-        if let Err(error) = self.folder.publish(&self.card_now()) {
+        if let Err(error) = self.folder.publish(|| self.card_now()) {
             tracing::warn!(%error, "cannot update the node descriptor in the run directory");
         }
     }

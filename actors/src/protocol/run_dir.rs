@@ -17,6 +17,7 @@ use std::{
 };
 
 use actinic_gcs::NodeId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::environment::variable;
@@ -76,6 +77,8 @@ impl NodeCard {
 pub struct NodeRunDir {
     path: PathBuf,
     _lock: File,
+    /// Held while the descriptor is written: all threads use the same draft file.
+    publishing: Mutex<()>,
 }
 
 /// The run directory of this user, created if necessary.
@@ -138,7 +141,7 @@ impl NodeRunDir {
                 _ => error,
             });
         }
-        Ok(Self { path, _lock: lock })
+        Ok(Self { path, _lock: lock, publishing: Mutex::default() })
     }
 
     #[must_use]
@@ -158,20 +161,20 @@ impl NodeRunDir {
         self.path.join(format!("p{}.sock", worker.0))
     }
 
-    /// Publishes the descriptor, from which other processes find the node.
+    /// Publishes the descriptor, from which other processes find the node. `card` runs under a lock, so that an older descriptor
+    /// never replaces a newer one.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn publish(&self, card: &NodeCard) -> io::Result<()> {
-        let text = serde_json::to_vec_pretty(card).map_err(io::Error::other)?;
+    pub fn publish(&self, card: impl FnOnce() -> NodeCard) -> io::Result<()> {
+        let _publishing = self.publishing.lock();
+        let text = serde_json::to_vec_pretty(&card()).map_err(io::Error::other)?;
         let draft = self.path.join("card.draft");
         let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&draft)?;
         io::Write::write_all(&mut file, &text)?;
         fs::rename(draft, self.path.join("card.json"))
     }
-}
 
-impl NodeRunDir {
     /// Removes the folder, so that no process finds the node any more.
     pub fn remove(&self) {
         for _ in 0..REMOVALS_MAX {
@@ -280,6 +283,18 @@ mod tests {
         assert_eq!(run_path(None, text("/")).unwrap(), Path::new("/actinic"));
         let other = run_path(None, text("/no/such/folder")).unwrap();
         assert!(other.is_absolute() && other.starts_with(std::env::temp_dir()), "{}", other.display());
+    }
+
+    #[test]
+    fn threads_can_publish_the_descriptor_at_the_same_time() {
+        let run = tempfile::tempdir().unwrap();
+        let folder = NodeRunDir::make_in(run.path(), NodeId(7)).unwrap();
+        let card = r#"{"node":"","pid":1,"address":"","head":"","cluster":"","token":"","is_head":true}"#;
+        let publish = || (0..100).for_each(|_| folder.publish(|| serde_json::from_str(card).unwrap()).unwrap());
+        std::thread::scope(|scope| {
+            scope.spawn(publish);
+            publish();
+        });
     }
 
     #[test]
