@@ -25,6 +25,7 @@ use crate::{
         connection::{read_frame, read_hello},
         frame::{take_frame, FrameError, FRAME_BYTES_MAX, PROTOCOL_VERSION},
         frame_reader::FrameReader,
+        session::core::SessionCore,
     },
     node::{
         executables::ExecutableStore,
@@ -63,6 +64,7 @@ pub fn decoders() -> Vec<Decoder> {
             round: framers_agree,
             samples: || vec![frames().concat(), frames().concat().repeat(40), vec![1, 0, 0, 0, 7, 9, 0]],
         },
+        Decoder { name: "segments", decode: receive_segments, round: |_| {}, samples: segments },
         Decoder { name: "byline", decode: |bytes| log_label(bytes).is_some(), round: round_byline, samples: bylines },
         Decoder {
             name: "spilled",
@@ -85,6 +87,26 @@ fn on_a_runtime<T>(what: impl std::future::Future<Output = T>) -> T {
         let make = || tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.get_or_init(|| make().expect("a runtime can be created")).block_on(what)
     })
+}
+
+// --- sessions ------------------------------------------------------------------------------------------------------------
+
+fn receive_segments(bytes: &[u8]) -> bool {
+    let mut session = SessionCore::default();
+    session.write(b"unacknowledged");
+    let is_valid = session.on_received(&mut bytes.into()).is_ok();
+    session.next_segment(&mut BytesMut::new());
+    is_valid
+}
+
+fn segments() -> Vec<Vec<u8>> {
+    let (mut session, mut sent) = (SessionCore::default(), BytesMut::new());
+    let send = |frame: &Vec<u8>| {
+        session.write(frame);
+        session.next_segment(&mut sent);
+        sent.to_vec()
+    };
+    frames().iter().map(send).collect()
 }
 
 // --- requests for chunks of objects --------------------------------------------------------------------------------------

@@ -27,6 +27,7 @@ pub(crate) mod handshake;
 pub(crate) mod pending_handshakes;
 pub mod proof;
 pub(crate) mod rejection_log;
+pub mod session;
 pub mod stream;
 pub mod tls;
 

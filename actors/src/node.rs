@@ -8,6 +8,7 @@
 //! | [`ActorManager`](actor_manager::ActorManager) | places and restarts actors |
 //! | [`ObjectManager`] | the node's object store, and transfers between nodes |
 //! | [`Router`] | connections to this node's processes and to other nodes |
+//! | `sessions` | resumes broken connections to other nodes |
 //! | `members` | the node's lease in the control store, and the list of nodes |
 //! | `gcs_membership` | the node's replica of the control store |
 //!
@@ -44,6 +45,7 @@ pub mod object_manager;
 pub mod placement_groups;
 mod process_table;
 pub mod router;
+mod sessions;
 pub mod settings;
 pub mod worker_pool;
 
@@ -58,7 +60,8 @@ use self::{
     actor_addresses::ActorAddresses, actor_manager::ActorManagerEvent, cluster_view::ClusterState, dispatch::Callers,
     executables::ExecutableStore, gcs_membership::LocalReplicas, global_scheduler::GlobalSchedulerEvent,
     input_monitor::InputMonitor, lifecycle::Lifecycle, local_scheduler::LocalSchedulerEvent,
-    object_manager::store_config, process_table::ProcessTable, router::Router, worker_pool::WorkerPoolEvent,
+    object_manager::store_config, process_table::ProcessTable, router::Router, sessions::NodeSessions,
+    worker_pool::WorkerPoolEvent,
 };
 pub use self::{
     address::{own_address, Misadvertised},
@@ -98,6 +101,7 @@ pub struct NodeShared {
     addresses: ActorAddresses,
     processes: ProcessTable,
     cluster: ClusterState,
+    sessions: NodeSessions,
     replicas: LocalReplicas,
     lifecycle: Lifecycle,
 }
@@ -303,6 +307,7 @@ fn assemble(settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, 
         addresses: ActorAddresses::default(),
         processes: ProcessTable::new(spec.id, settings.apart, host),
         cluster: ClusterState::new(given),
+        sessions: NodeSessions::default(),
         replicas: LocalReplicas::new(&server, gcs_folder),
         lifecycle: Lifecycle::begin(),
         router: Router::new(spec.id),

@@ -167,8 +167,8 @@ impl fmt::Debug for ExecutableHash {
     }
 }
 
-/// A connection between processes of two nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A connection between processes of two nodes, and its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConnectionId {
     /// The process that opened the connection.
     pub caller: ProcessId,
@@ -247,6 +247,12 @@ pub enum WorkerToNode {
         body: Bytes,
         /// Whether a node may refuse it ([`WorkerToWorker::is_refusable`]).
         is_refusable: bool,
+    },
+    /// A segment of a [session](crate::net::session) that has lost its TCP connection.
+    Segment {
+        to: ProcessId,
+        session: ConnectionId,
+        segment: Bytes,
     },
     Object(ObjectRequest),
     /// A request to an actor manager.
@@ -337,6 +343,12 @@ pub enum NodeToWorker {
         body: Bytes,
         /// Whether a node may refuse it ([`WorkerToWorker::is_refusable`]).
         is_refusable: bool,
+    },
+    /// A [`WorkerToNode::Segment`] of another process.
+    Segment {
+        from: ProcessId,
+        session: ConnectionId,
+        segment: Bytes,
     },
     /// A node had no room for a message of the receiver to another process.
     NotRelayed {

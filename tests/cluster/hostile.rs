@@ -15,7 +15,8 @@ use actinic::{
 use actinic_actors::{
     net::{
         connect,
-        frame::{decode, Purpose, PROTOCOL_VERSION},
+        frame::{decode, NodeSessionRequest, Purpose, PROTOCOL_VERSION},
+        session::core::SessionCore,
         Membership, NetError,
     },
     protocol::{Caller, Hello, NodeToWorker},
@@ -39,6 +40,14 @@ fn framed(body: &[u8]) -> Vec<u8> {
     let mut bytes = u32::try_from(body.len()).unwrap().to_le_bytes().to_vec();
     bytes.extend_from_slice(body);
     bytes
+}
+
+/// The first segment of a session.
+fn segment(payload: &[u8]) -> Vec<u8> {
+    let (mut session, mut segment) = (SessionCore::default(), bytes::BytesMut::new());
+    session.write(payload);
+    session.next_segment(&mut segment);
+    segment.to_vec()
 }
 
 fn read_until_closed(stream: &mut impl Read) -> Vec<u8> {
@@ -108,7 +117,8 @@ fn as_node(cluster: &mut Cluster, id: u128) -> TcpStream {
         object_store_bytes: 0,
         shared_memory: None,
     };
-    connect_as(&address, &membership(cluster, None), Purpose::Node(Box::new(spec))).unwrap()
+    let request = NodeSessionRequest { from: spec, to: crate::lasting::id_of(cluster, 0), number: 0 };
+    connect_as(&address, &membership(cluster, None), Purpose::Node(Box::new(request))).unwrap()
 }
 
 #[test]
@@ -116,9 +126,9 @@ fn a_node_that_sends_invalid_data_is_disconnected() {
     let mut cluster = Cluster::local(1).unwrap();
     let nonsense: [&[u8]; 4] =
         [&[0xff; 4], &[5, 0, 0, 0, 0xdd, 0xff, 0xff, 0xff, 0xff], &[3, 0, 0, 0, 0xc1, 0xc1, 0xc1], &[9, 0]];
-    for (id, words) in (1..).zip(nonsense) {
+    for (id, words) in (1..).zip([vec![0x7f; 64]].into_iter().chain(nonsense.map(segment))) {
         let mut stream = as_node(&mut cluster, id);
-        stream.write_all(words).unwrap();
+        stream.write_all(&words).unwrap();
         // The last connection sends half of a length, then nothing. The timeout closes it.
         let _ = read_until_closed(&mut stream);
         serves(&cluster);
@@ -166,7 +176,7 @@ fn a_worker_s_listener_accepts_members_of_its_cluster_only() {
         (0..50).filter_map(|worker| connect_as(&address, &member, to(worker)).ok()).collect();
     assert_eq!(admitted.len(), 1);
     // Invalid data closes a connection, with or without a handshake, and the worker continues.
-    admitted[0].write_all(&[3, 0, 0, 0, 0xc1, 0xc1, 0xc1]).unwrap();
+    admitted[0].write_all(&segment(&[3, 0, 0, 0, 0xc1, 0xc1, 0xc1])).unwrap();
     let _ = read_until_closed(&mut admitted[0]);
     let mut invalid = TcpStream::connect(&address).unwrap();
     invalid.set_read_timeout(Some(PATIENCE)).unwrap();

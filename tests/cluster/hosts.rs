@@ -5,6 +5,7 @@
 
 mod delay;
 pub(crate) mod network;
+mod sessions;
 
 use std::time::{Duration, Instant};
 
@@ -174,23 +175,6 @@ fn all_tasks_end_despite_packet_loss() {
 }
 
 #[test]
-fn a_brief_link_failure_loses_no_task_and_no_node() {
-    let test = "a_brief_link_failure_loses_no_task_and_no_node";
-    let Some(hosts) = Hosts::start(test, 2, None) else { return };
-    hosts.drive(1, |rt| {
-        for _ in 0..2 {
-            hosts.network.set_link(2, false);
-            let tasks: Vec<_> = (0..40_i64).map(|n| at(2, n)).collect();
-            // The duration of the fault.
-            std::thread::sleep(Duration::from_secs(2));
-            hosts.network.set_link(2, true);
-            assert_eq!(rt.get(&tasks).unwrap(), (1..=40).collect::<Vec<i64>>());
-        }
-        assert!(rt.list_nodes().unwrap().iter().all(|node| node.is_alive()));
-    });
-}
-
-#[test]
 fn a_slow_link_loses_no_node() {
     let test = "a_slow_link_loses_no_node";
     let Some(hosts) = Hosts::start(test, 2, None) else { return };
@@ -248,7 +232,7 @@ fn a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor() {
     let test = "a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor";
     let Some(hosts) = Hosts::start(test, 2, None) else { return };
     hosts.drive(1, |rt| {
-        let counter = Counter::options().resource("host2", 1.0).max_task_retries(5).remote();
+        let counter = Counter::options().resource("host2", 1.0).remote();
         assert_eq!(rt.get(&counter.add(1)).unwrap(), 1);
         assert_eq!(rt.get(&at(2, 1)).unwrap(), 2);
         if let Err(why) = hosts.wall() {
@@ -258,11 +242,7 @@ fn a_connection_dropped_by_a_firewall_loses_no_task_and_no_actor() {
         let tasks: Vec<_> = (0..100_i64).map(|n| at(2, n)).collect();
         let calls: Vec<_> = (0..10).map(|_| counter.add(1)).collect();
         assert_eq!(rt.get(&tasks).unwrap(), (1..=100).collect::<Vec<i64>>());
-        assert_eq!(
-            rt.get(&calls).unwrap(),
-            (2..=11).collect::<Vec<i64>>(),
-            "the calls are ordered, and none had arrived before"
-        );
+        assert_eq!(rt.get(&calls).unwrap(), (2..=11).collect::<Vec<i64>>(), "each call runs once and in order");
         println!("a connection was dropped: its tasks and calls ended after {:.1?}", since.elapsed());
         assert!(rt.list_nodes().unwrap().iter().all(|node| node.is_alive()));
     });

@@ -380,6 +380,7 @@ impl FrameHandler for NodeHandler {
                     core.processes_of_node_died(node, &reason);
                 }
                 NodeToWorker::Relay { from, body, .. } => core.on_relayed_message(from, decode(&body)?),
+                NodeToWorker::Segment { from, session, segment } => core.on_segment(from, session, &segment),
                 NodeToWorker::NotRelayed { to, body } => core.on_not_relayed(to, decode(&body)?),
                 NodeToWorker::Object(news) => core.objects.on_message(news),
                 NodeToWorker::Output(output) => core.log_output.print(&output),

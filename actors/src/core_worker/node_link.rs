@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 
 use super::connect::{self, ConnectError};
 use crate::{
-    net::connection::{unix_halves, Connection, FrameHandler, FrameSender, Liveness, SendError},
+    net::connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
     protocol::{relay_bytes_max, Caller, ClusterStatus, ProcessId, WorkerToNode, WorkerToWorker},
 };
 
@@ -50,7 +50,7 @@ impl NodeLink {
             self.sender.write_to(also);
         }
         let stream = UnixStream::from_std(stream)?;
-        Connection::start_on(unix_halves(stream), self.sender.clone(), Liveness::Local, handler);
+        Connection::start_on(unix_halves(stream), self.sender.clone(), handler);
         Ok(true)
     }
 

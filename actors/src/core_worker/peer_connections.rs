@@ -30,7 +30,7 @@ use super::{
     relayed::RelayedMessages,
     remote_connections::{
         core::{ConnectionEnd, RemoteConnectionsCore, GONE_MS_MAX},
-        DeferredEvent, RemoteListener,
+        DeferredEvent, PeerSessions, RemoteListener,
     },
     CoreWorker,
 };
@@ -68,6 +68,7 @@ pub(super) struct PeerConnections {
     routes: Mutex<BTreeMap<ProcessId, Route>>,
     relayed: RelayedMessages,
     remote: Mutex<RemoteConnectionsCore<Weak<PeerConnection>>>,
+    pub(super) sessions: Mutex<PeerSessions>,
     ends: Mutex<ProcessEndsCore<Weak<PeerConnection>>>,
     /// Events about a remote process, queued until the connection attempt to it finishes.
     deferred_events: Mutex<BTreeMap<ProcessId, Vec<DeferredEvent>>>,
@@ -93,6 +94,7 @@ impl PeerConnections {
             routes: Mutex::default(),
             relayed: RelayedMessages::default(),
             remote: Mutex::default(),
+            sessions: Mutex::default(),
             ends: Mutex::default(),
             deferred_events: Mutex::default(),
             began: Instant::now(),
@@ -259,15 +261,7 @@ impl PeerConnections {
             peer.into_iter().for_each(|peer| peer.shut());
             return None;
         };
-        let own = peer.clone();
-        let route = peer.map_or(Route::Relayed, Route::Direct);
-        let direct = match self.routes.lock().entry(to).or_insert(route) {
-            Route::Direct(peer) => Some(peer.clone()),
-            Route::Relayed => None,
-        };
-        // The poll does not report data that arrived with the handshake. Both processes may have connected at the same time, so
-        // both connections are read.
-        own.into_iter().chain(direct).for_each(PeerConnection::serve_elsewhere);
+        self.routes.lock().entry(to).or_insert(peer.map_or(Route::Relayed, Route::Direct));
         Some(waiting)
     }
 
@@ -307,6 +301,7 @@ impl PeerConnections {
         let mut routes = self.routes.lock();
         let peer = self.poller.add(channel, |peer| {
             // Registered before its end can be reported.
+            self.sessions.lock().on_opened(other, name, peer.clone());
             let mut remote = self.remote.lock();
             let closed_connections = remote.on_given_up(other, closed_connections);
             lost = remote.on_connection(other, name, peer.clone()) || closed_connections.is_some();
@@ -336,6 +331,7 @@ impl PeerConnections {
         process: ProcessId,
         peer: &Weak<PeerConnection>,
     ) -> ConnectionEnd<Weak<PeerConnection>> {
+        self.sessions.lock().on_ended(process, peer);
         self.remote.lock().on_ended(self.now(), process, |other| other.ptr_eq(peer))
     }
 
@@ -374,7 +370,8 @@ impl PeerConnections {
         };
         // Over a network, the last data may still arrive. On one machine it is here, but a child of the process can hold the socket open.
         // If the node is lost, only the link may have failed, and the process may live.
-        let may_arrive = |peer: &Arc<PeerConnection>| peer.is_remote() && !is_node_lost;
+        let may_arrive =
+            |peer: &Arc<PeerConnection>| !is_node_lost && peer.session().is_some_and(|session| session.is_direct());
         let (awaited, complete): (Vec<_>, Vec<_>) = open.iter().filter_map(Weak::upgrade).partition(may_arrive);
         complete.iter().for_each(|peer| peer.shut());
         if !awaited.is_empty() {

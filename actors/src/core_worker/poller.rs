@@ -18,8 +18,9 @@
 pub mod channel;
 pub mod connection;
 pub(super) mod handling;
-pub mod keepalive;
+pub mod session;
 pub mod spin_policy;
+pub(super) mod tcp;
 
 use std::{
     cell::RefCell,
@@ -56,7 +57,7 @@ const EVENTS: usize = 64;
 /// Reads of the most recently active connection between two polls of all. A read alone notices a message half a microsecond
 /// earlier.
 const READS: usize = 4;
-/// Interval of the checks for stalled and silent connections.
+/// Interval of the ticks of sessions.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -211,8 +212,7 @@ impl Poller {
         *self.node.lock() = Arc::downgrade(node);
     }
 
-    /// Adds a connection. `handler` makes its handler. On an encrypted connection, the caller must then call
-    /// [`PeerConnection::serve`], since data may have arrived with the handshake.
+    /// Adds a connection. `handler` makes its handler.
     ///
     /// # Errors
     /// The system's error.
@@ -267,9 +267,9 @@ impl Poller {
         self.is_crowded.clone()
     }
 
-    /// Whether any connection has unsent bytes.
+    /// Whether any connection has bytes that would be lost with this process.
     pub(super) fn has_unsent(&self) -> bool {
-        self.connections.lock().iter().any(|(_, peer)| peer.waiting_bytes() > 0)
+        self.connections.lock().iter().any(|(_, peer)| peer.has_unsent())
     }
 
     fn watch_room(&self, channel: &Channel, token: usize, watched: bool) -> io::Result<()> {
@@ -397,7 +397,7 @@ impl Poller {
         let connections = self.connections.lock();
         if looked_at.elapsed() > ROUND_MAX {
             *looked_at = Instant::now();
-            connections.iter().for_each(|(_, peer)| peer.tick(*looked_at));
+            connections.iter().for_each(|(_, peer)| peer.tick());
             self.is_crowded.store(connections.iter().any(|(_, peer)| peer.is_crowded()), Ordering::Relaxed);
         }
         for event in events.iter().filter(|event| event.is_read_closed()) {
@@ -449,7 +449,7 @@ impl Poller {
     /// Closes all connections.
     pub fn close(&self) {
         let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
-        all.iter().for_each(|peer| peer.shut());
+        all.iter().for_each(|peer| peer.shut_channel());
     }
 
     /// Called by the monitor at each tick.

@@ -4,11 +4,14 @@
 //! before it uses the lease or the actor; events about the process are queued meanwhile. If the connection fails, the nodes relay
 //! the messages.
 //!
+//! A connection is a [`PeerSession`]. If its socket breaks, the process that has opened it connects again.
+//!
 //! Invariant: a connection is accepted only with the cluster's token, and only encrypted if the cluster uses encryption.
 
 pub mod core;
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{TcpListener as BoundListener, ToSocketAddrs},
     sync::{Arc, Weak},
@@ -22,17 +25,19 @@ use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 use self::core::{ConnectionEnd, GONE_MS_MAX};
 use super::{peer_connections::Reach, CoreWorker, LeaseId, ProcessId};
 use crate::{
-    core_worker::poller::{channel::Channel, connection::PeerConnection},
+    core_worker::poller::{channel::Channel, connection::PeerConnection, session::PeerSession, tcp::TcpChannel},
     net::{
         frame::{Purpose, Refusal},
         handshake::{self, FirstMessage},
         pending_handshakes::PendingHandshakes,
         rejection_log::RejectionLog,
+        session::core::{is_opening, RESET},
         stream::Stream,
         tls::{Identity, Tls, TokenError},
         Membership, NetError,
     },
-    protocol::{ActorRequest, ActorStatus, ClassId, ConnectionId, Endpoints, HelloReply, WorkerToWorker},
+    protocol::{ActorRequest, ActorStatus, ClassId, ConnectionId, Endpoints, HelloReply, WorkerToNode, WorkerToWorker},
+    recent::Recent,
 };
 
 /// Time limit for the handshake of an inbound connection.
@@ -43,6 +48,37 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const CALLERS_MAX: usize = 4_096;
 /// Pause after a failed `accept`.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(20);
+/// Pause before the first attempt to connect a session again. It doubles after each failure.
+const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(50);
+const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The sessions of this process, for connections and relayed segments that name one.
+#[derive(Default)]
+pub(super) struct PeerSessions {
+    open: BTreeMap<ProcessId, Vec<(ConnectionId, Weak<PeerConnection>)>>,
+    /// These must not open again: the other process would repeat messages that were handled.
+    ended: Recent<ConnectionId, (), CALLERS_MAX>,
+}
+
+impl PeerSessions {
+    pub(super) fn on_opened(&mut self, other: ProcessId, name: ConnectionId, peer: Weak<PeerConnection>) {
+        self.open.entry(other).or_default().push((name, peer));
+    }
+
+    pub(super) fn on_ended(&mut self, other: ProcessId, peer: &Weak<PeerConnection>) {
+        let Some(open) = self.open.get_mut(&other) else { return };
+        for (name, _) in open.extract_if(.., |(_, open)| open.ptr_eq(peer)) {
+            self.ended.insert(name, ());
+        }
+        if open.is_empty() {
+            self.open.remove(&other);
+        }
+    }
+
+    fn find(&self, other: ProcessId, name: ConnectionId) -> Option<Arc<PeerConnection>> {
+        self.open.get(&other)?.iter().find(|(open, _)| *open == name)?.1.upgrade()
+    }
+}
 
 /// An event about a remote process, queued until the connection attempt to it finishes.
 pub(super) enum DeferredEvent {
@@ -208,25 +244,22 @@ impl CoreWorker {
     }
 
     async fn connect_remote(self: Arc<Self>, to: ProcessId, address: &str) {
+        let (number, closed_connections) = self.peers.on_attempt(to);
+        let name = ConnectionId { caller: self.me(), number };
         let called = async {
             let membership = self.hello.membership().map_err(|error| error.to_string())?;
-            let from = self.me();
-            let (call, closed_connections) = self.peers.on_attempt(to);
-            let notified = closed_connections
-                .iter()
-                .map(|connection| (connection.caller.node, connection.caller.worker, connection.number))
-                .collect();
-            let (caller, called) = ((from.node, from.worker), (to.node, to.worker));
-            let purpose = Purpose::Process { from: caller, to: called, call, closed_connections: notified };
-            let called = handshake::call(address, &membership, purpose, ANSWER_MAX).await;
+            let called =
+                handshake::call(address, &membership, purpose(to, name, &closed_connections), ANSWER_MAX).await;
             let (stream, _) = called.map_err(|error| {
                 if matches!(error, NetError::Silent { .. }) {
                     self.peers.on_unreachable(to.node);
                 }
                 error.to_string()
             })?;
-            let name = ConnectionId { caller: from, number: call };
-            self.connection_to(to, name, &[], stream).map_err(|error| error.to_string())
+            let peer = self.session_with(to, name, &[]).map_err(|error| error.to_string())?;
+            use_socket(&peer, stream);
+            actix_rt::spawn(reconnect(peer.clone(), address.to_owned(), membership, purpose(to, name, &[])));
+            Ok::<_, String>(peer)
         };
         let peer = called.await.inspect_err(|error| {
             tracing::info!(%to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
@@ -242,15 +275,25 @@ impl CoreWorker {
         self.peers.poller().flush();
     }
 
-    fn connection_to(
+    /// Finds a session, or opens it. Runs on the arbiter only, so no session opens twice.
+    fn session_with(
         self: &Arc<Self>,
         other: ProcessId,
         name: ConnectionId,
         closed_connections: &[ConnectionId],
-        stream: Stream,
     ) -> io::Result<Arc<PeerConnection>> {
-        let (socket, tls, place) = stream.into_parts()?;
-        let channel = Channel::tcp(socket, tls, place)?;
+        let sessions = self.peers.sessions.lock();
+        if let Some(peer) = sessions.find(other, name) {
+            return Ok(peer);
+        }
+        if sessions.ended.contains(&name) {
+            return Err(io::Error::other("the session has ended"));
+        }
+        drop(sessions);
+        let node = self.link.sender().clone();
+        // A segment always fits into a frame.
+        let relay = move |segment| _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
+        let channel = Channel::Session(Arc::new(PeerSession::new(relay)));
         let (peer, lost) = self.peers.add_remote(other, name, closed_connections, channel)?;
         if lost {
             self.connection_lost(other, "the other process has connected again");
@@ -258,10 +301,63 @@ impl CoreWorker {
         Ok(peer)
     }
 
+    /// The nodes have relayed a segment. If a cut has interrupted the handshake, only the other process has the session so far.
+    pub(super) fn on_segment(self: &Arc<Self>, from: ProcessId, session: ConnectionId, segment: &[u8]) {
+        let peer = match is_opening(segment) {
+            true => self.session_with(from, session, &[]).ok(),
+            false => self.peers.sessions.lock().find(from, session),
+        };
+        match peer {
+            Some(peer) => peer.on_relayed(segment),
+            None if segment == RESET => {}
+            None => self.to_node(&WorkerToNode::Segment { to: from, session, segment: RESET.into() }),
+        }
+    }
+
     /// The other process has closed these connections.
     pub(super) fn on_connections_closed(self: &Arc<Self>, from: ProcessId, names: &[ConnectionId]) {
         if self.peers.on_closed_by(from, names) {
             self.connection_lost(from, "the other process has closed its connections");
+        }
+    }
+}
+
+fn purpose(to: ProcessId, name: ConnectionId, closed_connections: &[ConnectionId]) -> Purpose {
+    let parts = |closed: &ConnectionId| (closed.caller.node, closed.caller.worker, closed.number);
+    Purpose::Process {
+        from: (name.caller.node, name.caller.worker),
+        to: (to.node, to.worker),
+        call: name.number,
+        closed_connections: closed_connections.iter().map(parts).collect(),
+    }
+}
+
+fn use_socket(peer: &Arc<PeerConnection>, stream: Stream) {
+    let socket = stream.into_parts().and_then(|(socket, tls, place)| TcpChannel::new(socket, tls, place));
+    if let Err(error) = socket.and_then(|socket| peer.on_connected(socket)) {
+        tracing::warn!(%error, "cannot poll a connection; the nodes relay its messages");
+    }
+}
+
+/// Replaces each broken socket of a session, until the session ends.
+async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membership, purpose: Purpose) {
+    let Some(session) = peer.session() else { return };
+    let mut pause = RECONNECT_PAUSE_MIN;
+    while session.needs_connection().await {
+        // If the other process has ended, its node reports that meanwhile.
+        tokio::time::sleep(pause).await;
+        if !session.needs_connection().await {
+            return;
+        }
+        match handshake::call(&address, &membership, purpose.clone(), ANSWER_MAX).await {
+            Ok((stream, _)) => {
+                use_socket(&peer, stream);
+                pause = RECONNECT_PAUSE_MIN;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot connect to a process again; the nodes relay the messages");
+                pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
+            }
         }
     }
 }
@@ -298,8 +394,6 @@ async fn greet(
     };
     caller.stream.take_place(place);
     let stream = caller.accept(Vec::new()).await?;
-    let peer = core.connection_to(from, name, &closed_connections, stream)?;
-    core.peers.on_connected(from, &peer);
-    peer.serve_elsewhere();
+    use_socket(&core.session_with(from, name, &closed_connections)?, stream);
     Ok(None)
 }

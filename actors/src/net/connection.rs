@@ -1,4 +1,4 @@
-//! A framed TCP or Unix connection between two processes of a cluster, as an Actix actor.
+//! A framed connection between two processes of a cluster, as an Actix actor: over a Unix socket or a [`session`](super::session).
 //!
 //! The actor passes received frames in batches to a [`FrameHandler`], on the arbiter where it was started. Any thread can send
 //! through a [`FrameSender`].
@@ -6,10 +6,9 @@
 //! Invariants:
 //!
 //! - Sending never blocks. The queue of unsent frames is bounded, except for messages that another process waits for.
-//! - A connection to another machine is closed if its other end does not read.
 //! - The end of the connection is reported once.
 
-use std::{future::Future, io, path::Path, sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -20,17 +19,10 @@ use crate::net::{
     frame::{decode, FrameError, FRAME_BYTES_MAX, PROTOCOL_VERSION},
     frame_reader::FrameReader,
     frame_writer::{FrameWriter, WriteError},
-    stream::Stream,
 };
 
 /// Limit of the unsent bytes.
 pub const OUTGOING_BYTES_MAX: usize = 256 << 20;
-/// A TCP connection is closed when the other end has read nothing for this time.
-const STALL: Duration = Duration::from_secs(30);
-/// Interval of the keepalives on an idle TCP connection.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
-/// A TCP connection is closed when nothing has arrived for this time.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Time limit for the first message of a caller.
 const GREETING_MAX: Duration = Duration::from_secs(5);
 
@@ -105,12 +97,6 @@ impl FrameSender {
         use std::io::Write;
         self.0.write_by(Box::new(move |bytes| (&stream).write(bytes)));
     }
-
-    /// Whether both belong to the same connection.
-    #[must_use]
-    pub fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
 }
 
 impl From<WriteError> for SendError {
@@ -140,30 +126,10 @@ pub trait FrameHandler: 'static {
     fn closed(&mut self, reason: &str);
 }
 
-/// How the end of a connection is detected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Liveness {
-    /// By the system, at once: both processes are on one machine.
-    Local,
-    /// Also by silence.
-    Remote,
-}
-
-impl Liveness {
-    /// How long the other end may read nothing. A stopped process of the same machine reads everything when it continues.
-    const fn stall_max(self) -> Duration {
-        match self {
-            Self::Local => Duration::MAX,
-            Self::Remote => STALL,
-        }
-    }
-}
-
 /// The actor of one connection.
 pub struct Connection {
     halves: Option<(Reading, Writing)>,
     sender: FrameSender,
-    liveness: Liveness,
     handler: Option<Box<dyn FrameHandler>>,
 }
 
@@ -172,11 +138,10 @@ impl Connection {
     pub fn start_on(
         (reading, writing): (Reading, Writing),
         sender: FrameSender,
-        liveness: Liveness,
         handler: impl FrameHandler,
     ) -> Addr<Self> {
         let handler: Box<dyn FrameHandler> = Box::new(handler);
-        Self { halves: Some((reading, writing)), sender, liveness, handler: Some(handler) }.start()
+        Self { halves: Some((reading, writing)), sender, handler: Some(handler) }.start()
     }
 }
 
@@ -187,19 +152,18 @@ impl Actor for Connection {
         let (Some((reading, mut writing)), Some(mut handler)) = (self.halves.take(), self.handler.take()) else {
             return ctx.stop();
         };
-        let (outgoing, liveness) = (self.sender.0.clone(), self.liveness);
-        let idle = (liveness == Liveness::Remote).then_some(SIGN_OF_LIFE);
+        let outgoing = self.sender.0.clone();
         let conversation = async move {
-            let mut incoming = FrameReader::new(reading, FRAME_BYTES_MAX);
-            let reading = async {
-                loop {
-                    if let Err(ended) = read_frames(&mut incoming, liveness, &mut *handler).await {
-                        return ended;
-                    }
-                }
+            let writing = async {
+                // A stopped process reads everything when it continues, so there is no time limit.
+                outgoing.write_to(&mut writing, None, Duration::MAX).await;
+                // The other process has ended. What it had sent before can still be read, and then the end.
+                std::future::pending().await
             };
-            let writing = outgoing.write_to(&mut writing, idle, liveness.stall_max());
-            let reason = until_closed(reading, writing, liveness).await;
+            let reason = tokio::select! {
+                reason = read_until_closed(reading, &mut *handler) => reason,
+                never = writing => never,
+            };
             // Frames that are queued from now on will not be sent.
             outgoing.clear();
             handler.closed(&reason);
@@ -208,54 +172,26 @@ impl Actor for Connection {
     }
 }
 
-/// Reads and writes until the connection has ended. Returns the reason.
-async fn until_closed(
-    reading: impl Future<Output = String>,
-    writing: impl Future<Output = io::Error>,
-    liveness: Liveness,
-) -> String {
-    let mut reading = std::pin::pin!(reading);
-    let error = tokio::select! {
-        ended = &mut reading => return ended,
-        error = writing => error,
-    };
-    match liveness {
-        // The other process has ended. What it had sent before can still be read, and then the end.
-        Liveness::Local => reading.await,
-        Liveness::Remote => error.to_string(),
+/// Returns why the connection has ended.
+async fn read_until_closed(reading: Reading, handler: &mut dyn FrameHandler) -> String {
+    let mut incoming = FrameReader::new(reading, FRAME_BYTES_MAX);
+    loop {
+        let mut frames = match incoming.frames().await {
+            Ok(Some(frames)) => frames,
+            Ok(None) => return "its connection was closed".to_owned(),
+            Err(error) => return error.to_string(),
+        };
+        frames.retain(|frame| !frame.is_empty());
+        if let Err(error) = handler.frames(frames) {
+            return error.to_string();
+        }
     }
-}
-
-async fn read_frames(
-    incoming: &mut FrameReader<Reading>,
-    liveness: Liveness,
-    handler: &mut dyn FrameHandler,
-) -> Result<(), String> {
-    let frames = match liveness {
-        Liveness::Local => incoming.frames().await,
-        Liveness::Remote => incoming.frames_within(SILENCE_MAX).await,
-    };
-    let mut frames = match frames {
-        Ok(Some(frames)) => frames,
-        Ok(None) => return Err("its connection was closed".to_owned()),
-        Err(error) => return Err(error.to_string()),
-    };
-    frames.retain(|frame| !frame.is_empty());
-    if frames.is_empty() {
-        return Ok(());
-    }
-    handler.frames(frames).map_err(|error| error.to_string())
 }
 
 #[must_use]
 pub fn unix_halves(stream: UnixStream) -> (Reading, Writing) {
     let (reading, writing) = stream.into_split();
     (Box::new(reading), Box::new(writing))
-}
-
-#[must_use]
-pub fn tcp_halves(stream: Stream) -> (Reading, Writing) {
-    stream.split()
 }
 
 /// Connects to a Unix socket and sends the first message.

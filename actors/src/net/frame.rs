@@ -34,7 +34,7 @@ use super::{
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
 /// The version of the protocol. Both sides must have the same.
-pub const PROTOCOL_VERSION: u16 = 11;
+pub const PROTOCOL_VERSION: u16 = 12;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -110,8 +110,8 @@ pub enum Purpose {
     },
     /// Administration, by an operator's command.
     Admin,
-    /// Messages between nodes. Contains the caller's description.
-    Node(Box<actinic_gcs::spec::NodeSpec>),
+    /// Opens or resumes a session between nodes.
+    Node(Box<NodeSessionRequest>),
     /// A node fetches objects.
     Objects(actinic_gcs::NodeId),
     /// A joining node requests the cluster's certificate and key.
@@ -122,12 +122,22 @@ pub enum Purpose {
         from: (actinic_gcs::NodeId, actinic_gcs::WorkerId),
         /// The intended receiver.
         to: (actinic_gcs::NodeId, actinic_gcs::WorkerId),
-        /// The number of the caller's connection attempt.
+        /// The number of the session among those of the caller. A known number resumes its session.
         call: u32,
         /// Connections between the two processes that the caller has closed: the node and number of the process that opened each
         /// one, and the number of the attempt.
         closed_connections: Vec<(actinic_gcs::NodeId, actinic_gcs::WorkerId, u32)>,
     },
+}
+
+/// Names a session between two nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSessionRequest {
+    pub from: actinic_gcs::spec::NodeSpec,
+    /// The intended receiver. Another node may have its address by now.
+    pub to: actinic_gcs::NodeId,
+    /// The number of earlier sessions between the two nodes.
+    pub number: u64,
 }
 
 /// The caller's request. It follows a proof of the token.

@@ -10,13 +10,13 @@ use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::NodeShared;
+use super::{sessions, NodeShared};
 use crate::{
     gcs::server::{ConnectionSink, InboundConnection},
     net::{
-        connection::{tcp_halves, Connection, FrameHandler, FrameSender, Liveness},
+        connection::{Connection, FrameHandler, FrameSender},
         frame::{decode, FrameError},
-        stream::Stream,
+        stream::{Reading, Writing},
     },
     node::{
         actor_manager::ActorManagerEvent, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
@@ -105,6 +105,9 @@ impl FrameHandler for WorkerHandler {
                     let relayed = NodeToWorker::Relay { from: self.process, body, is_refusable };
                     self.shared.router.to_process(to, relayed);
                 }
+                WorkerToNode::Segment { to, session, segment } => {
+                    self.shared.router.to_process(to, NodeToWorker::Segment { from: self.process, session, segment });
+                }
                 WorkerToNode::Object(ask) => self.shared.objects(ObjectEvent::Ask(self.process, ask)),
             }
         }
@@ -188,25 +191,23 @@ impl FrameHandler for RemoteNodeHandler {
 
     fn closed(&mut self, reason: &str) {
         let node = self.spec.id;
-        if self.shared.router.remove_node(node, &self.sender) {
-            tracing::warn!(%node, reason, "the connection to a node has closed");
-            self.shared.cluster.on_closed(node);
-            self.shared.local(LocalSchedulerEvent::NodeDied(node));
-            self.shared.global(GlobalSchedulerEvent::NodeDied(node));
-            self.shared.pool(WorkerPoolEvent::NodeDied(node));
-            self.shared.objects(ObjectEvent::NodeDied(node));
-            self.shared.actors(ActorManagerEvent::NodeDied(node, reason.to_owned()));
-            self.shared.router.to_all_processes(&NodeToWorker::NodeDied { node, reason: reason.to_owned() });
-        }
+        let reason = self.shared.sessions.on_ended(node).unwrap_or_else(|| reason.to_owned());
+        tracing::warn!(%node, reason, "the session with a node has ended");
+        self.shared.router.remove_node(node);
+        self.shared.cluster.on_closed(node);
+        self.shared.local(LocalSchedulerEvent::NodeDied(node));
+        self.shared.global(GlobalSchedulerEvent::NodeDied(node));
+        self.shared.pool(WorkerPoolEvent::NodeDied(node));
+        self.shared.objects(ObjectEvent::NodeDied(node));
+        self.shared.actors(ActorManagerEvent::NodeDied(node, reason.clone()));
+        self.shared.router.to_all_processes(&NodeToWorker::NodeDied { node, reason });
     }
 }
 
-/// Adds a connected node. Its connection runs on the current arbiter.
-pub(super) fn welcome(shared: &Arc<NodeShared>, spec: NodeSpec, stream: Stream) {
+/// A session with a node has opened. Its messages are handled on the current arbiter.
+pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec, session: (Reading, Writing)) {
     let sender = FrameSender::new();
-    if spec.id == shared.spec.id || !shared.router.add_node(spec.id, sender.clone()) {
-        return;
-    }
+    shared.router.add_node(spec.id, sender.clone());
     shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
     shared.cluster.on_connected(spec.clone());
     shared.local(LocalSchedulerEvent::Peer(spec.id, spec.resources.clone()));
@@ -218,7 +219,7 @@ pub(super) fn welcome(shared: &Arc<NodeShared>, spec: NodeSpec, stream: Stream) 
     shared.pool(WorkerPoolEvent::Node(spec.id));
     shared.actors(ActorManagerEvent::Node(spec.id));
     let handler = RemoteNodeHandler { shared: shared.clone(), spec, sender: sender.clone() };
-    Connection::start_on(tcp_halves(stream), sender, Liveness::Remote, handler);
+    Connection::start_on(session, sender, handler);
 }
 
 /// Inbound connections from other nodes. Before this node is ready they are closed, and the other nodes try again.
@@ -239,8 +240,8 @@ impl Callers {
         let here = self.clone();
         ConnectionSink::new(move |inbound, stream| {
             let Some((shared, arbiter)) = here.0.lock().clone() else { return };
-            let spec = match inbound {
-                InboundConnection::Node(spec) => spec,
+            let request = match inbound {
+                InboundConnection::Node(request) => *request,
                 InboundConnection::Objects(_) => {
                     let shared = shared.upgrade();
                     return shared.map_or((), |shared| shared.addresses.object_connection(BulkCaller(stream)));
@@ -248,7 +249,7 @@ impl Callers {
             };
             arbiter.spawn_fn(move || {
                 if let (Some(shared), Ok(stream)) = (shared.upgrade(), stream.arrive()) {
-                    welcome(&shared, spec, stream);
+                    sessions::accept(&shared, request, stream);
                 }
             });
         })

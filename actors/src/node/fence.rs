@@ -59,7 +59,7 @@ async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
         let mut unknown = 0;
         for (replica, address) in voters {
             let connected = *replica == replica_of(shared.spec.id)
-                || shared.router.nodes().into_iter().any(|node| replica_of(node) == *replica);
+                || shared.sessions.connected().into_iter().any(|node| replica_of(node) == *replica);
             unknown += usize::from(!connected && !has_ended(address).await);
         }
         shards.push((voters.len(), unknown));

@@ -22,7 +22,7 @@ use crate::{
     gcs::client::GcsError,
     log_rate::LogRateLimit,
     net::{
-        connection::{read_hello, unix_halves, Connection, FrameSender, Liveness},
+        connection::{read_hello, unix_halves, Connection, FrameSender},
         pending_handshakes::PendingHandshakes,
     },
     node::worker_pool::WorkerPoolEvent,
@@ -107,7 +107,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
             let _ = sender.send(&NodeToWorker::Accepted(Box::new(welcome)));
             shared.router.add_process(process.worker, sender.clone());
             let handler = WorkerHandler::new(shared, process, code.1);
-            Connection::start_on(unix_halves(stream), sender, Liveness::Local, handler);
+            Connection::start_on(unix_halves(stream), sender, handler);
         }
         Err(why) => {
             tracing::warn!(why, "refused the connection of a process");

@@ -32,10 +32,9 @@ use parking_lot::Mutex;
 use self::core::{in_turn, NodeList};
 
 use super::{
-    dispatch,
     fence::{self, core::LEASE_MS},
     gcs_membership::GcsMembers,
-    ClusterView, NodeError, NodeShared,
+    sessions, ClusterView, NodeError, NodeShared,
 };
 use crate::{
     gcs::{
@@ -44,8 +43,8 @@ use crate::{
         RemoteGcs,
     },
     net::{
-        frame::{Membership, Purpose, Refusal},
-        handshake, NetError,
+        frame::{Membership, Refusal},
+        NetError,
     },
     node::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent},
 };
@@ -56,8 +55,6 @@ const RENEW: Duration = Duration::from_millis(1_000);
 const LOOK: Duration = Duration::from_millis(200);
 /// The list of nodes counts as current if a lease renewal succeeded within this time.
 const FRESH: Duration = Duration::from_millis(2_000);
-/// Timeout for connecting to another node.
-const CALL_MAX: Duration = Duration::from_secs(2);
 /// Time without a connection to the leader's node, after which the leader checks whether a node's process has ended.
 const UNCONNECTED_MAX: Duration = Duration::from_secs(3);
 /// The leader starts no further check of this kind after this time, because the same thread renews the node's lease.
@@ -211,6 +208,7 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
         changed |= node_list.on_node(info);
     }
     if changed {
+        shared.sessions.on_declared_dead(node_list.dead());
         shared.local(LocalSchedulerEvent::DeclaredDead(node_list.dead().clone()));
     }
     let (mut row, mut failed) = (None, None);
@@ -335,13 +333,5 @@ fn leads(shared: &NodeShared) -> bool {
 /// Connects to another node. After an error, the next check tries again.
 fn call(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, info: &NodeInfo) {
     let (shared, spec) = (shared.clone(), info.spec.clone());
-    arbiter.spawn_fn(move || {
-        actix_rt::spawn(async move {
-            let purpose = Purpose::Node(Box::new(shared.spec.clone()));
-            match handshake::call(&spec.address, &shared.membership, purpose, CALL_MAX).await {
-                Ok((stream, _)) => dispatch::welcome(&shared, spec, stream),
-                Err(error) => tracing::debug!(%error, "cannot connect to a node"),
-            }
-        });
-    });
+    arbiter.spawn_fn(move || drop(actix_rt::spawn(sessions::open(shared, spec))));
 }

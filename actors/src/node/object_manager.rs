@@ -177,6 +177,12 @@ impl ObjectManager {
             ObjectRequest::ForNode { node, frame } if node == self.shared.spec.id => {
                 return self.on_message(None, frame, ctx)
             }
+            // The owner can receive a result after the notice that its node was lost. It must not wait for that copy.
+            ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by } }
+                if self.shared.sessions.is_lost(node) =>
+            {
+                self.notify(by, ObjectUpdate::Dropped { stored, at: node });
+            }
             ObjectRequest::ForNode { node, frame } => self.shared.router.to_node(node, &NodeToNode::Object(frame)),
         }
         self.carry_out(effects, ctx);

@@ -3,6 +3,7 @@
 //! - A message for a process of another node goes through that node.
 //! - If a relayed message from one process to another cannot be delivered, its sender is notified that the receiver is gone. It may
 //!   have sent the message after the first notice.
+//! - A segment of a session that cannot be delivered is answered with a reset.
 //! - A node that requests a source from an owner that has ended gets this answer. It may have joined after the owner's end.
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
 //! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
@@ -17,7 +18,10 @@ use actinic_gcs::{NodeId, WorkerId};
 use parking_lot::RwLock;
 
 use crate::{
-    net::connection::{FrameSender, SendError},
+    net::{
+        connection::{FrameSender, SendError},
+        session::core::RESET,
+    },
     protocol::{
         objects::{ObjectMessage, ObjectUpdate},
         NodeToNode, NodeToWorker, ProcessId,
@@ -59,26 +63,15 @@ impl Router {
         self.processes.read().contains_key(&worker)
     }
 
-    /// Returns false if the node is connected already; the existing connection remains.
-    pub fn add_node(&self, node: NodeId, sender: FrameSender) -> bool {
-        let mut nodes = self.nodes.write();
-        if nodes.contains_key(&node) {
-            return false;
-        }
-        nodes.insert(node, sender);
-        true
+    pub fn add_node(&self, node: NodeId, sender: FrameSender) {
+        self.nodes.write().insert(node, sender);
     }
 
-    /// Removes a node if this is its connection. Returns whether it was.
-    pub fn remove_node(&self, node: NodeId, sender: &FrameSender) -> bool {
-        let mut nodes = self.nodes.write();
-        let same = nodes.get(&node).is_some_and(|there| there.is(sender));
-        if same {
-            nodes.remove(&node);
-        }
-        same
+    pub fn remove_node(&self, node: NodeId) {
+        self.nodes.write().remove(&node);
     }
 
+    /// Whether there is a session with the node, even a suspended one.
     #[must_use]
     pub fn has_node(&self, node: NodeId) -> bool {
         self.nodes.read().contains_key(&node)
@@ -149,6 +142,9 @@ impl Router {
     fn on_unreachable(&self, to: ProcessId, frame: &NodeToWorker, notice: NodeToWorker) {
         match frame {
             NodeToWorker::Relay { from, .. } => self.to_process(*from, notice),
+            NodeToWorker::Segment { from, session, segment } if segment != RESET => {
+                self.to_process(*from, NodeToWorker::Segment { from: to, session: *session, segment: RESET.into() });
+            }
             NodeToWorker::Object(ObjectUpdate::Locate { stored, to: reader, .. }) => {
                 let from = Err("its owner has ended".to_owned());
                 self.to_node(*reader, &NodeToNode::Object(ObjectMessage::Source { stored: *stored, from }));

@@ -12,7 +12,7 @@ use actinic_actors::{
         server::{AdminReply, AdminRequest},
     },
     net::{
-        frame::{preamble, HandshakeReply, Membership, Purpose, Refusal, PROTOCOL_VERSION},
+        frame::{preamble, HandshakeReply, Membership, NodeSessionRequest, Purpose, Refusal, PROTOCOL_VERSION},
         tls::{Identity, JoinToken},
     },
     node::{worker_pool::Role, NodeSettings},
@@ -98,7 +98,7 @@ fn gcs_net(add: Add<'_>) {
             call: 5,
             closed_connections: vec![(NodeId(1), WorkerId(2), 4)],
         },
-        Purpose::Node(Box::new(node())),
+        Purpose::Node(Box::new(NodeSessionRequest { from: node(), to: NodeId(3), number: 1 })),
     ] {
         let hello = packed(&membership.hello(purpose));
         let mut stream = preamble(PROTOCOL_VERSION).to_vec();

@@ -32,7 +32,7 @@ const PASSED_OVER: &str = "ACTINIC_PASSED_OVER";
 
 /// Prints that a test is skipped, and why.
 pub(crate) fn passed_over(test: &str, why: &str) {
-    let line = format!("{test} is skipped: {why}\\n");
+    let line = format!("{test} is skipped: {why}\n");
     print!("{line}");
     let Ok(file) = std::env::var(PASSED_OVER) else { return };
     let file = fs::OpenOptions::new().create(true).append(true).open(file);
@@ -119,6 +119,26 @@ impl Network {
     /// Isolates a host, or connects it again.
     pub(crate) fn set_link(&self, host: u8, up: bool) {
         ip(&["-n", &self.space(0), "link", "set", &format!("r{host}"), if up { "up" } else { "down" }]).unwrap();
+    }
+
+    /// Drops the packets from a host, or those to it, while `during` runs.
+    ///
+    /// # Errors
+    /// If this machine does not support that.
+    pub(crate) fn cut_one_way(&self, host: u8, is_outbound: bool, during: impl FnOnce()) -> Result<(), String> {
+        let rule = format!("ip {} {} drop", if is_outbound { "saddr" } else { "daddr" }, self.address(host));
+        let table = format!("table inet cut {{ chain passing {{ type filter hook forward priority 0; {rule}; }}; }}");
+        self.in_hub(&["nft", &table])?;
+        during();
+        self.in_hub(&["nft", "delete", "table", "inet", "cut"])
+    }
+
+    /// Resets the TCP connections of a host, as a firewall does that has lost its state.
+    ///
+    /// # Errors
+    /// If this machine does not support that.
+    pub(crate) fn reset_connections(&self, host: u8) -> Result<(), String> {
+        ip(&["netns", "exec", &self.space(host), "ss", "--kill", "--tcp", "state", "established"])
     }
 
     /// From now on this percentage of the packets between hosts is lost, at random.

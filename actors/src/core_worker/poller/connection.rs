@@ -11,13 +11,12 @@
 //! - The end of the connection is reported once.
 
 use std::{
-    io::ErrorKind,
+    io::{self, ErrorKind},
     ops::Range,
     sync::{
         atomic::{fence, AtomicBool, Ordering},
         Arc, Weak,
     },
-    time::{Duration, Instant},
 };
 
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
@@ -26,7 +25,8 @@ use serde::Serialize;
 use super::{
     channel::Channel,
     handling::{handle, Source},
-    keepalive::{Keepalive, KeepaliveAction},
+    session::PeerSession,
+    tcp::TcpChannel,
     Poller,
 };
 use crate::{
@@ -48,8 +48,6 @@ const WRITE_BYTES: usize = 16 << 10;
 const CROWDED_BYTES: usize = OUTGOING_BYTES_MAX / 4;
 /// An empty buffer that is larger than this is freed.
 const KEPT_BYTES_MAX: usize = 1 << 20;
-/// A connection over a network is closed when the other end has read nothing for this time.
-const STALL: Duration = Duration::from_secs(30);
 
 /// Receives the messages of a connection, on the thread that reads it.
 pub trait ConnectionHandler: Send + Sync + 'static {
@@ -82,21 +80,13 @@ impl Reading {
 /// Whether a read has emptied the socket.
 type Drained = bool;
 
-/// Used only for connections over a network.
-#[derive(Default)]
-struct KeepaliveState {
-    core: Mutex<Keepalive>,
-    received: AtomicBool,
-    said: AtomicBool,
-}
-
 #[derive(Default)]
 struct Outgoing {
     /// Unsent bytes, behind `written` bytes that were sent.
     bytes: Vec<u8>,
     written: usize,
-    /// Since when the socket accepts no data.
-    blocked_since: Option<Instant>,
+    /// Whether the channel accepts no data.
+    is_blocked: bool,
     /// Whether the connection is in the poller's list of connections to write.
     listed: bool,
     closed: bool,
@@ -112,7 +102,6 @@ pub struct PeerConnection {
     /// Whether the poll has reported the end of the incoming data. It does so once.
     hung_up: AtomicBool,
     outgoing: Mutex<Outgoing>,
-    keepalive: Option<Box<KeepaliveState>>,
     poller: Weak<Poller>,
 }
 
@@ -124,7 +113,6 @@ impl PeerConnection {
         poller: &Arc<Poller>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
-            keepalive: channel.is_remote().then(Box::default),
             channel,
             token,
             handler: handler(this),
@@ -137,9 +125,53 @@ impl PeerConnection {
     }
 
     /// Closes the connection. The thread that reads it reports the end.
-    pub fn shut(&self) {
+    pub fn shut(self: &Arc<Self>) {
+        self.shut_channel();
+        if self.session().is_some() {
+            // It has no socket any more, so the poll reports nothing.
+            self.clone().serve_elsewhere();
+        }
+    }
+
+    pub(super) fn shut_channel(&self) {
         drop_all(&mut self.outgoing.lock());
         self.channel.shut();
+    }
+
+    // --- sessions ----------------------------------------------------------------------------------------------------
+
+    /// The session, if the connection leads over a network.
+    pub(in crate::core_worker) fn session(&self) -> Option<&Arc<PeerSession>> {
+        match &self.channel {
+            Channel::Unix(_) => None,
+            Channel::Session(session) => Some(session),
+        }
+    }
+
+    /// The session continues on this socket.
+    pub(in crate::core_worker) fn on_connected(self: &Arc<Self>, socket: TcpChannel) -> io::Result<()> {
+        if let (Some(session), Some(poller)) = (self.session(), self.poller.upgrade()) {
+            socket.register(&poller.registry, mio::Token(self.token))?;
+            session.on_connected(socket);
+            // The poll does not report data that arrived with the handshake.
+            self.clone().serve_elsewhere();
+        }
+        Ok(())
+    }
+
+    /// The nodes have relayed a segment of the session.
+    pub(in crate::core_worker) fn on_relayed(self: Arc<Self>, segment: &[u8]) {
+        if let Some(session) = self.session() {
+            session.on_relayed(segment);
+            self.serve_elsewhere();
+        }
+    }
+
+    /// Called about once a second.
+    pub(super) fn tick(&self) {
+        if let Some(session) = self.session() {
+            session.on_tick(self.incoming.is_locked());
+        }
     }
 
     // --- sending -----------------------------------------------------------------------------------------------------
@@ -153,9 +185,6 @@ impl PeerConnection {
         if outgoing.closed {
             // The handler of the connection's end deals with everything that was lost.
             return Ok(());
-        }
-        if let Some(keepalive) = &self.keepalive {
-            keepalive.said.store(true, Ordering::Relaxed);
         }
         if outgoing.waiting() > OUTGOING_BYTES_MAX && message.is_refusable() {
             return Err(SendError::Full);
@@ -176,9 +205,9 @@ impl PeerConnection {
         Ok(())
     }
 
-    /// Whether the connection leads over a network.
-    pub(in crate::core_worker) fn is_remote(&self) -> bool {
-        self.keepalive.is_some()
+    /// Whether bytes are queued, or may have to be sent again.
+    pub(super) fn has_unsent(&self) -> bool {
+        self.waiting_bytes() > 0 || self.session().is_some_and(|session| !session.is_acknowledged())
     }
 
     /// The number of unsent bytes.
@@ -203,27 +232,21 @@ impl PeerConnection {
         if listed {
             outgoing.listed = false;
         }
-        if outgoing.waiting() > 0 || outgoing.blocked_since.is_some() {
+        if outgoing.waiting() > 0 {
             self.write(&mut outgoing);
         }
     }
 
     fn write(&self, outgoing: &mut Outgoing) {
-        loop {
-            let written = match outgoing.waiting() {
-                0 => self.channel.flush().map(|()| 0),
-                _ => self.channel.write(&outgoing.bytes[outgoing.written..]),
-            };
-            match written {
-                Ok(0) if outgoing.waiting() == 0 => break,
+        while outgoing.waiting() > 0 {
+            match self.channel.write(&outgoing.bytes[outgoing.written..]) {
                 Ok(written) => {
                     outgoing.written += written;
                     self.taken(outgoing);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    if outgoing.blocked_since.is_none() {
-                        outgoing.blocked_since = Some(Instant::now());
+                    if !std::mem::replace(&mut outgoing.is_blocked, true) {
                         self.watch_room(outgoing, true);
                     }
                     return;
@@ -242,7 +265,7 @@ impl PeerConnection {
 
     /// The socket accepts data again.
     fn taken(&self, outgoing: &mut Outgoing) {
-        if outgoing.blocked_since.take().is_some() {
+        if std::mem::take(&mut outgoing.is_blocked) {
             self.watch_room(outgoing, false);
         }
     }
@@ -254,38 +277,6 @@ impl PeerConnection {
             tracing::error!(%error, "cannot poll a connection; it is closed");
             drop_all(outgoing);
             self.channel.shut();
-        }
-    }
-
-    /// Called about once a second. Closes a connection over a network if the other end reads or sends nothing.
-    ///
-    /// On one machine the system reports the end of the other process. One that was only stopped reads everything when it continues.
-    pub(super) fn tick(self: &Arc<Self>, now: Instant) {
-        let Some(keepalive) = &self.keepalive else { return };
-        self.look_for_stall(now);
-        // While a thread handles frames, nothing is read.
-        let received = keepalive.received.swap(false, Ordering::Relaxed) || self.incoming.is_locked();
-        let said = keepalive.said.swap(false, Ordering::Relaxed);
-        let beat = keepalive.core.lock().on_tick(received, said);
-        match beat {
-            KeepaliveAction::Nothing => {}
-            KeepaliveAction::SendAlive => {
-                let mut outgoing = self.outgoing.lock();
-                // If bytes are queued, they serve as the keepalive.
-                if outgoing.waiting() == 0 && !outgoing.closed {
-                    outgoing.bytes.extend_from_slice(&[0; LENGTH_BYTES]);
-                    self.write(&mut outgoing);
-                }
-            }
-            KeepaliveAction::Close => self.shut(),
-        }
-    }
-
-    fn look_for_stall(&self, now: Instant) {
-        let outgoing = self.outgoing.lock();
-        if outgoing.blocked_since.is_some_and(|since| now.duration_since(since) > STALL) {
-            drop(outgoing);
-            self.shut();
         }
     }
 
@@ -372,12 +363,14 @@ impl PeerConnection {
     fn read(&self, incoming: &mut Incoming) -> Result<Option<Drained>, String> {
         let room = incoming.buffer.room_for_frame().map_err(|error| error.to_string())?;
         loop {
-            return match self.channel.read(room) {
+            let read = self.channel.read(room);
+            if self.session().is_some() && self.outgoing.lock().is_blocked {
+                // An acknowledgement may have opened the window.
+                self.flush(false);
+            }
+            return match read {
                 Ok(0) => Err("its connection was closed".to_owned()),
                 Ok(read) => {
-                    if let Some(keepalive) = &self.keepalive {
-                        keepalive.received.store(true, Ordering::Relaxed);
-                    }
                     let is_short = read < room.len() && self.channel.is_drained_by_a_short_read();
                     let drained = is_short && !self.hung_up.load(Ordering::Acquire);
                     incoming.buffer.end += read;
@@ -394,7 +387,7 @@ impl PeerConnection {
         if std::mem::replace(&mut incoming.end_reported, true) {
             return;
         }
-        self.shut();
+        self.shut_channel();
         if let Some(poller) = self.poller.upgrade() {
             poller.remove(self.token);
         }
@@ -517,7 +510,7 @@ impl Outgoing {
 
 fn drop_all(outgoing: &mut Outgoing) {
     (outgoing.bytes, outgoing.written) = (Vec::new(), 0);
-    outgoing.blocked_since = None;
+    outgoing.is_blocked = false;
     outgoing.closed = true;
 }
 
@@ -526,6 +519,7 @@ mod tests {
     use std::{
         io::{Read, Write},
         os::unix::net::UnixStream,
+        time::Duration,
     };
 
     use actinic_gcs::{ActorId, FunctionId, NodeId, ObjectId, TaskId};
@@ -698,7 +692,7 @@ mod tests {
         let count = 100_000;
         (0..count).for_each(|number| connection.send(&release(number), false).unwrap());
         assert!(poller.has_unsent(), "the socket is full");
-        connection.tick(Instant::now() + 10 * STALL);
+        (0..300).for_each(|_| connection.tick());
         let (mut received, mut room) = (bytes::BytesMut::new(), vec![0; READ_BYTES]);
         let mut next = 0;
         while next < count {

@@ -1,6 +1,6 @@
 //! Decides when the messages in flight to a process of another node are lost. A core.
 //!
-//! A connection ends with its process, or is cut while both ends are alive. The node of the process reports which. In both cases
+//! A connection ends with its process, or its session ends while both processes live. The node reports which. In both cases
 //! the messages in flight are lost, but the end of a process must not be handled twice. So after the end of a connection the core
 //! waits for the node's report, for [`GONE_MS_MAX`]. After that time the process counts as alive.
 //!

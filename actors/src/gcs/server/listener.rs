@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::{replica::ReplicaId, spec::NodeSpec};
+use actinic_gcs::replica::ReplicaId;
 use actix::prelude::*;
 use parking_lot::RwLock;
 use tokio::{
@@ -31,7 +31,7 @@ use crate::{
     gcs::GcsShard,
     log_rate::LogRateLimit,
     net::{
-        frame::{Handshake, Purpose},
+        frame::{Handshake, NodeSessionRequest, Purpose},
         handshake::{self, FirstMessage},
         pending_handshakes::PendingHandshakes,
         rejection_log::RejectionLog,
@@ -59,7 +59,7 @@ pub(crate) type Routes = Arc<RwLock<BTreeMap<usize, ShardRoute>>>;
 /// A connection of another node.
 pub enum InboundConnection {
     /// For messages between nodes.
-    Node(NodeSpec),
+    Node(Box<NodeSessionRequest>),
     /// For transfers of objects.
     Objects(actinic_gcs::NodeId),
 }
@@ -192,8 +192,8 @@ impl Admission {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),
             },
-            Purpose::Node(spec) => {
-                Destination::Inbound(self.connection_sink()?, InboundConnection::Node((**spec).clone()))
+            Purpose::Node(request) => {
+                Destination::Inbound(self.connection_sink()?, InboundConnection::Node(request.clone()))
             }
             Purpose::Objects(node) => Destination::Inbound(self.connection_sink()?, InboundConnection::Objects(*node)),
             Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),

@@ -40,7 +40,7 @@ fn the_last_frames_of_an_ended_process_arrive() {
             drop(remote);
             let (sender, (reports, mut reported)) = (FrameSender::new(), mpsc::unbounded_channel());
             sender.send(&7).unwrap();
-            Connection::start_on(unix_halves(local), sender, Liveness::Local, Reports(reports));
+            Connection::start_on(unix_halves(local), sender, Reports(reports));
             for expected in [Some(&[1][..]), Some(&[2][..]), None] {
                 assert_eq!(reported.recv().await.unwrap().as_deref(), expected);
             }

@@ -47,7 +47,7 @@ pub const RETELL_MS: u64 = 1_000;
 /// Number of dead actors that are remembered.
 pub const DEAD_MAX: usize = 4_096;
 /// A request for an unknown actor is answered after this time.
-pub const UNKNOWN_MS_MAX: u64 = 5_000;
+pub const UNKNOWN_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
 
 /// Effects for the shell.
 #[derive(Debug, PartialEq)]

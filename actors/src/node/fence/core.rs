@@ -12,9 +12,10 @@
 use actinic_gcs::Millis;
 
 /// Duration of a lease in milliseconds.
-pub(crate) const LEASE_MS: u64 = 10_000;
-/// Time since the last successful renewal after which a possibly partitioned node ends.
-pub(crate) const FENCE_MS: u64 = 9_000;
+pub(crate) const LEASE_MS: u64 = 13_000;
+/// Time since the last successful renewal after which a possibly partitioned node ends. It allows for a cut of eight seconds: the
+/// last renewal is a second older than the cut, and the next one needs a new connection and perhaps an election.
+pub(crate) const FENCE_MS: u64 = 12_000;
 /// Time for which nodes continue without a majority of the control store.
 pub(crate) const AWAY_MS_MAX: u64 = 60_000;
 /// If a check is late by this time, the process was paused.
@@ -78,7 +79,7 @@ mod tests {
         assert_eq!(after(FENCE_MS, &[(3, 2)]), LeaseHealth::CutOff);
         assert_eq!(after(FENCE_MS, &[(1, 1)]), LeaseHealth::CutOff);
         assert_eq!(after(FENCE_MS, &[(3, 0), (3, 3)]), LeaseHealth::CutOff);
-        const { assert!(FENCE_MS < LEASE_MS) };
+        const { assert!(FENCE_MS < LEASE_MS && LEASE_MS < crate::net::session::SUSPENDED_MS_MAX) };
     }
 
     #[test]

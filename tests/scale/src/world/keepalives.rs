@@ -1,7 +1,7 @@
 //! Keepalives between nodes.
 //!
-//! An idle direction of a TCP connection carries an empty frame each second, which shows the other end that the
-//! connection is alive (`net/connection.rs`). All nodes are connected to each other, so N² keepalives are sent each
+//! An idle direction of a TCP connection carries an empty segment each second, which shows the other end that the
+//! connection is alive (`net/session.rs`). All nodes are connected to each other, so N² keepalives are sent each
 //! second in an idle cluster. They do not affect this simulation, because faults break connections explicitly. So they
 //! are no events, but are computed from the times of other messages.
 
@@ -10,10 +10,9 @@ use rustc_hash::FxHashMap;
 use super::World;
 use crate::{meter::Count, model::MS};
 
-/// The idle time after which a keepalive is sent, as in `net/connection.rs`.
+/// The idle time after which a keepalive is sent, as in `net/session.rs`.
 const QUIET_NS: u64 = 1_000 * MS;
-/// An empty frame: its length prefix.
-const KEEPALIVE_BYTES: u64 = 4;
+const KEEPALIVE_BYTES: u64 = actinic_actors::net::session::core::HEADER_BYTES as u64;
 
 /// The last message in each direction of each connection, and the number of earlier keepalives.
 #[derive(Debug, Default)]

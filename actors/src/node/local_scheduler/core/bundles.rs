@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Prepared bundles are released if they are not committed within this time.
-pub(super) const PREPARED_MS_MAX: u64 = 10_000;
+pub(super) const PREPARED_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
 /// Number of removed groups that are remembered.
 pub(super) const GONE_MAX: usize = 4_096;
 

@@ -32,7 +32,7 @@ use self::{indices::Indices, loans::MappedObject};
 use crate::protocol::{objects::SharedMapping, DeadProcesses, ProcessId, StoredId};
 
 /// Time for the receiver to claim an object that was passed by a dead process.
-pub const PASS_MS_MAX: u64 = 10_000;
+pub const PASS_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
 
 /// A reader of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

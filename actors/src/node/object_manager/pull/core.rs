@@ -33,7 +33,7 @@ use crate::{
 /// Bytes per chunk, except the last one.
 pub const CHUNK_BYTES: u64 = 4 << 20;
 /// Consecutive lost sources, without a received chunk, after which a pull fails.
-pub const FAILURES_MAX: u32 = 16;
+pub const FAILURES_MAX: u32 = 32;
 /// Pause before the third source in a row. It doubles for each further one.
 pub const PAUSE_MS_MIN: u64 = 10;
 /// Maximum pause. The sum is long enough for a disconnected node to return or to be declared dead.

@@ -106,7 +106,10 @@ fn a_repeatedly_failing_source_is_retried_after_pauses() {
     assert_eq!(core.len(), 0, "the pull fails in the end");
     assert_eq!(pauses[..3], [PAUSE_MS_MIN, 2 * PAUSE_MS_MIN, 4 * PAUSE_MS_MIN]);
     assert_eq!(pauses.len(), FAILURES_MAX as usize - 1);
-    assert!(pauses.iter().sum::<u64>() > 8_000, "a pull survives a disconnection of some seconds: {pauses:?}");
+    assert!(
+        pauses.iter().sum::<u64>() > crate::net::session::DELAY_MS_MAX,
+        "a pull outlasts a suspended session: {pauses:?}"
+    );
 }
 
 #[test]

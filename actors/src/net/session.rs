@@ -1,0 +1,23 @@
+//! A session: an ordered byte stream between two processes that outlives their TCP connections.
+//!
+//! A connection can be reset or fall silent while both processes live. TCP then does not tell which bytes have arrived. So a session
+//! numbers its bytes, and keeps them until the other end acknowledges them (as in RFC 9293, section 3.4). On a new *path*, it sends
+//! all unacknowledged bytes again, and the receiver skips those that it has. A path is a TCP connection, or the relay of the nodes.
+//!
+//! ```text
+//! segment   length (u32)   offset (u64)   acknowledged (u64)   payload        all little-endian
+//! ```
+//!
+//! A segment without a payload is a keepalive. The length `u32::MAX` is a *reset*: its sender has ended the session.
+//!
+//! [`core`] has the protocol. Its shells are `node::sessions` between nodes, and `core_worker::poller::session` between processes.
+
+pub mod core;
+
+/// A session between nodes ends after this time without a connection, in milliseconds. It is longer than a node's lease, so it only
+/// matters if both nodes still reach the control store.
+pub const SUSPENDED_MS_MAX: u64 = 15_000;
+
+/// The longest time by which a session delays a message, in milliseconds. A time limit that takes a missing message for a lost one
+/// must not be shorter.
+pub const DELAY_MS_MAX: u64 = SUSPENDED_MS_MAX + 5_000;

@@ -1,0 +1,294 @@
+//! The [sessions](crate::net::session) of this node with other nodes.
+//!
+//! If a connection breaks, its session is *suspended*: messages wait, and the node with the smaller id connects again. The other
+//! components notice only the end of a session, and treat it as the loss of the node. A session ends in these cases:
+//!
+//! - The control store has declared the other node dead.
+//! - The other machine refuses connections to the node's port, so the process has ended.
+//! - The other node sends a reset or invalid data.
+//! - The session was suspended for [`SUSPENDED_MS_MAX`].
+//!
+//! Invariant: all received messages are handled before the end of their session.
+
+mod core;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use actinic_gcs::{spec::NodeSpec, NodeId};
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf},
+    sync::mpsc,
+    time::{interval, sleep, timeout, MissedTickBehavior},
+};
+
+use self::core::{ConnectionUse, NodeSessionsCore};
+use super::{dispatch, fence, NodeShared};
+use crate::net::{
+    frame::{NodeSessionRequest, Purpose},
+    handshake,
+    session::{
+        core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET},
+        SUSPENDED_MS_MAX,
+    },
+    stream::{Stream, Writing},
+    NetError,
+};
+
+/// Time limit for connecting to another node.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Pause after the first attempt to resume a session. It doubles after each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_secs(1);
+
+/// What a session does next.
+enum SessionStep {
+    Use(Stream),
+    /// The connection has broken, for this reason.
+    Suspend(String),
+    End(String),
+}
+
+struct OpenSession {
+    steps: mpsc::UnboundedSender<SessionStep>,
+    is_connected: bool,
+    end_reason: Option<String>,
+}
+
+#[derive(Default)]
+struct SessionTable {
+    core: NodeSessionsCore,
+    open: BTreeMap<NodeId, OpenSession>,
+    /// Nodes to which the first connection of a session is being opened.
+    connecting: BTreeSet<NodeId>,
+}
+
+impl SessionTable {
+    fn send(&self, node: NodeId, step: SessionStep) {
+        if let Some(session) = self.open.get(&node) {
+            // Fails if the session is ending.
+            let _ = session.steps.send(step);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct NodeSessions(Mutex<SessionTable>);
+
+impl NodeSessions {
+    /// The nodes with a session that is not suspended.
+    pub(super) fn connected(&self) -> Vec<NodeId> {
+        self.0.lock().open.iter().filter(|(_, session)| session.is_connected).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether the last session with a node has ended, or the node is dead.
+    pub(super) fn is_lost(&self, node: NodeId) -> bool {
+        self.0.lock().core.is_lost(node)
+    }
+
+    pub(super) fn on_declared_dead(&self, nodes: &BTreeSet<NodeId>) {
+        let mut table = self.0.lock();
+        for node in nodes {
+            table.core.on_declared_dead(*node);
+            table.send(*node, SessionStep::End("it was declared dead".to_owned()));
+        }
+    }
+
+    /// All messages of a session are handled. Returns why it has ended, unless a message was the cause.
+    pub(super) fn on_ended(&self, node: NodeId) -> Option<String> {
+        let mut table = self.0.lock();
+        table.core.on_ended(node);
+        table.open.remove(&node)?.end_reason
+    }
+}
+
+/// Opens a session with a node, unless an attempt is in progress.
+pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
+    let (node, table) = (other.id, &shared.sessions.0);
+    if shared.router.has_node(node) || !table.lock().connecting.insert(node) {
+        return;
+    }
+    let number = table.lock().core.number(node);
+    match connect(&shared, &other, number).await {
+        Ok(stream) => on_connection(&shared, other, number, stream),
+        Err(error) => tracing::debug!(%error, "cannot connect to a node"),
+    }
+    table.lock().connecting.remove(&node);
+}
+
+/// Another node has connected.
+pub(super) fn accept(shared: &Arc<NodeShared>, request: NodeSessionRequest, stream: Stream) {
+    if request.to == shared.spec.id && request.from.id != shared.spec.id {
+        on_connection(shared, request.from, request.number, stream);
+    } else {
+        reset(stream);
+    }
+}
+
+async fn connect(shared: &NodeShared, other: &NodeSpec, number: u64) -> Result<Stream, NetError> {
+    let purpose = Purpose::Node(Box::new(NodeSessionRequest { from: shared.spec.clone(), to: other.id, number }));
+    let (stream, _) = handshake::call(&other.address, &shared.membership, purpose, CONNECT_MAX).await?;
+    Ok(stream)
+}
+
+fn on_connection(shared: &Arc<NodeShared>, other: NodeSpec, number: u64, stream: Stream) {
+    let mut table = shared.sessions.0.lock();
+    match table.core.on_connection(other.id, number) {
+        ConnectionUse::Resume => table.send(other.id, SessionStep::Use(stream)),
+        ConnectionUse::EndFormer => table.send(other.id, SessionStep::End("it has opened a new session".to_owned())),
+        ConnectionUse::Reset => reset(stream),
+        ConnectionUse::Open => {
+            let (sender, steps) = mpsc::unbounded_channel();
+            table.open.insert(other.id, OpenSession { steps: sender, is_connected: true, end_reason: None });
+            drop(table);
+            let (own_end, handler_end) = tokio::io::duplex(PAYLOAD_BYTES_MAX);
+            let ((written, received), (reading, writing)) = (tokio::io::split(own_end), tokio::io::split(handler_end));
+            dispatch::add_node(shared, other.clone(), (Box::new(reading), Box::new(writing)));
+            let (shared, core) = (shared.clone(), SessionCore::default());
+            actix_rt::spawn(NodeSession { shared, other, number, core, steps, written, received }.run(stream));
+        }
+    }
+}
+
+fn reset(mut stream: Stream) {
+    actix_rt::spawn(timeout(CONNECT_MAX, async move {
+        stream.write_all(RESET).await?;
+        stream.flush().await?;
+        // If the socket were closed with unread input, the system could discard the reset.
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    }));
+}
+
+/// Moves bytes between the [`Connection`](crate::net::connection::Connection) actor of a session and its current socket.
+struct NodeSession {
+    shared: Arc<NodeShared>,
+    other: NodeSpec,
+    number: u64,
+    core: SessionCore,
+    steps: mpsc::UnboundedReceiver<SessionStep>,
+    /// From the actor.
+    written: ReadHalf<DuplexStream>,
+    /// To the actor.
+    received: WriteHalf<DuplexStream>,
+}
+
+/// The actor has stopped, because a message was invalid or this node ends.
+fn closed_here() -> SessionStep {
+    SessionStep::End("this node has closed the session".to_owned())
+}
+
+impl NodeSession {
+    async fn run(mut self, stream: Stream) {
+        let mut step = SessionStep::Use(stream);
+        let reason = loop {
+            self.update(|session| session.is_connected = matches!(step, SessionStep::Use(_)));
+            step = match step {
+                SessionStep::Use(stream) => {
+                    self.exchange(stream).await.unwrap_or_else(|error| SessionStep::Suspend(error.to_string()))
+                }
+                SessionStep::Suspend(reason) => self.suspend(&reason).await,
+                SessionStep::End(reason) => break reason,
+            };
+            if self.received.write_all(self.core.unread()).await.is_ok() {
+                self.core.on_read(self.core.unread().len());
+            }
+        };
+        self.update(|session| session.end_reason = Some(reason));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut OpenSession)) {
+        let mut table = self.shared.sessions.0.lock();
+        let is_current = table.core.number(self.other.id) == self.number;
+        if let Some(session) = table.open.get_mut(&self.other.id).filter(|_| is_current) {
+            change(session);
+        }
+    }
+
+    /// Sends and receives segments until the connection breaks or is replaced.
+    async fn exchange(&mut self, stream: Stream) -> io::Result<SessionStep> {
+        let Self { core, steps, written, received, .. } = self;
+        let (mut reading, mut writing) = stream.split();
+        let (mut incoming, mut outgoing, mut payload) = (BytesMut::new(), BytesMut::new(), vec![0; PAYLOAD_BYTES_MAX]);
+        let (mut has_received, mut is_sending, mut can_send) = (true, false, true);
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        core.on_new_path();
+        loop {
+            is_sending = is_sending || core.next_segment(&mut outgoing);
+            incoming.reserve(PAYLOAD_BYTES_MAX);
+            let room = core.room_bytes().min(payload.len());
+            tokio::select! {
+                read = reading.read_buf(&mut incoming) => {
+                    if read? == 0 {
+                        return Err(io::Error::other("its connection was closed"));
+                    }
+                    has_received = true;
+                    if let Err(error) = core.on_received(&mut incoming) {
+                        return Ok(SessionStep::End(error.to_string()));
+                    }
+                }
+                // After an error, the last messages of a node that has ended can still be read.
+                sent = send(&mut writing, &mut outgoing), if is_sending && can_send => {
+                    (is_sending, can_send) = (sent.is_err(), sent.is_ok());
+                }
+                read = written.read(&mut payload[..room]), if room > 0 => match read {
+                    Ok(count @ 1..) => _ = core.write(&payload[..count]),
+                    _ => return Ok(closed_here()),
+                },
+                passed = received.write(core.unread()), if !core.unread().is_empty() => match passed {
+                    Ok(count) => core.on_read(count),
+                    Err(_) => return Ok(closed_here()),
+                },
+                _ = ticks.tick() => {
+                    if core.on_tick(std::mem::take(&mut has_received)) == PathHealth::Silent {
+                        return Err(io::Error::other("its connection is silent"));
+                    }
+                }
+                step = steps.recv() => return Ok(step.unwrap_or_else(closed_here)),
+            }
+        }
+    }
+
+    /// Waits for the next connection.
+    async fn suspend(&mut self, reason: &str) -> SessionStep {
+        let Self { shared, other, number, steps, .. } = self;
+        let attempts = async {
+            let mut pause = PAUSE_MIN;
+            while !fence::has_ended(&other.address).await {
+                // Before the attempt: a node that is starting accepts connections and closes them.
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+                if shared.spec.id < other.id {
+                    match connect(shared, other, *number).await {
+                        Ok(stream) => return SessionStep::Use(stream),
+                        Err(error) => tracing::debug!(%error, "cannot resume the session with a node"),
+                    }
+                }
+            }
+            SessionStep::End("its process has ended".to_owned())
+        };
+        let limit = Duration::from_millis(SUSPENDED_MS_MAX);
+        let step = tokio::select! {
+            step = attempts => step,
+            step = steps.recv() => step.unwrap_or_else(closed_here),
+            () = sleep(limit) => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
+        };
+        if matches!(step, SessionStep::Use(_)) {
+            tracing::info!(node = %other.id, reason, "resumed the session with a node");
+        }
+        step
+    }
+}
+
+/// Cancelling this loses no bytes.
+async fn send(socket: &mut Writing, outgoing: &mut BytesMut) -> io::Result<()> {
+    socket.write_all_buf(outgoing).await?;
+    socket.flush().await
+}

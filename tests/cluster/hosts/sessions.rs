@@ -1,0 +1,113 @@
+//! Tests of network faults that are shorter than a node's lease, under load.
+//!
+//! The load allows no retry, restart or recomputation. So a lost message is an error, and a repeated one a wrong count.
+
+use std::{thread, time::Duration};
+
+use actinic::prelude::*;
+
+use super::{passed_over, Counter, CounterHandle, Hosts, Network};
+use crate::processes::PATIENCE;
+
+/// One megabyte.
+const NUMBERS: usize = 125_000;
+const CALLS: i64 = 50;
+
+#[remote(max_retries = 0)]
+fn increment(before: Tensor<i64>) -> Tensor<i64> {
+    Tensor::from_vec([NUMBERS], before.as_slice().iter().map(|number| number + 1).collect()).unwrap()
+}
+
+/// Calls an actor from a worker, and returns references that the worker owns.
+#[remote(max_retries = 0)]
+fn call_from_worker(counter: CounterHandle) -> Vec<ObjectRef<i64>> {
+    (0..CALLS).map(|_| counter.add(1)).collect()
+}
+
+/// The items come from tasks of another host.
+#[remote(max_retries = 0)]
+fn count_up(count: i64) -> impl Iterator<Item = i64> {
+    (0..count).map(|n| super::add.options().resource("host3", 1.0).max_retries(0).remote(n, 1).get().unwrap())
+}
+
+/// Runs chains, calls and a stream across all hosts, and checks their results.
+fn run_round(rt: &Runtime, round: i64, [direct, nested]: &[CounterHandle; 2]) {
+    let first = rt.put(Tensor::full([NUMBERS], round)).unwrap();
+    let link = |before, host| increment.options().resource(host, 1.0).remote(before);
+    let chain = ["host2", "host3", "host1", "host2"].into_iter().fold(first, link);
+    let calls: Vec<_> = (0..CALLS).map(|_| direct.add(1)).collect();
+    let borrowed = call_from_worker.options().resource("host2", 1.0).remote(nested.clone());
+    let items: Vec<i64> = count_up.remote(5).map(|item| rt.get_timeout(&item, PATIENCE).unwrap()).collect();
+    let counts: Vec<i64> = (round * CALLS + 1..=(round + 1) * CALLS).collect();
+    assert_eq!(items, [1, 2, 3, 4, 5]);
+    assert_eq!(rt.get_timeout(&calls, PATIENCE).unwrap(), counts);
+    assert_eq!(rt.get_timeout(rt.get_timeout(&borrowed, PATIENCE).unwrap(), PATIENCE).unwrap(), counts);
+    assert!(rt.get_timeout(&chain, PATIENCE).unwrap().as_slice().iter().all(|number| *number == round + 4));
+    assert!(rt.list_nodes().unwrap().iter().all(|node| node.is_alive()));
+}
+
+/// Runs rounds during each fault, and one after it.
+fn survives<F: Send>(test: &str, faults: Vec<F>, cause: impl Fn(&Network, F) -> Result<(), String> + Sync) {
+    let Some(hosts) = Hosts::start(test, 3, None) else { return };
+    hosts.drive(1, |rt| {
+        let counters = ["host2", "host3"].map(|host| Counter::options().resource(host, 1.0).remote());
+        let mut rounds = 0..;
+        let mut next_round = || run_round(rt, rounds.next().unwrap(), &counters);
+        next_round();
+        for fault in faults {
+            let caused = thread::scope(|scope| {
+                let fault = scope.spawn(|| cause(&hosts.network, fault));
+                while !fault.is_finished() {
+                    next_round();
+                }
+                fault.join().unwrap()
+            });
+            if let Err(why) = caused {
+                return passed_over(test, &why);
+            }
+            next_round();
+        }
+        println!("{test}: {} rounds were right", rounds.start);
+    });
+}
+
+/// The duration of a fault, or of the time between two.
+fn last_for(seconds: u64) {
+    thread::sleep(Duration::from_secs(seconds));
+}
+
+#[test]
+fn cuts_of_up_to_eight_seconds_lose_nothing() {
+    survives(
+        "cuts_of_up_to_eight_seconds_lose_nothing",
+        vec![(2, 1), (3, 3), (2, 7), (1, 8)],
+        |network, (host, seconds)| {
+            network.set_link(host, false);
+            last_for(seconds);
+            network.set_link(host, true);
+            // The nodes renew their leases before the next cut.
+            last_for(2);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn cuts_in_one_direction_lose_nothing() {
+    survives("cuts_in_one_direction_lose_nothing", vec![(2, true), (3, false)], |network, (host, is_outbound)| {
+        network.cut_one_way(host, is_outbound, || last_for(7))
+    });
+}
+
+#[test]
+fn reset_connections_lose_and_repeat_nothing() {
+    survives("reset_connections_lose_and_repeat_nothing", [1, 2, 3].repeat(10), Network::reset_connections);
+}
+
+#[test]
+fn lost_packets_and_resets_together_lose_nothing() {
+    survives("lost_packets_and_resets_together_lose_nothing", vec![None, Some(2)], |network, host| match host {
+        None => network.lose(5),
+        Some(host) => network.reset_connections(host),
+    });
+}
