@@ -97,7 +97,7 @@ step "the end of the cluster" on_cluster "$target/release/actinic" stop
 
 step "the demo" bounded 120 "$target/release/digits"
 
-# Its results go elsewhere, lest they replace those of a true run.
+# Its results go elsewhere, so that they do not replace those of a full run.
 short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" --quick); }
 step "every bench once, short" short_benches
 short_failover() { (cd "$results" && bounded 120 "$target/release/actinic-bench" --failover --quick); }

@@ -75,7 +75,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// Converts `raw` into the handle of the class.
     fn from_raw(raw: ActorHandle<Self::Actor>) -> Self;
 
-    /// A handle to the actor whose method or constructor runs on this thread. `None` elsewhere.
+    /// A handle to the actor that runs a method or its constructor on this thread. `None` elsewhere.
     ///
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::kill`].

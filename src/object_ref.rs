@@ -87,7 +87,7 @@ impl<T: Data> ObjectRef<T> {
         Self { cell: Some(cell) }
     }
 
-    /// A reference whose value is `error`.
+    /// A reference that is ready with `error`.
     #[must_use]
     pub fn failed(error: TaskError) -> Self {
         let id = ObjectId::of_return(without_task(), 0);
@@ -100,7 +100,7 @@ impl<T: Data> ObjectRef<T> {
         self.cell().id()
     }
 
-    /// Whether a value or an error is ready. For an object of another process whose reference was part of a value, the first check
+    /// Whether a value or an error is ready. For a reference that was part of a value from another process, the first check
     /// asks the owner, which takes a round trip.
     #[must_use]
     pub fn is_ready(&self) -> bool {

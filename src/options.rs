@@ -85,7 +85,7 @@ macro_rules! __task_options {
                 self.options.strategy = strategy_;
                 self
             }
-            /// Runs the task on a node whose label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
+            /// Runs the task on a node where the label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
             pub fn label_selector(mut self, key_: &str, text_: &str) -> Self {
                 self.options.labels = ::std::mem::take(&mut self.options.labels).with(key_, text_);
                 self
@@ -207,7 +207,7 @@ macro_rules! __actor_options {
                 self.creation.options.strategy = strategy_;
                 self
             }
-            /// Places the actor on a node whose label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
+            /// Places the actor on a node where the label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
             pub fn label_selector(mut self, key_: &str, text_: &str) -> Self {
                 self.creation.options.labels = ::std::mem::take(&mut self.creation.options.labels).with(key_, text_);
                 self

@@ -325,7 +325,7 @@ impl<K: Invoke> TaskCell<K> {
     fn close(&self, node: &Engine) {
         self.head.finish();
         if self.has_shared_args.load(Ordering::Relaxed) && !self.head.keeps_args() {
-            // They may contain references, whose objects would otherwise live as long as the result.
+            // They may contain references. Their objects would otherwise live as long as the result.
             self.drop_args();
         }
         if self.head.options.is_some() {

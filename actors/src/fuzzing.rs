@@ -65,7 +65,12 @@ pub fn decoders() -> Vec<Decoder> {
             samples: || vec![frames().concat(), frames().concat().repeat(40), vec![1, 0, 0, 0, 7, 9, 0]],
         },
         Decoder { name: "segments", decode: receive_segments, round: |_| {}, samples: segments },
-        Decoder { name: "byline", decode: |bytes| log_label(bytes).is_some(), round: round_byline, samples: bylines },
+        Decoder {
+            name: "log_label",
+            decode: |bytes| log_label(bytes).is_some(),
+            round: round_log_label,
+            samples: log_labels,
+        },
         Decoder {
             name: "spilled",
             decode: |bytes| spilled(bytes).is_some(),
@@ -199,17 +204,17 @@ fn frames() -> Vec<Vec<u8>> {
 }
 
 /// The non-empty frames, and whether the rest is the beginning of a valid frame.
-type Heard = (Vec<Vec<u8>>, Result<(), FrameError>);
+type ReadFrames = (Vec<Vec<u8>>, Result<(), FrameError>);
 
 /// Reads frames like a peer connection ([`crate::core_worker::poller`]), from input in these pieces.
-fn line(pieces: &[&[u8]]) -> Heard {
+fn line(pieces: &[&[u8]]) -> ReadFrames {
     let mut kept = Vec::new();
     let received = read_pieces(pieces.iter().copied(), |frame| kept.push(frame.to_vec()));
     (kept, received)
 }
 
 /// Reads frames with [`FrameReader`], which returns several at once. Frames that arrive together with an invalid one are lost.
-fn inbox(pieces: &[&[u8]]) -> Heard {
+fn inbox(pieces: &[&[u8]]) -> ReadFrames {
     struct Pieces<'a>(std::slice::Iter<'a, &'a [u8]>, &'a [u8]);
     impl AsyncRead for Pieces<'_> {
         fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
@@ -234,7 +239,7 @@ fn inbox(pieces: &[&[u8]]) -> Heard {
 }
 
 /// Takes frames from a complete buffer.
-fn cut(bytes: &[u8]) -> Heard {
+fn cut(bytes: &[u8]) -> ReadFrames {
     let (mut bytes, mut kept) = (BytesMut::from(bytes), Vec::new());
     loop {
         match take_frame(&mut bytes, FRAME_BYTES_MAX) {
@@ -273,12 +278,12 @@ fn log_label(bytes: &[u8]) -> Option<String> {
     name_in(&page)
 }
 
-fn round_byline(bytes: &[u8]) {
+fn round_log_label(bytes: &[u8]) {
     // Each invalid byte becomes a replacement character of three bytes.
     assert!(log_label(bytes).is_none_or(|name| !name.is_empty() && name.len() <= 3 * 256));
 }
 
-fn bylines() -> Vec<Vec<u8>> {
+fn log_labels() -> Vec<Vec<u8>> {
     let page = |length: u64, name: &[u8]| {
         [&2_u64.to_ne_bytes()[..], &1_u64.to_ne_bytes(), &length.to_ne_bytes(), name].concat()
     };

@@ -116,9 +116,9 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Waits until the other side closes the connection.
 fn is_closed(mut stream: TcpStream) {
-    let mut heard = [0; 1 << 10];
+    let mut received = [0; 1 << 10];
     loop {
-        match stream.read(&mut heard) {
+        match stream.read(&mut received) {
             Ok(0) => return,
             Ok(_) => {}
             Err(error) => {
@@ -276,9 +276,9 @@ fn a_client_of_another_version_receives_the_supported_one() {
     let victim = Victim::with_short_limits();
     let mut stream = victim.open();
     stream.write_all(&preamble(PROTOCOL_VERSION + 7)).unwrap();
-    let mut heard = [0; PREAMBLE_BYTES];
-    stream.read_exact(&mut heard).unwrap();
-    assert_eq!(heard, preamble(PROTOCOL_VERSION));
+    let mut received = [0; PREAMBLE_BYTES];
+    stream.read_exact(&mut received).unwrap();
+    assert_eq!(received, preamble(PROTOCOL_VERSION));
     is_closed(stream);
     victim.logs("speaks version");
     victim.serves();

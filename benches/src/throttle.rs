@@ -126,12 +126,12 @@ mod tests {
             stream.write_all(&(0..1_000_000_u32).map(|at| at as u8).collect::<Vec<u8>>()).expect("written");
         });
         let since = Instant::now();
-        let mut heard = Vec::new();
-        TcpStream::connect(link.address()).expect("called").read_to_end(&mut heard).expect("heard");
+        let mut received = Vec::new();
+        TcpStream::connect(link.address()).expect("called").read_to_end(&mut received).expect("received");
         let took = since.elapsed();
         server.join().expect("the server has ended");
-        assert_eq!(heard.len(), 1_000_000);
-        assert!(heard.iter().enumerate().all(|(at, byte)| *byte == at as u8));
+        assert_eq!(received.len(), 1_000_000);
+        assert!(received.iter().enumerate().all(|(at, byte)| *byte == at as u8));
         assert!(took >= Duration::from_millis(100), "1 MB at 10 MB/s took {took:?}");
     }
 }

@@ -252,6 +252,6 @@ mod on_disk {
         ]
     }
 
-    /// A record of the log whose content is `123456789`.
+    /// A record of the log with the content `123456789`.
     const RECORD: [u8; 16] = *b"\xa8\xcb\x5f\x86\x09\0\x01123456789";
 }

@@ -169,7 +169,7 @@ impl TaskId {
 }
 
 impl ActorId {
-    /// The actor whose constructor is `task`.
+    /// The actor that `task` constructs.
     #[must_use]
     pub fn of_creation(task: TaskId) -> Self {
         Self(derive(KIND_ACTOR, task.0, 0))

@@ -1,4 +1,4 @@
-//! One replica of a shard: a Raft member whose log feeds the shard's state machine.
+//! One replica of a shard: a Raft member. Its log feeds the shard's state machine.
 //!
 //! ```text
 //!             ReplicaCore                            DiskCore

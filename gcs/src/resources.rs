@@ -120,7 +120,7 @@ impl ResourceSet {
     /// Checks that all quantities are valid.
     ///
     /// # Errors
-    /// The first resource whose quantity is negative, infinite or NaN.
+    /// The first resource with a quantity that is negative, infinite or NaN.
     pub fn check(&self) -> Result<(), InvalidQuantity> {
         let fault = self.0.iter().find_map(|(name, quantity)| Some((name.clone(), quantity.fault()?)));
         fault.map_or(Ok(()), |(resource, fault)| Err(InvalidQuantity { resource, fault }))

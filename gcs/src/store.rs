@@ -42,7 +42,7 @@ pub trait Store {
     /// [`StoreError`] if the store cannot be read.
     fn get(&self, column: Column, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// The first `limit` rows whose keys start with `prefix` and are not less than `from`, ordered by key. An empty prefix means
+    /// The first `limit` rows with keys that start with `prefix` and are not less than `from`, ordered by key. An empty prefix means
     /// all keys, an empty `from` means the first one.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ pub trait View: Send {
     fn rows(&self, after: Option<&Cursor>, bytes_max: usize) -> Result<Vec<(Column, Bytes, Bytes)>, StoreError>;
 }
 
-/// Why an operation of a store failed. A shard whose store fails stops; its supervisor opens it again.
+/// Why an operation of a store failed. If its store fails, a shard stops; its supervisor opens it again.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StoreError {

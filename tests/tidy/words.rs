@@ -1,7 +1,4 @@
-//! Person words: software is named by its component, not by a pronoun for people. Tests, benches, examples and macros have
-//! none. Other folders have a number of known ones, which only gets smaller.
-
-use std::collections::BTreeMap;
+//! Person words: software is named by its component, not by a pronoun for people.
 
 use super::{collect, document, report, root, rust_files, says, File};
 
@@ -25,56 +22,22 @@ const WORDS: [&str; 16] = [
     concat!("every", "one"),
 ];
 
-/// Known occurrences by folder. Lower the number after a change to a folder. Areas that are not listed have none.
-const KNOWN: [(&str, usize); 7] = [
-    ("README.md", 1),
-    ("actors/src/placement", 1),
-    ("actors/src/runtime", 15),
-    ("actors/src/supervision", 2),
-    ("docs", 11),
-    ("gcs", 39),
-    ("src", 8),
-];
-
-/// The folder under which a file is counted. Tests inside of a crate have an area of their own.
-fn area(file: &File) -> String {
-    let path = &file.path;
-    let parts: Vec<&str> = path.split('/').collect();
-    match parts[..] {
-        _ if file.is_test() => "tests".to_owned(),
-        ["actors", "src", name, ..] => format!("actors/src/{}", name.trim_end_matches(".rs")),
-        [top, _, ..] => top.to_owned(),
-        _ => path.clone(),
-    }
-}
-
 #[test]
-fn person_words_for_software_do_not_spread() {
+fn no_text_has_person_words() {
     let mut files = rust_files();
     for folder in ["docs", "scripts", "benches"] {
         collect(&root().join(folder), &[".md", ".sh"], &mut files);
     }
-    files.push(File { path: "README.md".to_owned(), text: document("README.md") });
-    let mut counts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for path in ["README.md", "CHANGELOG.md", "Cargo.toml", "Makefile"] {
+        files.push(File { path: path.to_owned(), text: document(path) });
+    }
+    let mut faults = Vec::new();
     for file in &files {
         for (at, line) in file.text.lines().enumerate() {
-            let mut line = line.to_lowercase();
-            if file.is_test() {
-                line = line.replace('_', " ");
-            }
-            for word in WORDS.iter().filter(|word| says(&line, word)) {
-                counts.entry(area(file)).or_default().push(format!("{}:{}: {word}", file.path, at + 1));
-            }
+            let line = line.to_lowercase().replace('_', " ");
+            let found = WORDS.iter().filter(|word| says(&line, word));
+            faults.extend(found.map(|word| format!("{}:{}: {word}", file.path, at + 1)));
         }
     }
-    let known: BTreeMap<&str, usize> = KNOWN.into_iter().collect();
-    let mut faults = Vec::new();
-    for (area, found) in &counts {
-        let allowed = known.get(area.as_str()).copied().unwrap_or(0);
-        if found.len() > allowed {
-            faults.push(format!("{area}: {} person words, {allowed} are allowed; for instance:", found.len()));
-            faults.extend(found.iter().rev().take(5).map(|place| format!("  {place}")));
-        }
-    }
-    report("name the component instead of a person (one count for each line and word)", &faults);
+    report("name the component instead of a person", &faults);
 }

@@ -7,7 +7,7 @@
 //! | placement groups | `create`, `remove_group`, `retry` |
 //! | queries | `node`, `can_ever_fit`, `explain`, `group_nodes` |
 //!
-//! Invariants: each resource of a node is either free, leased, or reserved by a bundle. A lease whose node or bundle has ended
+//! Invariants: each resource of a node is either free, leased, or reserved by a bundle. A lease on an ended node or bundle
 //! returns nothing, even if another one has the same id now.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
 //! task. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread without an engine, or whose engine has ended, uses the most recently started engine of the process.
+//! A thread without a running engine uses the most recently started engine of the process.
 
 mod cpu;
 
@@ -106,7 +106,7 @@ impl ThreadState {
         }
     }
 
-    /// The caller id of a call whose parent is `parent`. Outside of tasks, each thread is a caller of its own.
+    /// The caller id of a call that `parent` makes. Outside of tasks, each thread is a caller of its own.
     #[must_use]
     pub fn caller(&self, parent: TaskId) -> TaskId {
         if parent == self.node.driver.id() {
@@ -133,7 +133,7 @@ static NEXT_CALLER: AtomicU64 = AtomicU64::new(u64::MAX);
 thread_local! {
     static THREAD: RefCell<Option<Rc<ThreadState>>> = const { RefCell::new(None) };
     static STACK: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
-    /// The engine whose I/O runtime this thread has entered.
+    /// This thread has entered the I/O runtime of this engine.
     static IO: Cell<u32> = const { Cell::new(0) };
 }
 

@@ -182,7 +182,7 @@ impl Engine {
         })
     }
 
-    /// Submits a task whose edges are set. It is queued once its arguments are ready.
+    /// Submits a task after its edges are set. It is queued once its arguments are ready.
     pub fn submit(self: &Arc<Self>, task: &Arc<dyn Task>, thread: &context::ThreadState) {
         self.register(task, thread);
         if self.is_down() {

@@ -1,4 +1,4 @@
-//! Bounds recursion whose depth depends on user data.
+//! Bounds recursion over user data of any depth.
 //!
 //! Dropping an object may drop the last reference to another one, and a failing task may fail the next one. Linked lists and chains
 //! of tasks can have millions of links. [`bounded`] nests such steps up to a small depth, and queues deeper ones for the outermost

@@ -103,7 +103,7 @@ impl SchedulerPort {
         self.events.push(SchedulerEvent::PermitsReturned(count));
     }
 
-    /// The error for a task whose demand can never be met. Checked before the task is queued.
+    /// The error for a task with an infeasible demand. Checked before the task is queued.
     #[must_use]
     pub fn refusal(&self, task: &str, options: &TaskOptions) -> Option<TaskError> {
         self.refusal_of(task, &options.resources(), &options.strategy, &options.labels)

@@ -151,7 +151,7 @@ pub(crate) fn not_run() -> TaskError {
     TaskErrorKind::NoRuntime { hint }.into()
 }
 
-/// The error of a task that had started, and whose result is unknown. `node` is its engine, if that still exists.
+/// The error of a task that had started, and has no known result. `node` is its engine, if that still exists.
 pub(crate) fn interrupted(head: &TaskHead, node: Option<&Engine>, reason: &str) -> TaskError {
     let (name, reason) = (head.name().to_owned(), reason.to_owned());
     match head.kind {

@@ -12,7 +12,7 @@
 //! supervisor has counted within a window, but not those of its whole life.
 //!
 //! The root counts the failures of each supervisor directly below it separately. A supervisor that exceeds the limit of the root
-//! ends, with all actors below it. So does one whose own limit is for its whole life, since a restart would not help. Other
+//! ends, with all actors below it. So does one with a limit for its whole life, since a restart would not help. Other
 //! children of the root are not affected.
 
 use std::{sync::Arc, time::Duration};

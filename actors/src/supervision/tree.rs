@@ -156,7 +156,7 @@ impl Tree {
         self.members.get_mut(&actor).expect("invariant: a supervisor's children are members")
     }
 
-    /// The supervisor whose restart round includes the child of `supervisor` with this start order.
+    /// The supervisor with a restart round that includes the child of `supervisor` with this start order.
     pub(super) fn covering(&self, supervisor: SupervisorId, order: u64) -> Option<SupervisorId> {
         let mut place = Some((supervisor, order));
         while let Some((supervisor, order)) = place {

@@ -90,13 +90,13 @@ fn stream(ctx: &mut Ctx) -> Outcome<f64> {
         there.write_all(&[1])?;
         there.flush()
     });
-    let (chunk, mut heard) = (vec![7; CHUNK_BYTES], [0]);
+    let (chunk, mut received) = (vec![7; CHUNK_BYTES], [0]);
     here.write_all(&chunk)?;
     here.flush()?;
     let bytes = rate(chunks * CHUNK_BYTES, || {
         (0..chunks).try_for_each(|_| here.write_all(&chunk))?;
         here.flush()?;
-        Ok(here.read_exact(&mut heard)?)
+        Ok(here.read_exact(&mut received)?)
     });
     receiver.join().map_err(|_| "the receiving thread panicked")??;
     bytes

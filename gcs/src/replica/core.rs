@@ -244,7 +244,7 @@ impl ReplicaCore {
         effects: &mut Vec<ReplicaEffect>,
     ) {
         if self.leads() && from.is_none() {
-            // The job must precede any later write, whose changes the client would miss otherwise.
+            // The job must precede any later write. Otherwise the client would miss its changes.
             effects.push(ReplicaEffect::Disk(DiskJob::Subscribe { client, subscription, filter, from }));
         } else if self.leads() {
             self.reads.ask(PendingRead::Subscribe { client, subscription, filter, from });

@@ -159,7 +159,7 @@ impl Storage for LogCache {
 
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
         let at_least = request_index.max(self.truncated.0);
-        // A replica refuses a snapshot in whose membership it is missing.
+        // A replica refuses a snapshot that does not list it as a member.
         let knows = |members: &ConfState| members.voters.contains(&to) || members.learners.contains(&to);
         let fits = |snapshot: &Snapshot| {
             snapshot.get_metadata().index >= at_least && knows(snapshot.get_metadata().get_conf_state())

@@ -31,7 +31,7 @@ use crate::{
 /// The size of a shard's memory of requests and changes. All replicas of a shard must have the same limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardLimits {
-    /// The number of clients whose requests are remembered: those that wrote last. A retry of any other client is applied again.
+    /// The number of clients with remembered requests: those that wrote last. A retry of any other client is applied again.
     pub clients_max: usize,
     /// The number of requests that are remembered for each client. A client must not send more requests than this after one without
     /// an answer.
@@ -231,7 +231,7 @@ impl<S: Store> ShardCore<S> {
         self.subscriptions.remove_client(client);
     }
 
-    /// Time has passed. Emits [`Effect::LeaseExpired`] for each node whose lease has expired.
+    /// Time has passed. Emits [`Effect::LeaseExpired`] for each node with an expired lease.
     ///
     /// # Errors
     /// As [`ShardCore::on_request`].

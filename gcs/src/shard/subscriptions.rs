@@ -24,7 +24,7 @@ pub struct Filter {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
     All,
-    /// Rows whose keys start with this prefix.
+    /// Rows with keys that start with this prefix.
     Prefix(Bytes),
     /// The row with this key.
     Key(Bytes),
@@ -69,7 +69,7 @@ impl Filter {
         Self { table: Table::Objects, scope: Scope::Prefix(keys::wide(task.0)) }
     }
 
-    /// A user's values whose keys start with `prefix`.
+    /// A user's values with keys that start with `prefix`.
     #[must_use]
     pub fn values(namespace: &str, prefix: &[u8]) -> Self {
         Self { table: Table::KeyValue, scope: Scope::Prefix(keys::scoped(namespace, prefix)) }
@@ -107,15 +107,15 @@ impl Subscriptions {
 
     fn of_client(&self, client: ClientId) -> impl Iterator<Item = Subscriber> + '_ {
         let range = (client, SubscriptionId(0))..=(client, SubscriptionId(u64::MAX));
-        self.all.range(range).map(|(who, _)| *who)
+        self.all.range(range).map(|(subscriber, _)| *subscriber)
     }
 
     /// Adds a subscription. It replaces one with the same number.
-    pub(super) fn insert(&mut self, who: Subscriber, filter: Filter) {
-        self.remove(who);
+    pub(super) fn insert(&mut self, subscriber: Subscriber, filter: Filter) {
+        self.remove(subscriber);
         let prefix = match &filter.scope {
             Scope::Key(key) => {
-                self.by_key.entry((filter.table, key.clone())).or_default().insert(who);
+                self.by_key.entry((filter.table, key.clone())).or_default().insert(subscriber);
                 None
             }
             Scope::All => Some(Bytes::new()),
@@ -127,26 +127,26 @@ impl Subscriptions {
             if subscribers.is_empty() {
                 *self.prefix_lens.entry((filter.table, len)).or_default() += 1;
             }
-            subscribers.insert(who);
+            subscribers.insert(subscriber);
         }
-        self.all.insert(who, filter);
+        self.all.insert(subscriber, filter);
     }
 
     /// Removes a subscription, if it exists.
-    pub(super) fn remove(&mut self, who: Subscriber) {
-        let Some(Filter { table, scope }) = self.all.remove(&who) else { return };
+    pub(super) fn remove(&mut self, subscriber: Subscriber) {
+        let Some(Filter { table, scope }) = self.all.remove(&subscriber) else { return };
         match scope {
             Scope::Key(key) => {
-                remove_from(&mut self.by_key, &(table, key), who);
+                remove_from(&mut self.by_key, &(table, key), subscriber);
             }
-            Scope::All => self.remove_prefix(table, Bytes::new(), who),
-            Scope::Prefix(prefix) => self.remove_prefix(table, prefix, who),
+            Scope::All => self.remove_prefix(table, Bytes::new(), subscriber),
+            Scope::Prefix(prefix) => self.remove_prefix(table, prefix, subscriber),
         }
     }
 
-    fn remove_prefix(&mut self, table: Table, prefix: Bytes, who: Subscriber) {
+    fn remove_prefix(&mut self, table: Table, prefix: Bytes, subscriber: Subscriber) {
         let len = prefix.len();
-        if remove_from(&mut self.by_prefix, &(table, prefix), who) {
+        if remove_from(&mut self.by_prefix, &(table, prefix), subscriber) {
             let count = self.prefix_lens.entry((table, len)).or_default();
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -158,7 +158,7 @@ impl Subscriptions {
     /// Removes all subscriptions of a client.
     pub(super) fn remove_client(&mut self, client: ClientId) {
         let gone: Vec<_> = self.of_client(client).collect();
-        gone.into_iter().for_each(|who| self.remove(who));
+        gone.into_iter().for_each(|subscriber| self.remove(subscriber));
     }
 
     /// The subscribers to a change, each subscription once, in order.
@@ -181,10 +181,10 @@ impl Subscriptions {
     }
 }
 
-/// Removes `who` from the entry of `key`. Returns whether the entry is now empty.
-fn remove_from(index: &mut Index, key: &(Table, Bytes), who: Subscriber) -> bool {
+/// Removes `subscriber` from the entry of `key`. Returns whether the entry is now empty.
+fn remove_from(index: &mut Index, key: &(Table, Bytes), subscriber: Subscriber) -> bool {
     let Some(subscribers) = index.get_mut(key) else { return false };
-    subscribers.remove(&who);
+    subscribers.remove(&subscriber);
     let empty = subscribers.is_empty();
     if empty {
         index.remove(key);

@@ -11,7 +11,7 @@
 /// | [`Memory`](Self::Memory) | the newest batches may be lost | some seconds may be lost | nothing |
 ///
 /// Only `Fsync` keeps acknowledged writes. This also holds for a shard with several replicas: a replica that loses its vote or its
-/// log violates the assumptions of Raft. `Buffered` and `Memory` are for clusters whose data can be lost.
+/// log violates the assumptions of Raft. `Buffered` and `Memory` are for clusters that can afford to lose their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Durability {

@@ -46,7 +46,7 @@ use failure::{failure, is_stall, refusal};
 use families::{drop_if_used, shared_columns, Families};
 pub(crate) use {families::Generation, wal::damage};
 
-/// RocksDB whose column families are created and dropped by their owner alone.
+/// RocksDB in the mode in which only its owner creates and drops column families.
 type Db = DBWithThreadMode<SingleThreaded>;
 
 /// The key of the current generation of the shared columns, in the default family.
@@ -123,7 +123,7 @@ impl RocksStore {
     }
 
     /// Removes deleted and replaced rows from the disk, and returns when that is done, which takes long for a large store. RocksDB
-    /// does this by itself over time; the method is for tests, and for operators who need space.
+    /// does this by itself over time; the method is for tests, and to free space at once.
     ///
     /// # Errors
     /// [`StoreError`] if the device failed or is full.

@@ -176,7 +176,7 @@ fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError>
     Ok(info)
 }
 
-/// Records the death of an actor whose managing node is dead. Returns whether this is the case.
+/// Records the death of an actor if its managing node is dead. Returns whether this is the case.
 fn bury_if_lost(now: Millis, actor: ActorId, txn: &mut Txn<'_>) -> Result<bool, ApplyError> {
     let Some(mut info) = find(actor, txn)? else { return Ok(true) };
     if !is_lost(&info, txn)? {

@@ -132,12 +132,12 @@ fn exchange(address: SocketAddr, words: &[u8]) -> (TcpStream, Vec<u8>) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.write_all(words).unwrap();
-    let mut heard = vec![0; PREAMBLE_BYTES + 4];
-    let read = stream.read_exact(&mut heard);
+    let mut received = vec![0; PREAMBLE_BYTES + 4];
+    let read = stream.read_exact(&mut received);
     if read.is_err() {
         return (stream, Vec::new());
     }
-    let length = u32::from_le_bytes(heard[PREAMBLE_BYTES..].try_into().unwrap()) as usize;
+    let length = u32::from_le_bytes(received[PREAMBLE_BYTES..].try_into().unwrap()) as usize;
     let mut body = vec![0; length];
     stream.read_exact(&mut body).unwrap();
     (stream, body)

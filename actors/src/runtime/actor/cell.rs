@@ -243,7 +243,7 @@ pub struct ActorCell<A> {
     rules: MethodRules,
     node: Arc<Engine>,
     inner: Mutex<Inner<A>>,
-    /// Separate from the mailbox, whose lock is busy.
+    /// Separate from the mailbox, which has a contended lock.
     running: RunningCalls,
     signals: TurnSignals,
     state: StateLock<A>,

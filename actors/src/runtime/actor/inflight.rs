@@ -55,7 +55,7 @@ pub struct Inflight {
 }
 
 impl Inflight {
-    /// Wraps `future`, whose task is in `frame` and has been claimed. For a method, `of_actor` is the CPU of its actor.
+    /// Wraps `future`. Its task is in `frame` and has been claimed. For a method, `of_actor` is the CPU of its actor.
     ///
     /// # Panics
     /// If `frame` has no task.

@@ -65,7 +65,7 @@ impl Access {
 pub enum Start<C> {
     /// Run the constructor.
     Create,
-    /// Drop a state whose life is over.
+    /// Drop the state of an ended incarnation.
     Discard,
     /// Run a call of this group. A reader that finds no other running call has exclusive access.
     Call(C, Access, usize),
@@ -344,7 +344,7 @@ impl<C> MailboxCore<C> {
         ended
     }
 
-    /// Removes the oldest call whose arguments are ready. If there is none, the oldest of all.
+    /// Removes the oldest call with ready arguments. If there is none, the oldest of all.
     fn take_oldest(&mut self) -> Option<C> {
         let oldest = |group: &&mut ConcurrencyGroup<C>| group.queue.front().map_or(u64::MAX, |queued| queued.sequence);
         let queued = self.groups.iter_mut().min_by_key(oldest).and_then(|group| group.queue.pop_front());
@@ -371,7 +371,7 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
-    /// Queues the calls of `caller` whose arguments are ready, up to the first whose arguments are not.
+    /// Queues the calls of `caller`, up to the first one that waits for an argument.
     fn release(&mut self, caller: TaskId) {
         let Some(calls) = self.stalled.get_mut(&caller) else { return };
         while calls.front().is_some_and(|call| call.ready) {

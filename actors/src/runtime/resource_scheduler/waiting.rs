@@ -51,7 +51,7 @@ impl<T> Waiting<T> {
         }
     }
 
-    /// The demand of the class whose oldest task has this ticket.
+    /// The demand of the class in which the oldest task has this ticket.
     pub(super) fn demand(&self, ticket: u64) -> Option<&ResourceSet> {
         self.least[0].get(&ticket)
     }
@@ -99,7 +99,7 @@ impl<T> Waiting<T> {
         removed
     }
 
-    /// The oldest task with a ticket from `from` on whose demand for each resource is within `free`. Without `free`, the oldest of
+    /// The oldest task with a ticket from `from` on and a demand that fits into `free`. Without `free`, the oldest of
     /// all.
     pub(super) fn first_within(&self, from: u64, free: Option<&ResourceSet>) -> Option<u64> {
         self.search(LEVELS - 1, 0..=u64::MAX, from, free)

@@ -14,7 +14,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// A clock for a log whose latest entry has this time.
+    /// A clock for a log with this time in its latest entry.
     pub(super) fn after(latest: Millis) -> Self {
         Self { now: Millis(0), floor: latest }
     }

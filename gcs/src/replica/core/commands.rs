@@ -73,7 +73,7 @@ impl ReplicaCore {
         self.raw.propose_conf_change(context, raft_change).map_err(|_| MembershipError::UnderWay)
     }
 
-    /// Transfers the leadership to `to`, or to the replica whose log is most complete. Called before a shutdown, to avoid an
+    /// Transfers the leadership to `to`, or to the replica with the most complete log. Called before a shutdown, to avoid an
     /// election timeout. Does nothing if this replica does not lead or has no peers.
     pub fn transfer_leadership(&mut self, to: Option<ReplicaId>) {
         if !self.leadership.leads() {

@@ -39,7 +39,7 @@ pub(super) struct Elections {
     drawn_for: (u64, StateRole),
     /// Ticks until this replica stands. Replicas of lower ids stand before it.
     stands_in: Option<usize>,
-    /// Replicas that cannot win: the last leader, and those whose log lags behind this one's.
+    /// Replicas that cannot win: the last leader, and those with a log that lags behind this one's.
     out: BTreeSet<u64>,
     /// Requests of candidates that arrived during the leader's lease: the newest of each, and the ticks that it is still kept.
     early: BTreeMap<u64, (usize, Message)>,

@@ -100,7 +100,7 @@ impl Reads {
         }
     }
 
-    /// Starts a round for all reads whose writes are in an entry. Returns its number.
+    /// Starts a round for all reads that have their earlier writes in an entry. Returns its number.
     pub(super) fn begin_round(&mut self) -> Option<u64> {
         let proposed = self.written.proposed;
         if self.confirming.len() >= ROUNDS_MAX || !self.waiting.iter().any(|(after, _)| *after <= proposed) {

@@ -212,7 +212,7 @@ impl ReplicaCore {
         self.release(effects);
     }
 
-    /// Sends the messages whose entries and votes have become durable, in order.
+    /// Sends messages once their entries and votes are durable, in order.
     fn release(&mut self, effects: &mut Vec<ReplicaEffect>) {
         let mut last = None;
         while self.pending.front().is_some_and(|pending| pending.persisted) {

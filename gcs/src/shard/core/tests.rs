@@ -169,7 +169,7 @@ fn a_reply_waits_until_its_contents_are_durable() {
 
 #[test]
 fn subscribers_receive_changes_of_their_rows_only() {
-    for (filter, heard) in [
+    for (filter, received) in [
         (Filter::table(Table::KeyValue), vec![1, 2, 3]),
         (Filter::values("a", b"x/"), vec![1, 2]),
         (Filter::key(Table::KeyValue, keys::scoped("a", b"x/2")), vec![2]),
@@ -179,7 +179,7 @@ fn subscribers_receive_changes_of_their_rows_only() {
         assert!(matches!(bench.subscribe(filter, None)[..], [Effect::Subscribed { sequence: 0, .. }]));
         let writes = [put("x/1", "1"), put("x/2", "2"), put("y", "3")];
         let effects: Vec<_> = writes.into_iter().flat_map(|write| bench.write(write)).collect();
-        assert_eq!(changes(&effects).into_iter().map(|(sequence, ..)| sequence).collect::<Vec<_>>(), heard);
+        assert_eq!(changes(&effects).into_iter().map(|(sequence, ..)| sequence).collect::<Vec<_>>(), received);
     }
 }
 

@@ -3,7 +3,7 @@
 //! Rebuildable batches and the stage do not use RocksDB's write-ahead log. Two mechanisms ensure that a crash never loses only a
 //! part of a batch:
 //! - All families are written to tables together (`atomic_flush`).
-//! - RocksDB installs a table only after all earlier logs are on the device. When it replays a log, it skips families whose tables
+//! - RocksDB installs a table only after all earlier logs are on the device. When it replays a log, it skips families with tables that
 //!   are newer.
 //!
 //! The column of the replica's log is excluded: its rows are in RocksDB's log, and most are deleted before that log is truncated,

@@ -175,7 +175,7 @@ fn a_placement_group_is_created_placed_and_removed() {
 fn a_subscriber_receives_changes_in_order_and_cannot_block() {
     let running = start();
     let node = running.node().clone();
-    let (notify, heard) = mpsc::channel();
+    let (notify, received) = mpsc::channel();
     let inner = Arc::downgrade(&node);
     let subscription = node.gcs.subscribe(Filter::table(Table::Actors), move |change| {
         let Ok(Some(Update::Actor(info))) = change.update() else { panic!("no actor") };
@@ -189,26 +189,26 @@ fn a_subscriber_receives_changes_in_order_and_cannot_block() {
     // Steps that are written together are reported as one.
     let mut last = None;
     while last != Some(ActorState::Dead) {
-        let (state, asked) = heard.recv_timeout(PATIENCE).unwrap();
+        let (state, asked) = received.recv_timeout(PATIENCE).unwrap();
         assert_eq!(asked, Err(GcsError::Callback));
         assert!(last < Some(state) && states.contains(&state));
         last = Some(state);
     }
     node.gcs.unsubscribe(subscription);
-    assert!(heard.recv_timeout(PATIENCE).is_err(), "the callback is dropped");
+    assert!(received.recv_timeout(PATIENCE).is_err(), "the callback is dropped");
 }
 
 #[test]
 fn a_callback_that_panics_ends_its_subscription_only() {
     let running = start();
     let gcs = &running.node().gcs;
-    let (notify, heard) = mpsc::channel();
+    let (notify, received) = mpsc::channel();
     gcs.subscribe(Filter::values("a", b""), |_| panic!("a callback's own fault"));
     gcs.subscribe(Filter::values("a", b""), move |change| notify.send(change.sequence).unwrap());
     gcs.kv_put("a", "1", "", true).unwrap();
     gcs.kv_put("a", "2", "", true).unwrap();
-    let first = heard.recv_timeout(PATIENCE).unwrap();
-    assert_eq!(heard.recv_timeout(PATIENCE), Ok(first + 1));
+    let first = received.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(received.recv_timeout(PATIENCE), Ok(first + 1));
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn impostor(answer: impl Fn(TcpStream) + Send + 'static) -> (String, thread::Joi
 fn a_listener_without_the_token_is_rejected_and_never_receives_it() {
     let verdicts = [HandshakeReply::Accepted { addresses: Vec::new() }, HandshakeReply::Refused(Refusal::Shard(0))];
     for verdict in verdicts {
-        let (heard, handler) = std::sync::mpsc::channel();
+        let (received, handler) = std::sync::mpsc::channel();
         let (address, listener) = impostor(move |mut stream| {
             stream.set_read_timeout(Some(PATIENCE)).unwrap();
             let mut read_frame = |before: usize| {
@@ -86,7 +86,7 @@ fn a_listener_without_the_token_is_rejected_and_never_receives_it() {
                 let bytes = u32::from_le_bytes(length[before..].try_into().unwrap()) as usize;
                 let mut body = vec![0; bytes];
                 stream.read_exact(&mut body).unwrap();
-                heard.send(body).unwrap();
+                received.send(body).unwrap();
                 stream.try_clone().unwrap()
             };
             let words = first_words(PROTOCOL_VERSION, &HandshakeReply::Challenge([7; 32])).unwrap();

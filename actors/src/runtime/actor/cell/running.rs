@@ -46,7 +46,7 @@ impl RunningCalls {
         self.shared.lock().iter().find(|(_, call)| call.access == access).map(|(id, _)| *id)
     }
 
-    /// The calls before whose end no other call starts.
+    /// The calls that must end before another one starts.
     pub(super) fn alone(&self) -> Vec<TaskId> {
         let shared = self.shared.lock();
         let is_alone = |call: &SharedCall| !matches!(call.access, Access::Serial | Access::Shared);
