@@ -7,6 +7,7 @@ pub(crate) mod core;
 use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::Millis;
+use futures::future::join_all;
 use tokio::{net::TcpStream, time::timeout};
 
 use self::core::{judge, resumed, LeaseHealth, AWAY_MS_MAX, FENCE_MS};
@@ -21,7 +22,7 @@ const CALL_MAX: Duration = Duration::from_millis(300);
 pub(super) async fn keep(shared: Arc<NodeShared>) {
     let (mut waits, mut last_pause) = (false, Millis(0));
     loop {
-        // Only the sleep is measured: the calls of `unknown_of` can take seconds without a pause of the process.
+        // Only the sleep is measured: the calls of `unknown_of` take time without a pause of the process.
         let due = shared.now().after(LOOK.as_millis() as u64);
         tokio::time::sleep(LOOK).await;
         let renewed = shared.lifecycle.renewed();
@@ -54,17 +55,14 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
 /// By shard: the number of voting replicas, and how many of them are on nodes in an unknown state.
 async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
     let cluster_view = shared.cluster_view();
-    let mut shards = Vec::new();
-    for voters in &cluster_view.row.voters {
-        let mut unknown = 0;
-        for (replica, address) in voters {
-            let connected = *replica == replica_of(shared.spec.id)
-                || shared.sessions.connected().into_iter().any(|node| replica_of(node) == *replica);
-            unknown += usize::from(!connected && !has_ended(address).await);
-        }
-        shards.push((voters.len(), unknown));
-    }
-    shards
+    let connected: Vec<_> = shared.sessions.connected().into_iter().chain([shared.spec.id]).map(replica_of).collect();
+    // All at once: the node must end before its lease does.
+    let shards = cluster_view.row.voters.iter().map(|voters| async {
+        let others = voters.iter().filter(|(replica, _)| !connected.contains(replica));
+        let have_ended = join_all(others.map(|(_, address)| has_ended(address))).await;
+        (voters.len(), have_ended.into_iter().filter(|has_ended| !has_ended).count())
+    });
+    join_all(shards).await
 }
 
 /// Whether the machine at an address refuses the connection, so that no process listens there.
