@@ -7,6 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+/// A timer runs its steps in this number of ticks. Without a limit, it could submit tasks faster than a slow machine runs them.
+pub(crate) const TICKS_MAX: u32 = 50;
+
 /// The number of a variable.
 pub(crate) type Var = u32;
 

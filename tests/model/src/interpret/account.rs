@@ -167,8 +167,11 @@ pub(super) fn attend(account: &AccountHandle, step: &Step) {
         Step::Timer { ms, repeats, steps, .. } => {
             let steps = steps.clone();
             let every = Duration::from_millis(*ms);
+            let ticks = std::sync::atomic::AtomicU32::new(0);
             account.raw().timer(every, *repeats, move |_| {
-                let _ = run(&steps, &mut Env::new());
+                if ticks.fetch_add(1, Ordering::Relaxed) < crate::program::TICKS_MAX {
+                    let _ = run(&steps, &mut Env::new());
+                }
                 true
             });
         }

@@ -71,7 +71,11 @@ impl Printer {
             }
             Step::Timer { of, ms, repeats, steps } => {
                 let code = self.code(steps);
-                format!("v{of}.raw().timer(Duration::from_millis({ms}), {repeats}, |_| {{\n{code}    true\n}});")
+                let most = crate::program::TICKS_MAX;
+                format!(
+                    "let ticks = AtomicU32::new(0);\nv{of}.raw().timer(Duration::from_millis({ms}), {repeats}, move |_| {{\n    \
+                     if ticks.fetch_add(1, Ordering::Relaxed) >= {most} {{ return true }}\n{code}    true\n}});"
+                )
             }
             Step::OnDeath { of, steps } => format!("v{of}.raw().on_death(|_| {{\n{}}});", self.code(steps)),
             Step::Kill { of } => format!("v{of}.raw().kill();"),
