@@ -171,7 +171,13 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
         match refused {
             // A cancelled task must not leave others behind.
             None if context::is_cancelled() => task.fail(task.head().cancelled_error()),
-            None => thread.node.submit(&task, thread),
+            None => {
+                thread.node.submit(&task, thread);
+                // A cancellation may have listed the children just before this one was added.
+                if context::is_cancelled() {
+                    actinic_actors::runtime::cancel::cancel(&task);
+                }
+            }
             Some(error) => task.fail(error),
         }
         refs
@@ -183,7 +189,8 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
 fn runs_here(error: &TaskError) -> TaskError {
     match error.kind().clone() {
         TaskErrorKind::Infeasible { task, demand, reason } => {
-            let reason = format!("{reason}; a task that returns a stream runs in the process that submits it");
+            let reason =
+                format!("a task that returns a stream runs in the process that submits it, and there {reason}");
             TaskErrorKind::Infeasible { task, demand, reason }.into()
         }
         _ => error.clone(),

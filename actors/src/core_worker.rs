@@ -118,6 +118,7 @@ use crate::{
         cluster_port::{ClusterPort, ConnectionPoller},
         engine::Engine,
         references::BorrowedRef,
+        shutdown,
         slot::Latch,
         task::{Task, TaskHead, TaskKind, TaskState},
         threads::leader::PollerState,
@@ -194,8 +195,8 @@ impl ClusterPort for CoreWorker {
         Self::attach(&self, engine);
     }
 
-    fn part(&self) {
-        Self::part(self);
+    fn finish_job(&self, until: Instant) {
+        Self::finish_job(self, until);
     }
 
     fn submit(self: Arc<Self>, task: Arc<dyn Task>) {
@@ -567,9 +568,14 @@ impl CoreWorker {
 
     // --- shutdown ----------------------------------------------------------------------------------------------------
 
-    /// Called before a driver exits: waits until the output of its workers is printed.
-    pub fn part(&self) {
+    /// Called before a driver exits: waits until its actors have dropped their states, but not after `until`. Then waits until the
+    /// output of its workers is printed.
+    fn finish_job(&self, until: Instant) {
         if self.is_driver {
+            // Watchers get the error of a shutdown, as in an embedded runtime.
+            self.actors.drop_watches();
+            self.actors.end_owned("the runtime was shut down");
+            shutdown::wait_until(Some(until), || self.is_gone() || !self.actors.owns_any());
             self.log_output.finish(&self.link);
         }
     }

@@ -240,6 +240,8 @@ pub enum WorkerToNode {
     Blocked(LeaseId),
     /// Tasks under this lease run again.
     Unblocked(LeaseId),
+    /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
+    Expendable(LeaseId),
     /// A message for a process without a direct connection.
     Relay {
         to: ProcessId,
@@ -292,6 +294,8 @@ pub enum NodeToWorker {
     },
     /// The node needs the lease back. Tasks that were already sent to its worker may finish.
     Recall(LeaseId),
+    /// To the worker of a lease: its placement group was removed, so its tasks must end.
+    Revoked(LeaseId),
     /// A node lacks resources for a class for which it has granted the owner no lease yet, while the owner holds other leases
     /// there.
     ResourceShortage {

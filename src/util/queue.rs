@@ -214,6 +214,9 @@ impl<T: Data> Drop for Operation<'_, T> {
 ///
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
 ///
+/// On a cluster, the process that has put an item over 100 KiB owns it, and the item is lost with that process. A blocking `get` in a
+/// killed actor continues, and takes an item; use `get_async` in actors that may be killed.
+///
 /// ```
 /// use actinic::{prelude::*, util::Queue};
 ///

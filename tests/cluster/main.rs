@@ -39,6 +39,7 @@ mod losses;
 mod mailboxes;
 mod objects;
 mod output;
+mod parity;
 #[path = "../support/processes.rs"]
 mod processes;
 mod references;

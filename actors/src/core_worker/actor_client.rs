@@ -24,7 +24,7 @@ use std::{
 
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::{Mutex, MutexGuard};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::{
     core::{effect_queue::EffectQueue, ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
@@ -123,6 +123,8 @@ struct RemoteActors {
     watched: FxHashMap<ActorId, (NodeId, Vec<OnDeath>)>,
     /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
     ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
+    /// The actors that end with this process, until they are reported dead.
+    owned: FxHashSet<ActorId>,
 }
 
 /// Number of ended actors that are remembered.
@@ -198,6 +200,7 @@ impl ActorClient {
 
     /// The actor is dead. Returns the callbacks.
     pub(super) fn on_dead(&self, actor: ActorId) -> Vec<OnDeath> {
+        self.state.lock().owned.remove(&actor);
         self.state.lock().watched.remove(&actor).map(|(_, on_death)| on_death).unwrap_or_default()
     }
 
@@ -205,6 +208,24 @@ impl ActorClient {
     pub(super) fn drop_watches(&self) {
         let watched = std::mem::take(&mut self.state.lock().watched);
         watched.into_values().flat_map(|(_, on_death)| on_death).for_each(panics::contain_drop);
+    }
+
+    pub(super) fn on_owned(&self, actor: ActorId) {
+        self.state.lock().owned.insert(actor);
+    }
+
+    pub(super) fn owns_any(&self) -> bool {
+        !self.state.lock().owned.is_empty()
+    }
+
+    /// Ends the actors of this process after their calls. Those without a handle are ending already.
+    pub(super) fn end_owned(&self, reason: &str) {
+        for actor in self.all() {
+            let is_owned = self.state.lock().owned.contains(&actor.id());
+            if is_owned {
+                actor.tell_actor_manager_to_end(reason, true);
+            }
+        }
     }
 
     /// The actors with a handle in this process.

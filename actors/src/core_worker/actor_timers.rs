@@ -158,7 +158,7 @@ impl CoreWorker {
         let timed = self.actors.timers.find_or_insert(actor, self);
         let tick = if when.1 { skipping(actor.id(), tick) } else { tick };
         let weak: Weak<dyn Timed> = Arc::downgrade(&timed) as Weak<dyn Timed>;
-        let start = |thread: &ThreadState| timed.timers.start(&thread.node, weak, when, tick, false);
+        let start = |thread: &ThreadState| timed.timers.start(&thread.node, weak, when, tick);
         let handle = context::with_thread(start).unwrap_or_else(|_| TimerHandle::ended());
         if actor.is_ended() {
             // Checked after the insertion, since the actor's death ends only the timers that it finds.

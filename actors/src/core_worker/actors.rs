@@ -125,6 +125,9 @@ impl CoreWorker {
         };
         let actor = RemoteActor::new(wire, (object, owner), group, self);
         self.actors.insert(&actor);
+        if owner == self.me() {
+            self.actors.on_owned(actor.id());
+        }
         if new.options.restarts.max == Some(0) {
             actor.set_built_once();
         }

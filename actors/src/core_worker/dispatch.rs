@@ -132,6 +132,16 @@ impl CoreWorker {
         self.carry_out(self.submitter.on_recalled(lease));
     }
 
+    /// The tasks of a lease must end. Objects of earlier tasks must not be lost with this worker.
+    fn revoked(&self, lease: LeaseId) {
+        let tasks = self.receiver.tasks_under(lease);
+        if self.is_owner() {
+            tasks.iter().for_each(|task| _ = cancel::cancel(task));
+        } else if !tasks.is_empty() {
+            self.to_node(&WorkerToNode::Expendable(lease));
+        }
+    }
+
     /// The status of an actor has changed. If its host has ended, the status waits until the last answers of the host are read.
     pub(super) fn on_actor_status(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
         let host = match self.actors.find(actor).map(|known| known.place()) {
@@ -348,6 +358,7 @@ impl FrameHandler for NodeHandler {
                         core.recalled(lease);
                     }
                 }
+                NodeToWorker::Revoked(lease) => core.run_user_code(move |core| core.revoked(lease)),
                 NodeToWorker::ResourceShortage { class, node, lacking } => {
                     core.carry_out(core.submitter.on_resource_shortage(class, node, lacking));
                 }

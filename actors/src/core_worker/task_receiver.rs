@@ -143,6 +143,12 @@ impl TaskReceiver {
         self.take(is_its_task).into_iter().map(|(_, task)| task).collect()
     }
 
+    pub(super) fn tasks_under(&self, lease: LeaseId) -> Vec<Arc<dyn Task>> {
+        let inbound = self.inbound.lock();
+        let executions = inbound.tasks.values().flatten().filter(|execution| execution.to == ReplyTo::Task(lease));
+        executions.filter_map(|execution| execution.task.upgrade()).collect()
+    }
+
     fn take(&self, is_taken: impl Fn(&Execution) -> bool) -> Vec<(ProcessId, Arc<dyn Task>)> {
         let mut inbound = self.inbound.lock();
         let InboundTasks { tasks, taken, .. } = &mut *inbound;

@@ -44,6 +44,8 @@ pub enum LocalSchedulerEvent {
     Blocked(LeaseId),
     /// The worker of a lease continues.
     Unblocked(LeaseId),
+    /// The worker of a revoked lease can be ended.
+    Expendable(LeaseId),
     /// Input objects arrived from another node: bytes and microseconds.
     Transfer(u64, u64),
     /// The worker pool has a worker for a lease.
@@ -113,6 +115,9 @@ impl LocalScheduler {
                     let endpoints = self.shared.endpoints_of(worker, owner);
                     let granted = NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent };
                     self.shared.router.to_process(owner, granted);
+                }
+                LocalSchedulerEffect::Revoke(worker, lease) => {
+                    self.shared.router.to_process(worker, NodeToWorker::Revoked(lease))
                 }
                 LocalSchedulerEffect::Kill(worker, why) => self.shared.pool(WorkerPoolEvent::Kill(worker.worker, why)),
                 LocalSchedulerEffect::Recall(owner, lease) => {
@@ -247,6 +252,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Group(from, frame) => self.core.on_group(now, from, *frame, &mut self.effects),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),
+            LocalSchedulerEvent::Expendable(lease) => self.core.on_expendable(lease, &mut self.effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => self.core.on_transfer(bytes, took_us),
             LocalSchedulerEvent::Worker(lease, worker) => self.core.on_worker(lease, worker, &mut self.effects),
             LocalSchedulerEvent::NoWorker(lease, reason) => self.core.on_no_worker(lease, &reason, &mut self.effects),

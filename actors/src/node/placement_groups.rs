@@ -8,6 +8,8 @@
 //! group is tried first, even between its regular attempts. This ends after [`REFUSALS_MAX`] refusals, because the reported
 //! resources can be unusable, such as halves of two GPUs for a demand of one.
 //!
+//! If tasks occupy the resources of a group, their nodes are requested to make room for it, for one group at a time.
+//!
 //! Invariants:
 //! - A bundle is on at most one node.
 //! - The bundles of a failed attempt are released on all nodes.
@@ -53,8 +55,10 @@ pub enum PlacementGroupEffect {
 
 /// The resources of a node.
 #[derive(Clone)]
-pub struct FreeAndTotal {
+pub struct ReportedResources {
     pub free: ResourceSet,
+    /// What is free once the running tasks have ended.
+    pub after_recalls: ResourceSet,
     pub total: ResourceSet,
 }
 
@@ -93,6 +97,14 @@ enum Check {
 impl Group {
     fn is_placed(&self) -> bool {
         self.at.iter().all(Option::is_some)
+    }
+
+    /// Chooses a node for each missing bundle, and allocates the bundles in `nodes`.
+    fn plan(&self, nodes: &mut BTreeMap<NodeId, NodeResources>) -> Option<Vec<(usize, NodeId)>> {
+        let missing: Vec<(usize, &ResourceSet)> =
+            self.bundles.iter().enumerate().filter(|(index, _)| self.at[*index].is_none()).collect();
+        let placed: Vec<NodeId> = self.at.iter().copied().flatten().collect();
+        plan_bundles(nodes, self.strategy, &missing, &placed)
     }
 
     /// Whether later groups must leave the resources that this group could use.
@@ -246,7 +258,7 @@ impl PlacementGroupCore {
     pub fn pass(
         &mut self,
         now: Millis,
-        nodes: impl FnOnce() -> BTreeMap<NodeId, FreeAndTotal>,
+        nodes: impl FnOnce() -> BTreeMap<NodeId, ReportedResources>,
         effects: &mut Vec<PlacementGroupEffect>,
     ) {
         for (id, group) in &mut self.groups {
@@ -262,11 +274,15 @@ impl PlacementGroupCore {
         let mut nodes: BTreeMap<NodeId, NodeResources> =
             reported.iter().map(|(node, known)| (*node, NodeResources::new(known.free.clone()))).collect();
         self.groups.values().for_each(|group| group.allocate_requested(&mut nodes));
+        let mut has_requested_room = false;
         for id in candidates {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             self.round += 1;
             group.next = Millis(now.0 + RETRY_MS);
             try_group(now, id, group, self.round, &mut nodes, effects);
+            if group.attempt.is_none() && !has_requested_room {
+                has_requested_room = request_room(id, group, &reported, effects);
+            }
             if group.attempt.is_none() && group.is_check_due(now) && !fits_on_idle_nodes(group, &reported) {
                 group.next_check = Check::Notified;
                 let update = PlacementGroupUpdate::Unplaceable(unplaceable(id, group, &reported));
@@ -348,14 +364,7 @@ fn try_group(
     nodes: &mut BTreeMap<NodeId, NodeResources>,
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
-    let missing: Vec<(usize, &ResourceSet)> =
-        group.bundles.iter().enumerate().filter(|(index, _)| group.at[*index].is_none()).collect();
-    let placed: Vec<NodeId> = group.at.iter().copied().flatten().collect();
-    let plan = if group.keeps_turn() {
-        plan_bundles(nodes, group.strategy, &missing, &placed)
-    } else {
-        plan_bundles(&mut nodes.clone(), group.strategy, &missing, &placed)
-    };
+    let plan = if group.keeps_turn() { group.plan(nodes) } else { group.plan(&mut nodes.clone()) };
     let Some(plan) = plan else { return };
     let at: BTreeMap<usize, NodeId> = plan.into_iter().collect();
     let unanswered: BTreeSet<NodeId> = at.values().copied().collect();
@@ -367,15 +376,36 @@ fn try_group(
     group.attempt = Some(Attempt { round, at, unanswered, until: Millis(now.0 + ANSWER_MS_MAX) });
 }
 
+/// Requests the resources of the missing bundles from the nodes, if only tasks occupy them. Returns whether that is so.
+fn request_room(
+    id: PlacementGroupId,
+    group: &Group,
+    nodes: &BTreeMap<NodeId, ReportedResources>,
+    effects: &mut Vec<PlacementGroupEffect>,
+) -> bool {
+    if nodes.values().all(|known| known.after_recalls == known.free) {
+        return false;
+    }
+    let mut nodes =
+        nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.after_recalls.clone()))).collect();
+    let Some(plan) = group.plan(&mut nodes) else { return false };
+    let mut by_node: BTreeMap<NodeId, ResourceSet> = BTreeMap::new();
+    plan.into_iter().for_each(|(index, node)| by_node.entry(node).or_default().add(&group.bundles[index]));
+    for (node, resources) in by_node {
+        effects.push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom(id, resources)));
+    }
+    true
+}
+
 /// Whether the present nodes could hold the whole group if they were idle.
-fn fits_on_idle_nodes(group: &Group, nodes: &BTreeMap<NodeId, FreeAndTotal>) -> bool {
+fn fits_on_idle_nodes(group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> bool {
     let mut idle = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.total.clone()))).collect();
     let bundles: Vec<(usize, &ResourceSet)> = group.bundles.iter().enumerate().collect();
     plan_bundles(&mut idle, group.strategy, &bundles, &[]).is_some()
 }
 
 /// The notification of the owner, for users.
-fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, FreeAndTotal>) -> String {
+fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> String {
     format!(
         "placement group {id} ({}) waits for nodes: even idle, the present ones cannot hold its bundles; the bundles need: {}; the \
          nodes have: {}; it is placed when suitable nodes join",

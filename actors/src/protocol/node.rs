@@ -11,6 +11,8 @@ use super::*;
 pub struct NodeLoad {
     /// Free resources.
     pub free: ResourceSet,
+    /// Resources of leases for tasks, which the node can recall for a placement group.
+    pub recallable: ResourceSet,
     /// Leases that were requested from it and not granted.
     pub waiting: u32,
     /// Tasks behind those leases.

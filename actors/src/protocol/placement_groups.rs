@@ -70,6 +70,8 @@ pub enum PlacementGroupMessage {
         /// Whether all bundles were reserved; otherwise none was.
         taken: bool,
     },
+    /// Recall leases until these resources are free, and keep them for the group. Repeated until the group is placed.
+    MakeRoom(PlacementGroupId, ResourceSet),
     /// All nodes have reserved their bundles; keep them.
     Commit(PlacementGroupId),
     /// Free these bundles as soon as nothing runs in them.

@@ -50,8 +50,8 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Starts to receive, on the arbiter at hand.
     fn attach(self: Arc<Self>, engine: &Arc<Engine>);
 
-    /// Ends this process's part in the cluster, and its job if it is a driver.
-    fn part(&self);
+    /// In a driver: ends its actors, waits for them until the deadline, and prints the last output of its workers.
+    fn finish_job(&self, until: Instant);
 
     /// Submits a task to the workers of the cluster.
     fn submit(self: Arc<Self>, task: Arc<dyn Task>);

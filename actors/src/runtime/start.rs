@@ -218,7 +218,7 @@ impl RunningEngine {
         shutdown::let_running_end(&self.node, until);
         // In a cluster, the job ends when its driver disconnects.
         if let Some(cluster) = &self.node.config.cluster {
-            cluster.part();
+            cluster.finish_job(until.max(Instant::now() + THREADS_GRACE));
         } else {
             self.node.gcs.job_finished(self.node.config.job, JobOutcome::Succeeded);
         }

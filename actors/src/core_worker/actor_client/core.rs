@@ -230,6 +230,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// The host has not run a call, because the actor had ended.
     pub fn on_not_run(&mut self, call: TaskId, reason: &str, effects: &mut Vec<ActorCallEffect<T>>) {
+        // The status from the managing node follows later.
+        self.ending.get_or_insert_with(|| reason.to_owned());
         effects.extend(self.on_answer(call).map(|call| ActorCallEffect::Dead(call, reason.to_owned())));
     }
 

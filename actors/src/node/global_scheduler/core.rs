@@ -33,7 +33,7 @@ use self::{
     kinds::{Kinds, Service},
 };
 use crate::{
-    node::placement_groups::FreeAndTotal,
+    node::placement_groups::ReportedResources,
     options::SchedulingStrategy,
     placement::explain::list_first,
     protocol::{ClassId, NodeLoad, ProcessId, SpilledDemand},
@@ -180,10 +180,15 @@ impl GlobalSchedulerCore {
         self.nodes.values().map(|known| (&known.spec, &known.load))
     }
 
-    /// The total and the estimated free resources of each node.
+    /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
     #[must_use]
-    pub fn resources(&self) -> BTreeMap<NodeId, FreeAndTotal> {
-        let resources = |known: &NodeEstimate| FreeAndTotal { free: known.free(), total: known.spec.resources.clone() };
+    pub fn resources(&self) -> BTreeMap<NodeId, ReportedResources> {
+        let resources = |known: &NodeEstimate| {
+            let (mut after_recalls, total) = (known.load.free.clone(), known.spec.resources.clone());
+            after_recalls.add(&known.load.recallable);
+            after_recalls.min_with(&total);
+            ReportedResources { free: known.load.free.clone(), after_recalls, total }
+        };
         self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()
     }
 

@@ -39,6 +39,7 @@ mod grant;
 mod group_removal;
 mod loans;
 mod peers;
+mod room;
 mod spill;
 mod start_failures;
 mod stats;
@@ -117,6 +118,8 @@ pub enum LocalSchedulerEffect {
     Recall(ProcessId, LeaseId),
     /// Notify an owner that these resources are missing for one of its classes, while its other leases hold some of them.
     ResourceShortage(ProcessId, ClassId, ResourceSet),
+    /// Notify a worker that the tasks of this lease must end. It may answer with [`LocalSchedulerCore::on_expendable`].
+    Revoke(ProcessId, LeaseId),
     /// End a worker with all that it runs, for this reason.
     Kill(ProcessId, String),
     /// Send the demand to the global scheduler in charge.
@@ -465,6 +468,7 @@ impl LocalSchedulerCore {
         self.lend();
         self.take_cpus_back();
         self.place_in_groups(now, effects);
+        self.make_room(now, effects);
         self.grant_in_turn(now, effects);
         self.spill(now, effects);
         self.notify_of_shortage(now, effects);

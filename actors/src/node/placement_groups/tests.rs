@@ -41,7 +41,14 @@ impl Kit {
 
     fn pass(&mut self, now: u64) -> Vec<PlacementGroupEffect> {
         let node = |(id, free): (&NodeId, &ResourceSet)| {
-            (*id, FreeAndTotal { free: free.clone(), total: self.total.get(id).unwrap_or(free).clone() })
+            (
+                *id,
+                ReportedResources {
+                    free: free.clone(),
+                    after_recalls: free.clone(),
+                    total: self.total.get(id).unwrap_or(free).clone(),
+                },
+            )
         };
         let nodes = self.free.iter().map(node).collect();
         self.core.pass(Millis(now), || nodes, &mut self.effects);

@@ -47,8 +47,9 @@ const RETIRED_MS: u64 = 1_000;
 const JOB_ENDED: &str = "its job has ended";
 /// How often this time is doubled if further starts fail.
 const ROUNDS_MAX: u32 = 5;
-/// Workers of a job that start at the same time.
-pub const STARTING_MAX: usize = 64;
+/// Workers of a job that start at the same time, for each CPU of the node. Short tasks without a demand for CPUs then end in
+/// the first workers, and need no further ones.
+pub const STARTING_MAX: usize = 4;
 
 /// Effects for the shell.
 #[derive(Debug, PartialEq, Eq)]
@@ -499,7 +500,7 @@ impl WorkerPoolCore {
         let needed = of.waiting.len() - light + light.min(self.hosts_max.saturating_sub(sharing));
         let missing = needed.saturating_sub(starting).max(self.kept(of).saturating_sub(all));
         let code = of.code.clone();
-        for _ in 0..missing.min(STARTING_MAX.saturating_sub(starting)) {
+        for _ in 0..missing.min((STARTING_MAX * self.hosts_max).saturating_sub(starting)) {
             let worker = self.number();
             self.workers.insert(worker, Worker { job, phase: WorkerPhase::Starting, used: false, asked: None });
             effects.push(WorkerPoolEffect::Start(worker, Box::new(code.clone())));

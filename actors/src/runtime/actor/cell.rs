@@ -26,12 +26,12 @@ use self::{
 use super::{
     inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
-    timer::Timers,
+    timer::{TimerHandle, Timers},
 };
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{ActorOptions, OverflowPolicy},
-    panics::Panic,
+    panics::{self, Panic},
     runtime::{
         blocking, context,
         engine::Engine,
@@ -121,6 +121,8 @@ pub trait AnyActor: Send + Sync {
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize>;
     /// The constructor, as a task.
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
+    /// The constructor has started a timer, for this actor or another one.
+    fn on_constructor_timer(&self, timer: TimerHandle);
     /// Why the constructor has failed last. `None` after a success.
     fn constructor_failure(&self) -> Option<String>;
     /// Drops the state and builds it again, once no call runs.
@@ -192,11 +194,17 @@ struct Constructor<A> {
     dependencies: Mutex<Vec<Arc<dyn Object>>>,
     /// Whether a life of the actor has begun.
     has_begun: AtomicBool,
+    /// The timers of the last run. The next one starts them again.
+    timers: Mutex<Vec<TimerHandle>>,
 }
 
 impl<A> Constructor<A> {
     /// Runs the constructor, which is user code.
     fn run(&self) -> Result<A, TaskError> {
+        let timers = std::mem::take(&mut *self.timers.lock());
+        for timer in timers {
+            panics::contain("the drop of a timer's callback", || timer.cancel());
+        }
         let factory = self.factory.lock().clone();
         factory.expect("invariant: a dead actor builds no state")()
     }
@@ -295,6 +303,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 factory: Mutex::new(Some(Arc::new(factory))),
                 dependencies: Mutex::new(dependencies),
                 has_begun: AtomicBool::new(false),
+                timers: Mutex::default(),
             },
             checkpoints: Checkpoints::new(checkpoints),
             timers: Arc::default(),
@@ -381,10 +390,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             self.node.supervisor.dead_letter(self.id, call.head(), DeadLetterReason::MailboxFull);
             return call.fail(TaskErrorKind::Deadlock { cycle }.into());
         }
+        let caller = call.caller();
         let mut refused = Some(call);
         blocking::blocked(&self.node, || {
             self.signals.callers.wait(blocking::deadline_after(longest), || {
-                if self.has_room() {
+                if self.has_room(caller, ready) {
                     refused = refused.take().and_then(|call| self.try_offer(call, ready, None));
                 }
                 refused.is_none()
@@ -393,10 +403,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         refused.iter().for_each(|call| self.refuse(call.as_ref()));
     }
 
-    fn has_room(&self) -> bool {
+    fn has_room(&self, caller: TaskId, ready: bool) -> bool {
         let mut inner = self.inner.lock();
         let cancelled = self.make_room(&mut inner);
-        let has_room = inner.core.phase() == ActorPhase::Dead || !inner.core.is_full();
+        let has_room = inner.core.phase() == ActorPhase::Dead || inner.core.has_room_for(caller, ready);
         drop(inner);
         drop(cancelled);
         has_room

@@ -52,6 +52,8 @@ pub struct Inflight {
     has_lent: AtomicBool,
     /// The CPU of a method's actor. `None` for a task.
     of_actor: Option<Cpu>,
+    /// Set while the task waits for a CPU permit.
+    wake_up: Mutex<Option<Arc<()>>>,
 }
 
 impl Inflight {
@@ -80,6 +82,7 @@ impl Inflight {
             has_ended: AtomicBool::new(false),
             has_lent: AtomicBool::new(false),
             of_actor,
+            wake_up: Mutex::default(),
         })
     }
 
@@ -109,6 +112,7 @@ impl Inflight {
     /// Polls once. The caller has claimed the task.
     pub fn poll_claimed(self: &Arc<Self>) {
         let head = self.task.head();
+        *self.wake_up.lock() = None;
         let taken = self.future.lock().take();
         let Some(mut future) = taken else { return self.pass_on_wake() };
         self.take_cpus_back();
@@ -170,10 +174,25 @@ impl Inflight {
 
     fn requeue(self: &Arc<Self>) {
         if self.of_actor.is_some() || self.is_plain_iterator() {
-            self.node.run_queue.push_turn(self.clone());
-        } else {
-            self.node.enqueue(self.task.clone(), None);
+            return self.node.run_queue.push_turn(self.clone());
         }
+        if self.task.head().grant().is_none() {
+            *self.wake_up.lock() = Some(self.node.threads.resumed.on_woken(self));
+        }
+        self.node.enqueue(self.task.clone(), None);
+    }
+
+    /// Polls a task that is still in the run queue, unless a worker thread is faster.
+    pub(in crate::runtime) fn poll_without_free_cpu(&self) {
+        if self.task.head().claim() {
+            self.with_forced_permit(|| self.task.clone().execute(&self.node));
+        }
+    }
+
+    fn with_forced_permit(&self, poll: impl FnOnce()) {
+        self.node.run_queue.force_permit();
+        context::with_permit(poll);
+        self.node.put_permit();
     }
 
     /// Drops the future of a call that a shutdown has ended. The future can own an object that holds its waker. Without this, the two
@@ -212,15 +231,13 @@ impl Wake for Inflight {
 }
 
 impl Turn for Inflight {
-    fn run(self: Arc<Self>, node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, _node: &Arc<Engine>) {
         if !self.task.head().claim() {
             return;
         }
         if !self.is_plain_iterator() {
             return self.poll_claimed();
         }
-        node.run_queue.force_permit();
-        context::with_permit(|| self.poll_claimed());
-        node.put_permit();
+        self.with_forced_permit(|| self.poll_claimed());
     }
 }

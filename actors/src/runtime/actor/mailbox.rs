@@ -267,6 +267,15 @@ impl<C> MailboxCore<C> {
         self.pending >= self.limit
     }
 
+    /// Whether a call is accepted without displacing one. Calls that wait for arguments do not block a call that can run: its caller
+    /// may compute these arguments.
+    #[must_use]
+    pub fn has_room_for(&self, caller: TaskId, ready: bool) -> bool {
+        let can_run = || ready && !self.stalled.contains_key(&caller);
+        let all_are_stalled = || self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending;
+        !self.is_full() || (matches!(self.overflow, OverflowPolicy::Block(_)) && can_run() && all_are_stalled())
+    }
+
     #[must_use]
     pub fn running(&self) -> usize {
         self.shared + usize::from(self.exclusive)
@@ -295,7 +304,7 @@ impl<C> MailboxCore<C> {
             return Offer::Dead(call);
         }
         let mut displaced = None;
-        if self.is_full() {
+        if !self.has_room_for(caller, ready) {
             displaced = match self.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,

@@ -31,6 +31,7 @@ use crate::{
         context::{self, Cpu, Frame},
         engine::Engine,
         run_queue::Turn,
+        task::TaskKind,
     },
 };
 
@@ -77,8 +78,6 @@ struct Timer {
     timers: Weak<Timers>,
     key: OnceLock<usize>,
     keeps_time: OnceLock<AbortHandle>,
-    /// Whether the actor's constructor has started it, and will do so again after a restart.
-    of_constructor: bool,
 }
 
 /// The timers of one actor.
@@ -106,14 +105,13 @@ impl TimerHandle {
 
 impl Timers {
     /// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or all timers end.
-    /// `of_constructor` is set if the constructor of the actor starts the timer.
+    /// If the constructor of any actor starts the timer, the timer also ends when that constructor runs again.
     pub fn start(
         self: &Arc<Self>,
         node: &Arc<Engine>,
         actor: Weak<dyn Timed>,
         (period, repeat): (Duration, bool),
         tick: Tick,
-        of_constructor: bool,
     ) -> TimerHandle {
         let (_, id) = context::next_child(node);
         let timer = Arc::new(Timer {
@@ -126,23 +124,15 @@ impl Timers {
             timers: Arc::downgrade(self),
             key: OnceLock::new(),
             keeps_time: OnceLock::new(),
-            of_constructor,
         });
         let handle = TimerHandle(Arc::downgrade(&timer));
         let _ = timer.key.set(self.0.lock().insert(timer.clone()));
         let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
         let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
-        handle
-    }
-
-    /// Ends the timers that the constructor has started, because it runs again.
-    pub fn end_of_constructor(&self) {
-        let of_constructor: Vec<_> =
-            self.0.lock().iter().filter(|(_, timer)| timer.of_constructor).map(|(_, timer)| timer.clone()).collect();
-        for timer in of_constructor {
-            timer.end();
-            panics::contain_drop(timer);
+        if let Some(TaskKind::Creation(creator)) = context::current_task().map(|task| task.head().kind) {
+            node.actors.get(creator).into_iter().for_each(|creator| creator.on_constructor_timer(handle.clone()));
         }
+        handle
     }
 
     /// Whether no timer runs.
@@ -275,7 +265,7 @@ mod tests {
         let (ticks, weak) = (Arc::new(AtomicUsize::new(0)), Arc::downgrade(&actor));
         let counted = ticks.clone();
         let tick = Box::new(move || counted.fetch_add(1, Ordering::Relaxed) < 2);
-        timers.start(running.node(), weak, (PERIOD_MIN, false), tick, false);
+        timers.start(running.node(), weak, (PERIOD_MIN, false), tick);
         while !timers.is_empty() {
             std::thread::yield_now();
         }

@@ -17,6 +17,7 @@ use crate::{
     runtime::{
         context,
         engine::Engine,
+        resumed::ResumedTasks,
         run_queue::{Turn, Work},
         task::Task,
         thread_origin,
@@ -41,6 +42,7 @@ pub struct Threads {
     has_blocked: AtomicBool,
     /// Whether all threads end.
     down: AtomicBool,
+    pub(in crate::runtime) resumed: ResumedTasks,
 }
 
 impl Threads {
@@ -313,6 +315,7 @@ pub fn spawn_monitor(node: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::R
 fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadPoolEffect>, refused: &LogRateLimit) {
     let run_queue = &node.run_queue;
     node.settle_permits();
+    node.threads.resumed.on_tick(node);
     let lifo_slot_moved = run_queue.flush_stale();
     if node.threads.take_blocked_note() {
         core.on_blocked();

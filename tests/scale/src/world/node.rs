@@ -215,6 +215,7 @@ impl World {
             LocalSchedulerEvent::Return(lease, end) => core.on_return(lease, end, &mut effects),
             LocalSchedulerEvent::Blocked(lease) => core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => core.on_unblocked(lease),
+            LocalSchedulerEvent::Expendable(lease) => core.on_expendable(lease, &mut effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => core.on_transfer(bytes, took_us),
             LocalSchedulerEvent::Group(from, frame) => core.on_group(now, from, *frame, &mut effects),
             LocalSchedulerEvent::Worker(lease, worker) => core.on_worker(lease, worker, &mut effects),
@@ -293,7 +294,9 @@ impl World {
                     let node = self.nodes[at as usize].id;
                     self.to_process(at, owner, NodeToWorker::ResourceShortage { class, node, lacking });
                 }
-                LocalSchedulerEffect::Kill(worker, _) => self.kill(at, worker.worker),
+                LocalSchedulerEffect::Revoke(worker, _) | LocalSchedulerEffect::Kill(worker, _) => {
+                    self.kill(at, worker.worker)
+                }
                 LocalSchedulerEffect::CannotRunJob(node, job) => self.to_node(at, node, NodeToNode::CannotRunJob(job)),
                 LocalSchedulerEffect::Infeasible(owner, class, reason) => {
                     self.to_process(at, owner, NodeToWorker::Infeasible { class, reason });

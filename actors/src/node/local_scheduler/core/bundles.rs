@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
 
-use super::{ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
+use super::{room::RoomRequest, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
 use crate::{
     options::SchedulingStrategy,
     placement::{GroupRequest, Lease, PlacementStrategy, GROUP_REMOVED},
@@ -44,6 +44,7 @@ pub(super) struct Groups {
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
     /// Leases of removed groups, with the time at which their workers are ended.
     pub(super) revoked: BTreeMap<u64, Option<Millis>>,
+    pub(super) room: Option<RoomRequest>,
 }
 
 /// The placement group of a demand, and optionally one of its bundles.
@@ -69,6 +70,7 @@ impl LocalSchedulerCore {
                 effects
                     .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));
             }
+            PlacementGroupMessage::MakeRoom(group, resources) => self.on_room_request(now, group, resources),
             PlacementGroupMessage::Commit(group) => {
                 let ours =
                     self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);
@@ -80,6 +82,7 @@ impl LocalSchedulerCore {
             PlacementGroupMessage::Where(site) => {
                 // Its node sends no location after the removal of a group. So only the connection to that node was lost.
                 self.groups.gone.remove(&site.group);
+                self.groups.room.take_if(|request| request.group == site.group);
                 self.groups.sites.insert(site.group, site);
             }
             PlacementGroupMessage::Gone(group) => self.group_removed(group, effects),
@@ -118,6 +121,7 @@ impl LocalSchedulerCore {
     /// The group was removed: waiting demands fail, and its leases end.
     fn group_removed(&mut self, group: PlacementGroupId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.groups.sites.remove(&group);
+        self.groups.room.take_if(|request| request.group == group);
         self.groups.gone.insert(group, ());
         self.revoke(group, effects);
         let of_it = self.wanted.iter().filter(|(_, wanted)| group_of(wanted).is_some_and(|(of, _)| of == group));

@@ -95,7 +95,7 @@ impl LocalSchedulerCore {
         // Actors do not come back again and again.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
-        if is_on_loan && !self.loans.may_grant(now, job) {
+        if (is_on_loan && !self.loans.may_grant(now, job)) || (group.is_none() && self.is_held_back(&demand)) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
@@ -208,7 +208,7 @@ impl LocalSchedulerCore {
     }
 
     /// The part of a demand that exceeds the free resources.
-    fn lacking(&self, demand: &ResourceSet) -> ResourceSet {
+    pub(super) fn lacking(&self, demand: &ResourceSet) -> ResourceSet {
         let mut lacking = ResourceSet::new();
         let Some(free) = self.placement.node(self.node).map(|node| node.free()) else { return lacking };
         for (name, asked) in demand.iter() {
@@ -249,10 +249,14 @@ impl LocalSchedulerCore {
                 .max_by_key(|(number, granted)| (held(&granted.key), u64::MAX - *number))
                 .map(|(number, _)| number);
             let Some(number) = richest else { return };
-            let Some(granted) = self.leases.get_mut(&number) else { return };
-            granted.recalled = Some(now);
-            self.recalls.on_recalled(now, number);
-            effects.push(LocalSchedulerEffect::Recall(granted.key.owner, LeaseId { node: self.node, number }));
+            self.recall_lease(now, number, effects);
         }
+    }
+
+    pub(super) fn recall_lease(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {
+        let Some(granted) = self.leases.get_mut(&number) else { return };
+        granted.recalled = Some(now);
+        self.recalls.on_recalled(now, number);
+        effects.push(LocalSchedulerEffect::Recall(granted.key.owner, LeaseId { node: self.node, number }));
     }
 }

@@ -1,7 +1,9 @@
 //! Ends the leases of removed placement groups.
 //!
 //! The node recalls the leases at once, and owners return the idle ones. Whatever still runs after [`DOOMED_MS`] ends with its
-//! worker, as in Ray. The lease of an actor belongs to its actor manager, which ends the actor and returns the lease. So a worker
+//! worker, as in Ray. If other processes need objects of that worker, it cancels the tasks instead.
+//!
+//! The lease of an actor belongs to its actor manager, which ends the actor and returns the lease. So a worker
 //! that several actors share is not ended for one of them.
 
 use actinic_gcs::{Millis, PlacementGroupId};
@@ -38,18 +40,24 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// Ends the workers of leases that were not returned in time.
+    /// Notifies the workers of leases that were not returned in time.
     pub(super) fn end_revoked(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        let leases = &self.leases;
+        let (leases, node) = (&self.leases, self.node);
         self.groups.revoked.retain(|number, until| {
             let Some(worker) = leases.get(number).and_then(|granted| granted.worker) else { return false };
             let until = *until.get_or_insert(Millis(now.0 + DOOMED_MS));
             if now < until {
                 return true;
             }
-            effects.push(LocalSchedulerEffect::Kill(worker, GROUP_REMOVED.to_owned()));
+            effects.push(LocalSchedulerEffect::Revoke(worker, LeaseId { node, number: *number }));
             false
         });
+    }
+
+    /// The worker of a revoked lease still runs its tasks, and no other process needs it.
+    pub fn on_expendable(&mut self, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
+        let worker = self.leases.get(&lease.number).and_then(|granted| granted.worker);
+        effects.extend(worker.map(|worker| LocalSchedulerEffect::Kill(worker, GROUP_REMOVED.to_owned())));
     }
 
     /// The next time at which a worker must be ended.

@@ -207,7 +207,8 @@ impl LocalSchedulerCore {
 
     /// The next deadline after this pass. Overdue demands have none: only an event can change their situation.
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
-        let mut due = self.next_revoked().into_iter().chain(self.next_unbound(now)).min();
+        let room_expires = self.groups.room.as_ref().map(|request| request.expires);
+        let mut due = self.next_revoked().into_iter().chain(self.next_unbound(now)).chain(room_expires).min();
         let (next_grant, next_recall) = (self.loans.next_grant(), self.recalls.next_overdue(now));
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();

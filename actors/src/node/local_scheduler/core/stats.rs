@@ -31,7 +31,8 @@ impl LocalSchedulerCore {
             (*job, if n < UNFIT_TOLD_MAX { why.clone() } else { String::new() })
         };
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
-        NodeLoad { free, waiting, tasks, task_us, bandwidth: self.peers.bandwidth(), workers, start_failures, revision }
+        let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
+        NodeLoad { free, recallable, waiting, tasks, task_us, bandwidth, workers, start_failures, revision }
     }
 
     /// The workers that serve a lease.

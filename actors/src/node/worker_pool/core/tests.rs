@@ -172,12 +172,12 @@ fn workers_end_with_their_job() {
 #[test]
 fn workers_beyond_the_start_limit_are_started_in_turn() {
     let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
-    let count = STARTING_MAX as u64 + 10;
+    let count = STARTING_MAX as u64 + 3;
     (0..count).for_each(|number| core.on_need(lease(number), LeaseFor::Tasks, &code(1), &mut effects));
     let first = started(&take(&core, &mut effects));
     assert_eq!(first.len(), STARTING_MAX);
     first.iter().for_each(|worker| core.on_ready(Millis(0), WorkerId(*worker), &mut effects));
-    assert_eq!(started(&take(&core, &mut effects)).len(), 10);
+    assert_eq!(started(&take(&core, &mut effects)).len(), 3);
 }
 
 /// Starts workers like the shell on a node without their executables.

@@ -23,7 +23,7 @@ use crate::{
         },
         context,
         engine::Engine,
-        task::{Object, Task, TaskHead, TaskKind},
+        task::{Object, Task, TaskHead},
     },
 };
 
@@ -88,10 +88,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: std::any::type_name::<A>().to_owned(), message }.into()
                 }),
-                None => {
-                    self.timers.end_of_constructor();
-                    self.constructor.run()
-                }
+                None => self.constructor.run(),
             })
         });
         self.running.clear_only();
@@ -256,9 +253,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if self.phase() == ActorPhase::Dead {
             return TimerHandle::ended();
         }
-        let is_own = |task: Arc<dyn Task>| task.head().kind == TaskKind::Creation(self.id);
-        let of_constructor = context::current_task().is_some_and(is_own);
-        self.timers.start(&self.node, Arc::downgrade(&actor), (period, repeat), tick, of_constructor)
+        self.timers.start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
     }
 }
 
@@ -339,6 +334,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn creation(self: Arc<Self>) -> Arc<dyn Task> {
         self
+    }
+
+    fn on_constructor_timer(&self, timer: TimerHandle) {
+        self.constructor.timers.lock().push(timer);
     }
 
     fn constructor_failure(&self) -> Option<String> {

@@ -159,6 +159,8 @@ fn leases_in_a_removed_group_are_revoked_soon() {
     );
     kit.core.on_return(idle, LeaseEnd::Idle, &mut kit.effects);
     assert_eq!(kit.core.deadline(), Some(Millis(2 + DOOMED_MS)));
+    assert!(kit.pass(2 + DOOMED_MS).contains(&LocalSchedulerEffect::Revoke(process(1, 8), busy)));
+    [idle, busy].into_iter().for_each(|lease| kit.core.on_expendable(lease, &mut kit.effects));
     let effects = kit.pass(2 + DOOMED_MS);
     let killed: Vec<_> = effects.iter().filter(|effect| matches!(effect, LocalSchedulerEffect::Kill(..))).collect();
     assert!(
@@ -188,5 +190,36 @@ fn a_shared_actor_worker_survives_the_removal_of_a_group() {
         "the actor manager ends the actor"
     );
     let effects = kit.pass(1 + 10 * DOOMED_MS);
-    assert!(!effects.iter().any(|effect| matches!(effect, LocalSchedulerEffect::Kill(..))), "{effects:?}");
+    assert!(!effects.iter().any(|effect| matches!(effect, LocalSchedulerEffect::Revoke(..))), "{effects:?}");
+}
+
+/// Both CPUs are leased, and their owner requests more. Returns the leases.
+fn busy_node() -> (Kit, Vec<LeaseId>) {
+    let mut kit = kit(2.0);
+    let leases: Vec<LeaseId> = needed(&kit.demand(0, 1, 1.0, 8)).into_iter().map(lease).collect();
+    leases.iter().zip(7..).for_each(|(lease, worker)| kit.core.on_worker(*lease, process(1, worker), &mut kit.effects));
+    kit.pass(0);
+    (kit, leases)
+}
+
+#[test]
+fn a_waiting_group_gets_resources_before_later_tasks() {
+    let (mut kit, leases) = busy_node();
+    kit.group(1, PlacementGroupMessage::MakeRoom(GROUP, cpus(1.0)));
+    assert_eq!(kit.pass(1), [LocalSchedulerEffect::Recall(process(1, 1), leases[0])]);
+    assert_eq!(kit.pass(2), [], "one lease is enough");
+    kit.core.on_return(leases[0], LeaseEnd::Idle, &mut kit.effects);
+    assert!(needed(&kit.pass(3)).is_empty());
+    assert!(kit.prepare(4, &[(0, 1.0)]));
+}
+
+#[test]
+fn a_waiting_group_does_not_hold_tasks_back_for_ever() {
+    let (mut kit, leases) = busy_node();
+    kit.core.on_return(leases[0], LeaseEnd::Idle, &mut kit.effects);
+    let granted_at = (0..10_000).step_by(50).find(|now| {
+        kit.group(*now, PlacementGroupMessage::MakeRoom(GROUP, cpus(2.0)));
+        !needed(&kit.pass(*now)).is_empty()
+    });
+    assert_eq!(granted_at, Some(2_000), "the running task may wait for a queued one");
 }

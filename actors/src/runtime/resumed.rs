@@ -1,0 +1,86 @@
+//! `async` tasks that were woken and wait for a CPU.
+//!
+//! The tasks on the CPUs may run until such a task continues, for instance until it cancels them after a timeout. So a task that has
+//! waited for [`WAIT_MAX`] is polled without a free CPU, as a thread continues after a blocking `get`.
+//!
+//! Invariant: at most one task runs in this way.
+
+use std::{
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, Weak,
+    },
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+
+use crate::{
+    recent::push_pruned,
+    runtime::{actor::inflight::Inflight, engine::Engine},
+};
+
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// A task that was queued for a poll.
+struct WakeUp {
+    task: Weak<Inflight>,
+    /// Alive until that poll begins.
+    waits: Weak<()>,
+}
+
+#[derive(Default)]
+struct WakeUps {
+    /// Those since the last check.
+    recent: Vec<WakeUp>,
+    /// Those from before it.
+    older: Vec<WakeUp>,
+    checked: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(super) struct ResumedTasks {
+    wake_ups: Mutex<WakeUps>,
+    is_polling: AtomicBool,
+}
+
+impl ResumedTasks {
+    /// A task is about to be queued. It drops the result when its poll begins.
+    pub(super) fn on_woken(&self, task: &Arc<Inflight>) -> Arc<()> {
+        let waits = Arc::new(());
+        let wake_up = WakeUp { task: Arc::downgrade(task), waits: Arc::downgrade(&waits) };
+        push_pruned(&mut self.wake_ups.lock().recent, wake_up, |all| all.retain(WakeUp::is_waiting));
+        waits
+    }
+
+    /// A tick of the monitor, which ticks as long as tasks are queued.
+    pub(super) fn on_tick(&self, engine: &Engine) {
+        let overdue = self.take_overdue(Instant::now());
+        if overdue.is_empty() {
+            return;
+        }
+        self.is_polling.store(true, Ordering::Release);
+        engine.call_back("an async task", move |engine| {
+            let tasks = overdue.into_iter().filter(WakeUp::is_waiting).filter_map(|wake_up| wake_up.task.upgrade());
+            tasks.take_while(|_| !engine.is_down()).for_each(|task| task.poll_without_free_cpu());
+            engine.threads.resumed.is_polling.store(false, Ordering::Release);
+        });
+    }
+
+    fn take_overdue(&self, now: Instant) -> Vec<WakeUp> {
+        let WakeUps { recent, older, checked } = &mut *self.wake_ups.lock();
+        if self.is_polling.load(Ordering::Acquire) || checked.is_some_and(|checked| now < checked + WAIT_MAX) {
+            return Vec::new();
+        }
+        *checked = Some(now);
+        let mut overdue = std::mem::replace(older, std::mem::take(recent));
+        overdue.retain(WakeUp::is_waiting);
+        overdue
+    }
+}
+
+impl WakeUp {
+    fn is_waiting(&self) -> bool {
+        self.waits.strong_count() > 0
+    }
+}

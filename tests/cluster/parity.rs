@@ -1,0 +1,184 @@
+//! Programs that must behave the same embedded and on a cluster. Each runs on both, with two CPUs.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fs,
+    future::IntoFuture,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, options::OverflowPolicy, prelude::*, util::ActorPool};
+
+use crate::processes::{connect, here, hold, let_go, report_here, wait_until, PATIENCE};
+
+fn on_both(program: impl Fn(Runtime, &Path)) {
+    program(Runtime::builder().num_cpus(2).init().unwrap(), tempfile::tempdir().unwrap().path());
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    program(connect(cluster.address()), tempfile::tempdir().unwrap().path());
+}
+
+fn cpus(units: f64) -> ResourceSet {
+    ResourceSet::new().with("CPU", units)
+}
+
+/// Takes some time, and returns its process.
+#[remote]
+fn work(duration_ms: u64) -> u32 {
+    std::thread::sleep(Duration::from_millis(duration_ms));
+    std::process::id()
+}
+
+#[remote]
+fn until_cancelled(folder: PathBuf) {
+    report_here(&folder);
+    wait_until("it is cancelled", || actinic::is_cancelled() || folder.join("go").exists());
+}
+
+#[remote]
+async fn cancel_after_timeout(folder: PathBuf) -> bool {
+    let child = until_cancelled.remote(folder);
+    let has_timed_out = tokio::time::timeout(Duration::from_millis(50), child.clone().into_future()).await.is_err();
+    Runtime::current().unwrap().cancel(&child);
+    has_timed_out
+}
+
+#[test]
+fn an_async_timeout_fires_while_children_hold_all_cpus() {
+    on_both(|rt, folder| {
+        let parents: Vec<_> = (0..4).map(|_| cancel_after_timeout.remote(folder.to_owned())).collect();
+        assert_eq!(rt.get_timeout(&parents, PATIENCE / 2).unwrap(), [true; 4]);
+    });
+}
+
+#[test]
+fn a_steady_flow_of_tasks_does_not_starve_a_group() {
+    on_both(|rt, _| {
+        let mut flow: VecDeque<_> = (0..8).map(|_| work.remote(10)).collect();
+        rt.wait(flow.make_contiguous(), 1, None).unwrap();
+        let (group, began) = (rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap(), Instant::now());
+        while !group.ready().is_ready() {
+            assert!(began.elapsed() < PATIENCE / 2, "the group is not placed");
+            rt.get_timeout(flow.pop_front().unwrap(), PATIENCE).unwrap();
+            flow.push_back(work.remote(10));
+        }
+    });
+}
+
+#[remote]
+fn put_inside(value: u64) -> Vec<ObjectRef<u64>> {
+    vec![actinic::put(value).unwrap()]
+}
+
+#[test]
+fn a_removed_group_takes_no_objects_of_other_tasks() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let kept = rt.get(put_inside.remote(7)).unwrap();
+    let group = rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap();
+    let inside = until_cancelled.options().placement_group(&group, 0).remote(folder.path().to_owned());
+    wait_until("it runs in the only worker", || !here(folder.path()).is_empty());
+    rt.remove_placement_group(&group);
+    wait_until("it ends", || inside.is_ready());
+    assert_eq!(rt.get(&kept).unwrap(), [7]);
+}
+
+#[test]
+fn short_tasks_without_cpus_share_their_workers() {
+    on_both(|rt, _| {
+        let tasks: Vec<_> = (0..200).map(|_| work.options().num_cpus(0).remote(1)).collect();
+        let workers: BTreeSet<u32> = rt.get(&tasks).unwrap().into_iter().collect();
+        assert!(workers.len() < 60, "{} workers", workers.len());
+    });
+}
+
+/// Writes its file when it is dropped.
+struct WrittenOnDrop(PathBuf);
+
+impl Drop for WrittenOnDrop {
+    fn drop(&mut self) {
+        let _ = fs::write(&self.0, "");
+    }
+}
+
+#[remote]
+struct Echo {
+    _file: WrittenOnDrop,
+}
+
+#[remote]
+impl Echo {
+    fn new(file: PathBuf) -> Self {
+        Self { _file: WrittenOnDrop(file) }
+    }
+
+    fn echo(&mut self, number: u64) -> u64 {
+        assert_ne!(number, 0, "the actor crashes");
+        number
+    }
+}
+
+#[test]
+fn a_shutdown_waits_for_the_drop_of_actor_states() {
+    on_both(|rt, folder| {
+        let [held, dropped] = ["held", "dropped"].map(|name| Echo::remote(folder.join(name)));
+        rt.get([held.echo(1), dropped.echo(1)]).unwrap();
+        drop(dropped);
+        rt.shutdown();
+        assert_eq!(fs::read_dir(folder).unwrap().count(), 2);
+    });
+}
+
+#[test]
+fn a_pool_gives_no_input_to_an_actor_after_its_death() {
+    on_both(|_rt, folder| {
+        let mut pool = ActorPool::new((0..3).map(|_| Echo::remote(folder.join("echo"))).collect());
+        let errors = pool.map(0..300, |actor, number| actor.echo(number)).filter(Result::is_err).count();
+        assert!((1..=2).contains(&errors), "{errors} errors");
+    });
+}
+
+#[remote]
+fn ask_later(echo: EchoHandle, folder: PathBuf) -> u64 {
+    hold(&folder);
+    echo.echo(7).get().unwrap()
+}
+
+#[test]
+fn calls_that_wait_for_arguments_block_no_other_caller() {
+    on_both(|rt, folder| {
+        let echo =
+            Echo::options().max_pending_calls(2).overflow(OverflowPolicy::Block(PATIENCE)).remote(folder.join("echo"));
+        let calls = [(); 2].map(|()| echo.echo(ask_later.remote(echo.clone(), folder.to_owned())));
+        let_go(folder);
+        assert_eq!(rt.get_timeout(&calls, PATIENCE / 2).unwrap(), [7, 7]);
+    });
+}
+
+/// Its constructor starts a timer for another actor. The file appears when such a timer has ended.
+#[remote]
+struct Heartbeat;
+
+#[remote]
+impl Heartbeat {
+    fn new(other: EchoHandle, file: PathBuf) -> Self {
+        let file = Arc::new(WrittenOnDrop(file));
+        other.raw().timer(PATIENCE * 2, true, move |_| !file.0.exists());
+        Self
+    }
+
+    fn crash(&self) {
+        panic!("the actor crashes");
+    }
+}
+
+#[test]
+fn a_restart_ends_all_timers_of_the_former_constructor() {
+    on_both(|rt, folder| {
+        let other = Echo::remote(folder.join("echo"));
+        let heartbeat = Heartbeat::options().max_restarts(1).remote(other.clone(), folder.join("ended"));
+        rt.get(heartbeat.crash()).unwrap_err();
+        wait_until("the first timer ends", || folder.join("ended").exists());
+    });
+}
