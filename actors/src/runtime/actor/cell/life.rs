@@ -416,7 +416,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         }
         if here {
             if self.inner.lock().core.begin_help() {
-                self.drive(None);
+                self.drive();
             }
         } else if self.inner.lock().core.wants_turn() {
             self.queue_turn(None);

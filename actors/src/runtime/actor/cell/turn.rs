@@ -24,16 +24,20 @@ use crate::{
 impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
-        if context::depth() >= 64 || context::is_in_executor(&self.node) || !self.inner.lock().core.begin_help() {
+        if context::depth() >= 64 || context::is_in_executor(&self.node) {
+            return false;
+        }
+        let mut inner = self.inner.lock();
+        if !inner.core.begin_help() {
             return false;
         }
         let _ = context::with_thread(|thread| thread.lifo_slot.reclaim_turn(Arc::as_ptr(self).cast()));
-        let mut inner = self.inner.lock();
         // The queued turn may have been removed from the LIFO slot just before.
         inner.core.forget_queued_turn();
+        let start = self.start_next(&mut inner);
         drop(inner);
         // The other calls of the actor may take long, and may need this CPU.
-        let drive = || context::with_io(&self.node, || self.drive(Some(call)));
+        let drive = || context::with_io(&self.node, || self.drive_from(start, Some(call)));
         blocking::without_cpu(&self.node, || blocking::with_stack(drive));
         call.state() == TaskState::Done
     }
@@ -64,8 +68,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         start
     }
 
-    pub(super) fn drive(self: &Arc<Self>, until: Option<&TaskHead>) {
-        let mut start = self.start_next(&mut self.inner.lock());
+    pub(super) fn drive(self: &Arc<Self>) {
+        let start = self.start_next(&mut self.inner.lock());
+        self.drive_from(start, None);
+    }
+
+    fn drive_from(self: &Arc<Self>, mut start: Option<Start<Arc<dyn Call<A>>>>, until: Option<&TaskHead>) {
         for handled in 0.. {
             start = match start {
                 None => break,
@@ -147,7 +155,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         until: Option<&TaskHead>,
     ) -> Option<Start<Arc<dyn Call<A>>>> {
         let mut calls = VecDeque::new();
-        {
+        // A caller that runs its own call stops after it.
+        if until.is_none_or(|until| until.id != first.head().id) {
             let mut inner = self.inner.lock();
             inner.core.start_more(group, TURN_BATCH, &mut calls);
             self.signals.set_begun(0);
@@ -338,7 +347,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 impl<A: Send + Sync + 'static> Turn for ActorCell<A> {
     fn run(self: Arc<Self>, _node: &Arc<Engine>) {
         if self.inner.lock().core.begin_turn() {
-            self.drive(None);
+            self.drive();
         }
     }
 }
