@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo setup check test bench failover flushing peers soak model interleavings sim sim-scale chaos-gcs hosts fuzz verify fix
+.PHONY: help demo setup check test bench failover flushing peers soak model interleavings sim sim-scale chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -53,6 +53,11 @@ sim: setup ## The replicated control store under 10,000 seeds of faults; SEEDS=n
 
 sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=n, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
 	$(CARGO) run --release -p actinic-scale -- --seed $(or $(SEED),1) --nodes $(or $(NODES),1000) --seeds $(or $(SEEDS),1000)
+
+chaos: setup ## Kills, pauses and cuts under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
+	@scripts/setup.sh network
+	ACTINIC_CHAOS_SECONDS=$(or $(FOR),600) ACTINIC_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test --release \
+		--test cluster hosts::chaos:: -- --nocapture
 
 chaos-gcs: setup ## Replicas of the control store as processes, killed for a minute; FOR=seconds for another time, SEED=x for the same choices.
 	ACTINIC_CHAOS_SECONDS=$(or $(FOR),60) ACTINIC_CHAOS_SEED=$(SEED) $(CARGO) test --release -p actinic-gcs-tests -- --nocapture

@@ -3,6 +3,7 @@
 //! If namespaces are not permitted, each test is skipped and prints its name.
 #![cfg(target_os = "linux")]
 
+mod chaos;
 mod delay;
 pub(crate) mod network;
 mod sessions;
@@ -51,21 +52,7 @@ impl Hosts {
         };
         let mut nodes: Vec<LocalNode> = Vec::new();
         for host in 1..=hosts {
-            let ip = network.address(host);
-            let (listen, advertise) = match delay {
-                None => (format!("{ip}:0"), None),
-                Some(delay) => {
-                    let (far, near) = (format!("{ip}:7000"), format!("{ip}:7001"));
-                    network.at(host, || delay::forward(&far, &near, delay));
-                    (near, Some(far))
-                }
-            };
-            let head = nodes.first().map(|head| head.card.clone());
-            let (join, token) = head.map(|head| (head.address, head.token)).unzip();
-            let mut settings = node_settings(join.as_deref(), token.as_deref());
-            (settings.listen, settings.advertise, settings.apart) = (listen.parse().unwrap(), advertise, true);
-            settings.resources.insert(format!("host{host}"), 10.0);
-            nodes.push(network.at(host, || spawn_node(settings, None)).unwrap());
+            nodes.push(start_node(&network, host, nodes.first(), delay));
         }
         Some(Self { nodes, network })
     }
@@ -90,6 +77,23 @@ impl Hosts {
             program(&rt)
         })
     }
+}
+
+fn start_node(network: &Network, host: u8, head: Option<&LocalNode>, delay: Option<Duration>) -> LocalNode {
+    let ip = network.address(host);
+    let (listen, advertise) = match delay {
+        None => (format!("{ip}:0"), None),
+        Some(delay) => {
+            let (far, near) = (format!("{ip}:7000"), format!("{ip}:7001"));
+            network.at(host, || delay::forward(&far, &near, delay));
+            (near, Some(far))
+        }
+    };
+    let (join, token) = head.map(|head| (head.card.address.as_str(), head.card.token.as_str())).unzip();
+    let mut settings = node_settings(join, token);
+    (settings.listen, settings.advertise, settings.apart) = (listen.parse().unwrap(), advertise, true);
+    settings.resources.insert(format!("host{host}"), 10.0);
+    network.at(host, || spawn_node(settings, None)).unwrap()
 }
 
 impl Drop for Hosts {

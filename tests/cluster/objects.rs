@@ -108,7 +108,7 @@ fn cards(cluster: &mut Cluster) -> Vec<NodeCard> {
     cluster.nodes().iter().map(|node| node.card.clone()).collect()
 }
 
-fn nothing_is_left(card: &NodeCard) {
+pub(crate) fn nothing_is_left(card: &NodeCard) {
     wait_until("its memory is free again", || {
         let figures = figures(card);
         (figures.used_bytes, figures.pinned_bytes, figures.objects) == (0, 0, 0)
