@@ -335,6 +335,8 @@ pub enum NodeToWorker {
         process: ProcessId,
         reason: String,
     },
+    /// A session of the node is suspended, so messages can be late by [`DELAY_MS_MAX`](crate::net::session::DELAY_MS_MAX).
+    SessionSuspended,
     /// A node has ended, and all its processes with it.
     NodeDied {
         node: NodeId,

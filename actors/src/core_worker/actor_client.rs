@@ -129,8 +129,6 @@ struct RemoteActors {
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
-/// The longest wait for the next answer of a worker to calls of a dead actor.
-const ANSWERS_MAX: Duration = Duration::from_secs(5);
 /// Interval between checks whether calls can be sent to a process that reads slowly.
 const CROWDED_PAUSE: Duration = Duration::from_millis(2);
 /// The time in which this process usually reads an answer that has arrived.
@@ -734,9 +732,9 @@ impl RemoteActor {
             }
             ActorCallEffect::AwaitAnswers => {
                 let Some(core) = self.core.upgrade() else { return };
-                let actor = Arc::downgrade(self);
+                let (actor, delivery) = (Arc::downgrade(self), core.link.delivery());
                 core.peers.spawn(async move {
-                    tokio::time::sleep(ANSWERS_MAX).await;
+                    delivery.await;
                     if let Some(actor) = actor.upgrade() {
                         actor.decide(|core, effects| core.on_answers_overdue(effects));
                     }

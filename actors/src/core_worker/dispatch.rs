@@ -41,8 +41,6 @@ use crate::{
     runtime::{cancel, context, engine::Engine, task::Grant},
 };
 
-/// After the loss of a process, those with references from it have this time to register with the owners.
-const REGISTER_MAX: Duration = Duration::from_secs(3);
 /// Pause after a failed `accept`.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
@@ -264,9 +262,10 @@ impl CoreWorker {
         let (leases, effects) = self.submitter.on_worker_lost(process);
         let (ref_effects, lent) = self.references.on_process_died(process);
         if !lent.is_empty() {
-            let core = Arc::downgrade(self);
+            // Processes with references from the lost one register with the owners meanwhile.
+            let (core, delivery) = (Arc::downgrade(self), self.link.delivery());
             self.peers.spawn(async move {
-                tokio::time::sleep(REGISTER_MAX).await;
+                delivery.await;
                 if let Some(core) = core.upgrade() {
                     core.carry_out_refs(core.references.on_lost_over(&lent));
                 }
@@ -386,6 +385,7 @@ impl FrameHandler for NodeHandler {
                     core.references.on_ended(process);
                     core.on_end_reported(process, reason, false);
                 }
+                NodeToWorker::SessionSuspended => core.link.on_session_suspended(),
                 NodeToWorker::NodeDied { node, reason } => {
                     core.log_output.on_flushed(node, None);
                     core.processes_of_node_died(node, &reason);

@@ -1,21 +1,35 @@
 //! The connection of this process to its node.
 
 use std::{
+    future::Future,
     io,
     os::unix::net::UnixStream as BlockingStream,
     path::PathBuf,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc,
+    },
+    time::Duration,
 };
 
 use actinic_gcs::NodeId;
 use parking_lot::Mutex;
-use tokio::net::UnixStream;
+use tokio::{
+    net::UnixStream,
+    time::{sleep, sleep_until, Instant},
+};
 
 use super::connect::{self, ConnectError};
 use crate::{
-    net::connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
+    net::{
+        connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
+        session::DELAY_MS_MAX,
+    },
     protocol::{relay_bytes_max, Caller, ClusterStatus, ProcessId, WorkerToNode, WorkerToWorker},
 };
+
+/// Within this time, a message arrives from any process, or the node reports a suspended session.
+const DELIVERY_MAX: Duration = Duration::from_secs(5);
 
 /// Sends to the node, and remembers whether it has ended.
 pub(super) struct NodeLink {
@@ -27,12 +41,21 @@ pub(super) struct NodeLink {
     /// The node that manages new detached actors.
     head: Mutex<NodeId>,
     is_gone: AtomicBool,
+    /// When the node has last reported a suspended session.
+    suspended: Arc<Mutex<Option<Instant>>>,
 }
 
 impl NodeLink {
     pub(super) fn new(stream: BlockingStream, socket: PathBuf, head: NodeId) -> Self {
         let stream = Mutex::new(Some(stream));
-        Self { socket, sender: FrameSender::new(), stream, head: Mutex::new(head), is_gone: AtomicBool::new(false) }
+        Self {
+            socket,
+            sender: FrameSender::new(),
+            stream,
+            head: Mutex::new(head),
+            is_gone: AtomicBool::new(false),
+            suspended: Arc::default(),
+        }
     }
 
     /// The sending side, for the object store's client.
@@ -66,6 +89,20 @@ impl NodeLink {
         let is_refusable = frame.is_refusable();
         self.sender
             .send_within(relay_bytes_max(is_refusable), &WorkerToNode::Relay { to, body: body.into(), is_refusable })
+    }
+
+    pub(super) fn on_session_suspended(&self) {
+        *self.suspended.lock() = Some(Instant::now());
+    }
+
+    /// Waits until the messages that other processes send now have arrived, or never will.
+    pub(super) fn delivery(&self) -> impl Future<Output = ()> {
+        let suspended = self.suspended.clone();
+        async move {
+            sleep(DELIVERY_MAX).await;
+            let Some(suspended) = *suspended.lock() else { return };
+            sleep_until(suspended + Duration::from_millis(DELAY_MS_MAX)).await;
+        }
     }
 
     /// Whether the node has ended.

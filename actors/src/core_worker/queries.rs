@@ -1,6 +1,6 @@
 //! Requests to the owners of objects: whether an object is ready, why not, to cancel its task, and for a reference to an actor.
 //!
-//! A request ends after [`ANSWER_MAX`], or earlier if its receiver or this process's node ends.
+//! A request ends after its [`time_limit`], or earlier if its receiver or this process's node ends.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +13,19 @@ use parking_lot::Mutex;
 
 use super::{reference_counter::ReferenceEffect, CoreWorker};
 use crate::{
+    net::session::DELAY_MS_MAX,
     protocol::{ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
     runtime::{blocking, cancel, explain::explain, slot::Latch, task::TaskState, task_registry},
 };
 
-/// Time limit for an answer. The thread that reads the connection answers, so running tasks do not delay it.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The thread that reads the connection answers, so running tasks do not delay the answer.
+fn time_limit(query: Query) -> Duration {
+    match query {
+        Query::Ready | Query::Explain(_) | Query::Work(_) => Duration::from_secs(2),
+        // Without the answer, the caller would get a wrong result.
+        Query::Cancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => Duration::from_millis(DELAY_MS_MAX),
+    }
+}
 
 /// The owner of an object has not answered.
 #[derive(Clone, Copy, Debug)]
@@ -96,8 +103,8 @@ impl CoreWorker {
                 self.queries.on_lost(|other, _| other == number);
             }
         }
-        if !queries.is_empty() {
-            blocking::sleep_on(&node, &asker, Some(Instant::now() + ANSWER_MAX));
+        if let Some(limit) = queries.iter().map(|(_, query)| time_limit(*query)).max() {
+            blocking::sleep_on(&node, &asker, Some(Instant::now() + limit));
         }
         self.queries.close(first, queries.len())
     }

@@ -1,7 +1,7 @@
 //! The [sessions](crate::net::session) of this node with other nodes.
 //!
 //! If a connection breaks, its session is *suspended*: messages wait, and the node with the smaller id connects again. The other
-//! components notice only the end of a session, and treat it as the loss of the node. A session ends in these cases:
+//! components treat only the end of a session as the loss of the node. A session ends in these cases:
 //!
 //! - The control store has declared the other node dead.
 //! - The other machine refuses connections to the node's port, so the process has ended.
@@ -30,15 +30,18 @@ use tokio::{
 
 use self::core::{ConnectionUse, NodeSessionsCore};
 use super::{dispatch, fence, NodeShared};
-use crate::net::{
-    frame::{NodeSessionRequest, Purpose},
-    handshake,
-    session::{
-        core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET},
-        SUSPENDED_MS_MAX,
+use crate::{
+    net::{
+        frame::{NodeSessionRequest, Purpose},
+        handshake,
+        session::{
+            core::{PathHealth, SessionCore, PAYLOAD_BYTES_MAX, RESET},
+            SUSPENDED_MS_MAX,
+        },
+        stream::{Stream, Writing},
+        NetError,
     },
-    stream::{Stream, Writing},
-    NetError,
+    protocol::NodeToWorker,
 };
 
 /// Time limit for connecting to another node.
@@ -275,10 +278,16 @@ impl NodeSession {
             SessionStep::End("its process has ended".to_owned())
         };
         let limit = Duration::from_millis(SUSPENDED_MS_MAX);
+        let expiry = async {
+            // The end of a process is found sooner, and delays nothing.
+            sleep(PAUSE_MAX).await;
+            shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
+            sleep(limit - PAUSE_MAX).await;
+        };
         let step = tokio::select! {
             step = attempts => step,
             step = steps.recv() => step.unwrap_or_else(closed_here),
-            () = sleep(limit) => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
+            () = expiry => SessionStep::End(format!("it was unreachable for {limit:?}: {reason}")),
         };
         if matches!(step, SessionStep::Use(_)) {
             tracing::info!(node = %other.id, reason, "resumed the session with a node");

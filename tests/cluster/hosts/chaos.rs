@@ -101,8 +101,11 @@ enum Fault {
 
 fn workers_of(node: &LocalNode) -> Vec<u32> {
     let parent = format!("PPid:\t{}\n", node.pid());
-    let is_child = |process: &u32| fs::read_to_string(format!("/proc/{process}/status")).is_ok_and(|status| status.contains(&parent));
-    let processes = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let is_child = |process: &u32| {
+        fs::read_to_string(format!("/proc/{process}/status")).is_ok_and(|status| status.contains(&parent))
+    };
+    let processes =
+        fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     processes.filter(is_child).collect()
 }
 

@@ -333,7 +333,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Adds a call to the mailbox. `ready` tells whether all its arguments are.
     pub fn offer(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool, thread: Option<&context::ThreadState>) {
-        let waits = self.signals.callers.has_precedence() && self.cycle_through_mailbox().is_none();
+        // The waiting callers could not use a place beyond the limit.
+        let is_beyond_limit = |core: &MailboxCore<_>| core.is_full() && core.has_room_for(call.caller(), ready);
+        let waits = self.signals.callers.has_precedence()
+            && self.cycle_through_mailbox().is_none()
+            && !is_beyond_limit(&self.inner.lock().core);
         let refused = if waits { Some(call) } else { self.try_offer(call, ready, thread) };
         if let Some(call) = refused {
             self.on_full(call, ready);

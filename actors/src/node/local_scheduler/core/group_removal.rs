@@ -8,7 +8,7 @@
 
 use actinic_gcs::{Millis, PlacementGroupId};
 
-use super::{LocalSchedulerCore, LocalSchedulerEffect};
+use super::{LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
 use crate::{
     placement::GROUP_REMOVED,
     protocol::{LeaseEnd, LeaseId},
@@ -45,12 +45,12 @@ impl LocalSchedulerCore {
         let (leases, node) = (&self.leases, self.node);
         self.groups.revoked.retain(|number, until| {
             let Some(worker) = leases.get(number).and_then(|granted| granted.worker) else { return false };
-            let until = *until.get_or_insert(Millis(now.0 + DOOMED_MS));
-            if now < until {
-                return true;
+            if now >= *until.get_or_insert(now.after(DOOMED_MS)) {
+                effects.push(LocalSchedulerEffect::Revoke(worker, LeaseId { node, number: *number }));
+                // A task may still be on its way, and the worker may become expendable later.
+                *until = Some(now.after(RECALL_AGAIN_MS));
             }
-            effects.push(LocalSchedulerEffect::Revoke(worker, LeaseId { node, number: *number }));
-            false
+            true
         });
     }
 
@@ -60,7 +60,7 @@ impl LocalSchedulerCore {
         effects.extend(worker.map(|worker| LocalSchedulerEffect::Kill(worker, GROUP_REMOVED.to_owned())));
     }
 
-    /// The next time at which a worker must be ended.
+    /// The next time at which a worker must be notified.
     pub(super) fn next_revoked(&self) -> Option<Millis> {
         self.groups.revoked.values().flatten().min().copied()
     }
