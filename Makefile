@@ -16,10 +16,8 @@ setup:
 	@scripts/setup.sh
 
 # What needs RocksDB, an optimised build or minutes is left to `make test`.
-check: ## The fast loop: clippy, and the tests of all cores, without RocksDB.
-	$(CARGO) clippy --workspace --exclude actinic-bench --exclude digits --exclude actinic-gcs-tests \
-		--no-default-features --features actinic/cli --tests
-	ACTINIC_TEST_CASES=few $(CARGO) test -p actinic-gcs -p actinic-actors --no-default-features --lib -- --skip interleavings::
+check: ## The fast loop: clippy on the libraries, and the tests of all cores, without RocksDB.
+	@CARGO="$(CARGO)" scripts/check.sh
 
 test: setup ## Every test, every example once, every bench once in its short form.
 	@scripts/setup.sh network
