@@ -419,7 +419,8 @@ impl RemoteActor {
                 if core.is_full() && self.has_cancelled.swap(false, Ordering::AcqRel) {
                     cancelled.extend(core.remove_cancelled());
                 }
-                if let Some(call) = call.take_if(|_| !waits || !core.is_full()) {
+                if let Some(call) = call.take_if(|_| !waits || !core.is_full() || core.may_exceed_limit(caller, ready))
+                {
                     core.on_call(call, ready, effects);
                 }
             });
@@ -430,7 +431,7 @@ impl RemoteActor {
             return;
         };
         let waits = self.callers.has_precedence() && self.cycle_through_mailbox().is_none();
-        if !waits && offer(true) {
+        if (!waits || self.inner.lock().core.may_exceed_limit(caller, ready)) && offer(true) {
             return;
         }
         if let Some(cycle) = self.cycle_through_mailbox() {

@@ -166,7 +166,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if let (ActorStatus::Dead { reason, .. }, _) | (_, Some(reason)) = (&self.place, &self.ending) {
             return effects.push(ActorCallEffect::Dead(call, reason.clone()));
         }
-        if self.is_full() {
+        if self.is_full() && !self.may_exceed_limit(call.caller(), ready) {
             let oldest = match self.limits.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(call.caller()),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
@@ -384,6 +384,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             OverflowPolicy::Fail | OverflowPolicy::DropOldest => waiting >= self.limits.waiting,
         };
         is_full && !self.is_ended()
+    }
+
+    /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.
+    #[must_use]
+    pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
+        let all_are_stalled = self.is_full() && self.waiting.is_empty() && self.under_way.is_empty();
+        let can_run = ready && !self.stalled.contains_key(&caller);
+        matches!(self.limits.overflow, OverflowPolicy::Block(_)) && all_are_stalled && can_run
     }
 
     /// Whether the actor is dead, or this process has killed it.

@@ -333,11 +333,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Adds a call to the mailbox. `ready` tells whether all its arguments are.
     pub fn offer(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool, thread: Option<&context::ThreadState>) {
-        // The waiting callers could not use a place beyond the limit.
-        let is_beyond_limit = |core: &MailboxCore<_>| core.is_full() && core.has_room_for(call.caller(), ready);
         let waits = self.signals.callers.has_precedence()
             && self.cycle_through_mailbox().is_none()
-            && !is_beyond_limit(&self.inner.lock().core);
+            && !self.inner.lock().core.may_exceed_limit(call.caller(), ready);
         let refused = if waits { Some(call) } else { self.try_offer(call, ready, thread) };
         if let Some(call) = refused {
             self.on_full(call, ready);
@@ -410,7 +408,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     fn has_room(&self, caller: TaskId, ready: bool) -> bool {
         let mut inner = self.inner.lock();
         let cancelled = self.make_room(&mut inner);
-        let has_room = inner.core.phase() == ActorPhase::Dead || inner.core.has_room_for(caller, ready);
+        let has_room = inner.core.phase() == ActorPhase::Dead
+            || !inner.core.is_full()
+            || inner.core.may_exceed_limit(caller, ready);
         drop(inner);
         drop(cancelled);
         has_room

@@ -267,13 +267,13 @@ impl<C> MailboxCore<C> {
         self.pending >= self.limit
     }
 
-    /// Whether a call is accepted without displacing one. Calls that wait for arguments do not block a call that can run: its caller
-    /// may compute these arguments.
+    /// Calls that wait for arguments do not block a call that can run: its caller may compute these arguments.
     #[must_use]
-    pub fn has_room_for(&self, caller: TaskId, ready: bool) -> bool {
-        let can_run = || ready && !self.stalled.contains_key(&caller);
-        let all_are_stalled = || self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending;
-        !self.is_full() || (matches!(self.overflow, OverflowPolicy::Block(_)) && can_run() && all_are_stalled())
+    pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
+        let all_are_stalled =
+            || self.is_full() && self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending;
+        let can_run = ready && !self.stalled.contains_key(&caller);
+        matches!(self.overflow, OverflowPolicy::Block(_)) && can_run && all_are_stalled()
     }
 
     #[must_use]
@@ -304,7 +304,7 @@ impl<C> MailboxCore<C> {
             return Offer::Dead(call);
         }
         let mut displaced = None;
-        if !self.has_room_for(caller, ready) {
+        if self.is_full() && !self.may_exceed_limit(caller, ready) {
             displaced = match self.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
