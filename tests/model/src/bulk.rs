@@ -55,6 +55,14 @@ impl Make {
             Self::AsyncTree => ("async_tree_of_tasks", &["async_tree"], lib::async_tree_of_tasks),
             Self::Hops => ("hops", &["Hopper"], lib::hops),
             Self::CallsToFullMailbox => ("calls_to_full_mailbox", &["Counter"], lib::calls_to_full_mailbox),
+            Self::CallsWithFeedback => ("calls_with_feedback", &["Counter", "ask"], situations::calls_with_feedback),
+            Self::TasksWithoutCpus => ("tasks_without_cpus", &["one"], situations::tasks_without_cpus),
+            Self::AsyncTimeouts => {
+                ("async_timeouts", &["cancel_after_timeout", "until_cancelled"], situations::async_timeouts)
+            }
+            Self::TasksWithOwnGroups => {
+                ("tasks_with_own_groups", &["in_own_group", "one"], situations::tasks_with_own_groups)
+            }
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
         };
@@ -80,6 +88,8 @@ impl Make {
             // Each `wait` looks at all references that are left.
             _ if take == Take::WaitOneByOne => self.count_max(Take::Get).min(3_000),
             Self::History => 30_000,
+            Self::AsyncTimeouts | Self::TasksWithOwnGroups => 8,
+            Self::CallsWithFeedback => 30,
             Self::NestedByWait => 200,
             Self::Hops => 300,
             Self::CallsToFullMailbox => 500,
@@ -202,7 +212,9 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
         let more = leaks::bytes().saturating_sub(before);
         (more > NOISE + LEFT_MAX * count as usize).then(|| format!("{LEFT}{count} leave {more} bytes"))
     })?;
-    if all < NOTABLE || all < tenth * GROWTH_MAX {
+    // These have few items, and their time is that of timeouts and recalls.
+    let is_small = matches!(make, Make::AsyncTimeouts | Make::TasksWithOwnGroups | Make::CallsWithFeedback);
+    if is_small || all < NOTABLE || all < tenth * GROWTH_MAX {
         return Ok(());
     }
     // Another program may have used the processor.

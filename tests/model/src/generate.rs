@@ -289,6 +289,10 @@ impl Generator {
             let make = *self.rng.pick(&[Make::TasksForHeldGpus, Make::TasksForHeldCpus]);
             return Step::Bulk { make, take: Take::CancelEach, count: make.count_max(Take::CancelEach) };
         }
+        if scope.depth == 0 && self.rng.chance(10) {
+            let make = *self.rng.pick(&[Make::AsyncTimeouts, Make::TasksWithOwnGroups]);
+            return Step::Bulk { make, take: Take::Get, count: make.count_max(Take::Get) };
+        }
         let makes = [
             Make::Tasks,
             Make::AsyncTasks,
@@ -310,6 +314,8 @@ impl Generator {
             Make::AsyncTree,
             Make::Hops,
             Make::CallsToFullMailbox,
+            Make::CallsWithFeedback,
+            Make::TasksWithoutCpus,
         ];
         let takes = [Take::Get, Take::AwaitEach, Take::WaitOneByOne, Take::CancelEach, Take::GlanceAtLast, Take::Drop];
         let (make, take) = (*self.rng.pick(&makes), *self.rng.pick(&takes));

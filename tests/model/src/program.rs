@@ -381,6 +381,10 @@ pub(crate) enum Make {
     AsyncTree,
     Hops,
     CallsToFullMailbox,
+    CallsWithFeedback,
+    TasksWithoutCpus,
+    AsyncTimeouts,
+    TasksWithOwnGroups,
     TasksForHeldGpus,
     TasksForHeldCpus,
 }

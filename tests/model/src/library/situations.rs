@@ -56,6 +56,49 @@ fn until_cancelled() -> u64 {
     0
 }
 
+#[remote]
+async fn cancel_after_timeout() -> Result<u64, TaskError> {
+    let child = until_cancelled.remote();
+    let _ = tokio::time::timeout(Duration::from_millis(5), child.clone()).await;
+    Runtime::current()?.cancel(&child);
+    Ok(1)
+}
+
+/// Their children hold the CPUs until the timeouts have fired.
+pub(crate) fn async_timeouts(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| cancel_after_timeout.remote()).collect()
+}
+
+#[remote]
+fn in_own_group() -> actinic::Result<u64> {
+    let rt = Runtime::current()?;
+    let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack)?;
+    let result = one.options().placement_group(&group, 0).remote().get();
+    rt.remove_placement_group(&group);
+    Ok(result?)
+}
+
+/// Their groups compete with the other tasks for CPUs.
+pub(crate) fn tasks_with_own_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| in_own_group.remote()).collect()
+}
+
+pub(crate) fn tasks_without_cpus(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| one.options().num_cpus(0).remote()).collect()
+}
+
+#[remote]
+fn ask(counter: CounterHandle) -> Result<u64, TaskError> {
+    counter.add().get()
+}
+
+/// The calls fill a mailbox, and their arguments come from tasks that call the same actor.
+pub(crate) fn calls_with_feedback(count: u64) -> Vec<ObjectRef<u64>> {
+    let blocks = actinic::options::OverflowPolicy::Block(Duration::from_secs(60));
+    let counter = Counter::options().max_pending_calls(2).overflow(blocks).remote();
+    (0..count).map(|_| counter.add_from(ask.remote(counter.clone()))).collect()
+}
+
 /// Tasks with all GPUs of a node, until they are cancelled.
 pub(crate) fn hold_gpus() -> Vec<ObjectRef<u64>> {
     vec![until_cancelled.options().num_cpus(0).num_gpus(2).remote()]
