@@ -11,10 +11,10 @@
 
 pub mod core;
 mod kept_args;
+mod table;
 
 use std::{
     any::Any,
-    collections::BTreeSet,
     sync::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
         Arc, Weak,
@@ -24,14 +24,14 @@ use std::{
 
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::{Mutex, MutexGuard};
-use rustc_hash::{FxHashMap, FxHashSet};
 
+pub(super) use self::table::ActorClient;
 use self::{
     core::{effect_queue::EffectQueue, ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
     kept_args::KeptArgs,
 };
 use super::{
-    actor_timers::{self, ActorTimers},
+    actor_timers,
     next_work::{self, NextWork},
     poller,
     user_code::is_node_reader,
@@ -40,9 +40,7 @@ use super::{
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::OverflowPolicy,
-    panics,
     protocol::{ActorRequest, ActorStatus, ProcessId, WireActor},
-    recent::Recent,
     runtime::{
         actor::{caller_queue::CallerQueue, timer::Tick, TimerHandle},
         blocking, context,
@@ -108,173 +106,10 @@ struct Inner {
     effects: EffectQueue<PendingCall>,
 }
 
-/// The actors of other processes that this process calls or watches.
-#[derive(Default)]
-pub(super) struct ActorClient {
-    state: Mutex<RemoteActors>,
-    /// Timers for these actors.
-    pub(super) timers: ActorTimers,
-}
-
-#[derive(Default)]
-struct RemoteActors {
-    known: FxHashMap<ActorId, Weak<RemoteActor>>,
-    /// Callbacks for the deaths of actors, with the managing node. They remain when the last handle of this process is dropped.
-    watched: FxHashMap<ActorId, (NodeId, Vec<OnDeath>)>,
-    /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
-    ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
-    /// The actors that end with this process, until they are reported dead.
-    owned: FxHashSet<ActorId>,
-}
-
-/// Number of ended actors that are remembered.
-const ENDED_MAX: usize = 16_384;
 /// Interval between checks whether calls can be sent to a process that reads slowly.
 const CROWDED_PAUSE: Duration = Duration::from_millis(2);
 /// The time in which this process usually reads an answer that has arrived.
 const UNREAD_MAX: Duration = Duration::from_millis(10);
-
-impl ActorClient {
-    /// The actor, if this process has a handle to it or waits for a call of it.
-    pub(super) fn find(&self, actor: ActorId) -> Option<Arc<RemoteActor>> {
-        self.state.lock().known.get(&actor).and_then(Weak::upgrade)
-    }
-
-    pub(super) fn insert(&self, actor: &Arc<RemoteActor>) {
-        self.state.lock().known.insert(actor.id(), Arc::downgrade(actor));
-    }
-
-    /// The actor, and whether it was inserted now.
-    pub(super) fn find_or_insert(
-        &self,
-        actor: ActorId,
-        make: impl FnOnce() -> Arc<RemoteActor>,
-    ) -> (Arc<RemoteActor>, bool) {
-        let mut state = self.state.lock();
-        let known = state.known.get(&actor).and_then(Weak::upgrade);
-        // After a lost connection, an actor can count as dead here and live.
-        let is_killed = state.ended.contains(&actor);
-        let outdated = match known {
-            // Its host may still answer the calls in flight.
-            Some(known) if is_killed || !known.is_ended() || known.load() != (0, 0) => return (known, false),
-            outdated => outdated,
-        };
-        let new = make();
-        state.known.insert(actor, Arc::downgrade(&new));
-        drop(state);
-        // Dropping the last handle takes the lock again.
-        drop(outdated);
-        (new, true)
-    }
-
-    /// Adds a callback for the actor's death.
-    fn watch(&self, actor: &RemoteActor, on_death: OnDeath) {
-        let mut state = self.state.lock();
-        state.watched.entry(actor.id()).or_insert((actor.managing_node(), Vec::new())).1.push(on_death);
-    }
-
-    /// A call was answered. Returns it if it was in flight.
-    pub(super) fn on_answer(&self, actor: ActorId, call: TaskId) -> Option<PendingCall> {
-        self.find(actor)?.on_answer(call)
-    }
-
-    /// The last handle of this process was dropped.
-    pub(super) fn on_dropped(&self, actor: &RemoteActor) {
-        let mut state = self.state.lock();
-        if state.known.get(&actor.id()).is_some_and(|known| known.strong_count() == 0) {
-            state.known.remove(&actor.id());
-        }
-    }
-
-    /// This process requests the end of an actor.
-    pub(super) fn on_end_requested(&self, actor: ActorId, death: ActorDeath) {
-        self.state.lock().ended.insert(actor, death);
-    }
-
-    /// How an actor dies that this process has ended.
-    pub(super) fn requested_death(&self, actor: ActorId) -> Option<ActorDeath> {
-        self.state.lock().ended.get(&actor).cloned()
-    }
-
-    /// The actor is dead. Returns the callbacks.
-    pub(super) fn on_dead(&self, actor: ActorId) -> Vec<OnDeath> {
-        self.state.lock().owned.remove(&actor);
-        self.state.lock().watched.remove(&actor).map(|(_, on_death)| on_death).unwrap_or_default()
-    }
-
-    /// This process receives no status any more: drops all callbacks.
-    pub(super) fn drop_watches(&self) {
-        let watched = std::mem::take(&mut self.state.lock().watched);
-        watched.into_values().flat_map(|(_, on_death)| on_death).for_each(panics::contain_drop);
-    }
-
-    pub(super) fn on_owned(&self, actor: ActorId) {
-        self.state.lock().owned.insert(actor);
-    }
-
-    pub(super) fn owns_any(&self) -> bool {
-        !self.state.lock().owned.is_empty()
-    }
-
-    /// Ends the actors of this process after their calls. Those without a handle are ending already.
-    pub(super) fn end_owned(&self, reason: &str) {
-        for actor in self.all() {
-            let is_owned = self.state.lock().owned.contains(&actor.id());
-            if is_owned {
-                actor.tell_actor_manager_to_end(reason, true);
-            }
-        }
-    }
-
-    /// The actors with a handle in this process.
-    fn all(&self) -> Vec<Arc<RemoteActor>> {
-        self.state.lock().known.values().filter_map(Weak::upgrade).collect()
-    }
-
-    /// The actors that this process has created in a placement group.
-    pub(super) fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<RemoteActor>> {
-        let mut actors = self.all();
-        actors.retain(|actor| actor.group == Some(group));
-        actors
-    }
-
-    /// Whether any call of this process has no answer.
-    pub(super) fn has_calls(&self) -> bool {
-        self.all().iter().any(|actor| actor.load() != (0, 0))
-    }
-
-    /// The actors that this process calls at another one.
-    pub(super) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
-        let is_there =
-            |actor: &Arc<RemoteActor>| matches!(actor.place(), ActorStatus::Alive { process: at, .. } if at == process);
-        self.all().into_iter().filter(is_there).collect()
-    }
-
-    /// The actors of other managing nodes that this process calls at `node`, or that it cannot call now.
-    pub(super) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
-        let is_uncertain = |actor: &Arc<RemoteActor>| match actor.place() {
-            ActorStatus::Alive { process, .. } => process.node == node,
-            ActorStatus::Dead { .. } => false,
-            ActorStatus::Pending | ActorStatus::Unavailable { .. } => true,
-        };
-        self.all().into_iter().filter(|actor| actor.managing_node() != node && is_uncertain(actor)).collect()
-    }
-
-    /// The actors that a node manages, each once.
-    pub(super) fn managed_by(&self, node: NodeId) -> BTreeSet<ActorId> {
-        // Dropped without the lock: dropping the last handle takes it again.
-        let known = self.all();
-        let state = self.state.lock();
-        let watched = state.watched.iter().filter(|(_, (managing_node, _))| *managing_node == node).map(|(id, _)| *id);
-        known.iter().filter(|actor| actor.managing_node() == node).map(|actor| actor.id()).chain(watched).collect()
-    }
-
-    /// All actors that this process calls or watches, each once.
-    pub(super) fn ids(&self) -> BTreeSet<ActorId> {
-        let state = self.state.lock();
-        state.known.keys().chain(state.watched.keys()).copied().collect()
-    }
-}
 
 /// A reference to an actor in another process that does not keep it alive.
 #[derive(Clone)]

@@ -1,0 +1,181 @@
+//! The actors of other processes that this process calls, watches or owns.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, PlacementGroupId, TaskId};
+use parking_lot::Mutex;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::{OnDeath, PendingCall, RemoteActor};
+use crate::{
+    core_worker::actor_timers::ActorTimers,
+    panics,
+    protocol::{ActorStatus, ProcessId},
+    recent::Recent,
+};
+
+#[derive(Default)]
+pub(in crate::core_worker) struct ActorClient {
+    state: Mutex<RemoteActors>,
+    /// Timers for these actors.
+    pub(in crate::core_worker) timers: ActorTimers,
+}
+
+#[derive(Default)]
+struct RemoteActors {
+    known: FxHashMap<ActorId, Weak<RemoteActor>>,
+    /// Callbacks for the deaths of actors, with the managing node. They remain when the last handle of this process is dropped.
+    watched: FxHashMap<ActorId, (NodeId, Vec<OnDeath>)>,
+    /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
+    ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
+    /// The actors that end with this process, until they are reported dead.
+    owned: FxHashSet<ActorId>,
+}
+
+/// Number of ended actors that are remembered.
+const ENDED_MAX: usize = 16_384;
+
+impl ActorClient {
+    /// The actor, if this process has a handle to it or waits for a call of it.
+    pub(in crate::core_worker) fn find(&self, actor: ActorId) -> Option<Arc<RemoteActor>> {
+        self.state.lock().known.get(&actor).and_then(Weak::upgrade)
+    }
+
+    pub(in crate::core_worker) fn insert(&self, actor: &Arc<RemoteActor>) {
+        self.state.lock().known.insert(actor.id(), Arc::downgrade(actor));
+    }
+
+    /// The actor, and whether it was inserted now.
+    pub(in crate::core_worker) fn find_or_insert(
+        &self,
+        actor: ActorId,
+        make: impl FnOnce() -> Arc<RemoteActor>,
+    ) -> (Arc<RemoteActor>, bool) {
+        let mut state = self.state.lock();
+        let known = state.known.get(&actor).and_then(Weak::upgrade);
+        // After a lost connection, an actor can count as dead here and live.
+        let is_killed = state.ended.contains(&actor);
+        let outdated = match known {
+            // Its host may still answer the calls in flight.
+            Some(known) if is_killed || !known.is_ended() || known.load() != (0, 0) => return (known, false),
+            outdated => outdated,
+        };
+        let new = make();
+        state.known.insert(actor, Arc::downgrade(&new));
+        drop(state);
+        // Dropping the last handle takes the lock again.
+        drop(outdated);
+        (new, true)
+    }
+
+    /// Adds a callback for the actor's death.
+    pub(super) fn watch(&self, actor: &RemoteActor, on_death: OnDeath) {
+        let mut state = self.state.lock();
+        state.watched.entry(actor.id()).or_insert((actor.managing_node(), Vec::new())).1.push(on_death);
+    }
+
+    /// A call was answered. Returns it if it was in flight.
+    pub(in crate::core_worker) fn on_answer(&self, actor: ActorId, call: TaskId) -> Option<PendingCall> {
+        self.find(actor)?.on_answer(call)
+    }
+
+    /// The last handle of this process was dropped.
+    pub(in crate::core_worker) fn on_dropped(&self, actor: &RemoteActor) {
+        let mut state = self.state.lock();
+        if state.known.get(&actor.id()).is_some_and(|known| known.strong_count() == 0) {
+            state.known.remove(&actor.id());
+        }
+    }
+
+    /// This process requests the end of an actor.
+    pub(in crate::core_worker) fn on_end_requested(&self, actor: ActorId, death: ActorDeath) {
+        self.state.lock().ended.insert(actor, death);
+    }
+
+    /// How an actor dies that this process has ended.
+    pub(in crate::core_worker) fn requested_death(&self, actor: ActorId) -> Option<ActorDeath> {
+        self.state.lock().ended.get(&actor).cloned()
+    }
+
+    /// The actor is dead. Returns the callbacks.
+    pub(in crate::core_worker) fn on_dead(&self, actor: ActorId) -> Vec<OnDeath> {
+        self.state.lock().owned.remove(&actor);
+        self.state.lock().watched.remove(&actor).map(|(_, on_death)| on_death).unwrap_or_default()
+    }
+
+    /// This process receives no status any more: drops all callbacks.
+    pub(in crate::core_worker) fn drop_watches(&self) {
+        let watched = std::mem::take(&mut self.state.lock().watched);
+        watched.into_values().flat_map(|(_, on_death)| on_death).for_each(panics::contain_drop);
+    }
+
+    pub(in crate::core_worker) fn on_owned(&self, actor: ActorId) {
+        self.state.lock().owned.insert(actor);
+    }
+
+    pub(in crate::core_worker) fn owns_any(&self) -> bool {
+        !self.state.lock().owned.is_empty()
+    }
+
+    /// Ends the actors of this process after their calls. Those without a handle are ending already.
+    pub(in crate::core_worker) fn end_owned(&self, reason: &str) {
+        for actor in self.all() {
+            let is_owned = self.state.lock().owned.contains(&actor.id());
+            if is_owned {
+                actor.tell_actor_manager_to_end(reason, true);
+            }
+        }
+    }
+
+    /// The actors with a handle in this process.
+    fn all(&self) -> Vec<Arc<RemoteActor>> {
+        self.state.lock().known.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The actors that this process has created in a placement group.
+    pub(in crate::core_worker) fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<RemoteActor>> {
+        let mut actors = self.all();
+        actors.retain(|actor| actor.group == Some(group));
+        actors
+    }
+
+    /// Whether any call of this process has no answer.
+    pub(in crate::core_worker) fn has_calls(&self) -> bool {
+        self.all().iter().any(|actor| actor.load() != (0, 0))
+    }
+
+    /// The actors that this process calls at another one.
+    pub(in crate::core_worker) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
+        let is_there =
+            |actor: &Arc<RemoteActor>| matches!(actor.place(), ActorStatus::Alive { process: at, .. } if at == process);
+        self.all().into_iter().filter(is_there).collect()
+    }
+
+    /// The actors of other managing nodes that this process calls at `node`, or that it cannot call now.
+    pub(in crate::core_worker) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
+        let is_uncertain = |actor: &Arc<RemoteActor>| match actor.place() {
+            ActorStatus::Alive { process, .. } => process.node == node,
+            ActorStatus::Dead { .. } => false,
+            ActorStatus::Pending | ActorStatus::Unavailable { .. } => true,
+        };
+        self.all().into_iter().filter(|actor| actor.managing_node() != node && is_uncertain(actor)).collect()
+    }
+
+    /// The actors that a node manages, each once.
+    pub(in crate::core_worker) fn managed_by(&self, node: NodeId) -> BTreeSet<ActorId> {
+        // Dropped without the lock: dropping the last handle takes it again.
+        let known = self.all();
+        let state = self.state.lock();
+        let watched = state.watched.iter().filter(|(_, (managing_node, _))| *managing_node == node).map(|(id, _)| *id);
+        known.iter().filter(|actor| actor.managing_node() == node).map(|actor| actor.id()).chain(watched).collect()
+    }
+
+    /// All actors that this process calls or watches, each once.
+    pub(in crate::core_worker) fn ids(&self) -> BTreeSet<ActorId> {
+        let state = self.state.lock();
+        state.known.keys().chain(state.watched.keys()).copied().collect()
+    }
+}
