@@ -114,7 +114,7 @@ impl<M: Method> Invoke for MethodCall<M> {
 
     fn failed(cell: &TaskCell<Self>) {
         if cell.head.is_cancelled() {
-            cell.kind.actor.on_cancelled_call();
+            cell.kind.actor.on_cancelled_call(cell);
         }
         if cell.head.dependencies.is_some() && !cell.kind.actor.node().is_down() {
             Self::arguments_ready(cell);

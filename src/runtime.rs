@@ -523,6 +523,9 @@ impl Runtime {
     ///
     /// It also waits for tasks and calls that are submitted meanwhile, so first stop their source. A streaming task ends only
     /// when its stream is read to the end or dropped. `drain` does not wait for messages to message-style actors.
+    ///
+    /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
+    /// run any more.
     pub fn drain(self, timeout: Duration) -> bool {
         running(&self.node).is_none_or(|running| running.drain(timeout))
     }

@@ -182,3 +182,98 @@ fn a_restart_ends_all_timers_of_the_former_constructor() {
         wait_until("the first timer ends", || folder.join("ended").exists());
     });
 }
+
+#[remote]
+struct Service;
+
+#[remote]
+impl Service {
+    fn new() -> Self {
+        Self
+    }
+
+    async fn long_poll(&self) {
+        std::future::pending().await
+    }
+
+    async fn ping(&self) {}
+
+    fn reload(&mut self) {}
+}
+
+#[test]
+fn a_cancelled_exclusive_call_delays_no_later_call() {
+    on_both(|rt, _| {
+        let service = Service::remote();
+        let poll = service.long_poll();
+        rt.get(service.ping()).unwrap();
+        let (reloads, behind) = ([service.reload(), service.reload()], service.ping());
+        reloads.iter().rev().for_each(|reload| _ = rt.cancel(reload));
+        rt.get_timeout(&behind, PATIENCE / 2).unwrap();
+        rt.cancel(&poll);
+    });
+}
+
+/// Loads its sum from a file. When it ends, it saves the sum and adds it to that of the next actor.
+#[remote]
+struct Sum {
+    sum: u64,
+    file: PathBuf,
+    next: Option<SumHandle>,
+}
+
+#[remote]
+impl Sum {
+    fn new(file: PathBuf, next: Option<SumHandle>) -> Self {
+        Self { sum: fs::read_to_string(&file).map_or(0, |text| text.parse().unwrap()), file, next }
+    }
+
+    fn add(&mut self, number: u64) -> u64 {
+        self.sum += number;
+        self.sum
+    }
+
+    fn exit(&mut self) -> u64 {
+        std::process::exit(3)
+    }
+}
+
+impl Drop for Sum {
+    fn drop(&mut self) {
+        // A slow disk.
+        std::thread::sleep(Duration::from_millis(5));
+        let _ = fs::write(&self.file, self.sum.to_string());
+        self.next.iter().for_each(|next| drop(next.add(self.sum)));
+    }
+}
+
+#[test]
+fn drain_waits_for_calls_from_the_drop_of_an_actor() {
+    on_both(|rt, folder| {
+        let first = ["c", "b", "a"].into_iter().fold(None, |next, name| Some(Sum::remote(folder.join(name), next)));
+        drop(first.unwrap().add(7));
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(fs::read_to_string(folder.join("c")).unwrap(), "7");
+    });
+}
+
+#[test]
+fn a_named_actor_starts_after_the_drop_of_its_predecessor() {
+    on_both(|rt, folder| {
+        for count in 1..=20 {
+            let sum = Sum::options().name("sum").get_if_exists(true).remote(folder.join("sum"), None);
+            assert_eq!(rt.get(sum.add(1)).unwrap(), count);
+        }
+    });
+}
+
+#[test]
+fn a_call_that_ends_its_worker_fails_no_call_behind_it() {
+    let cluster = Cluster::local(1).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let sum = Sum::options().max_restarts(-1).max_task_retries(1).remote(folder.path().join("sum"), None);
+    let calls: Vec<_> = (0..200).map(|number| if number == 5 { sum.exit() } else { sum.add(1) }).collect();
+    let failed: Vec<usize> = (0..200).filter(|number| rt.get(&calls[*number]).is_err()).collect();
+    // If an answer takes long, one more call is sent.
+    assert!(failed.contains(&5) && failed.len() < 20, "{failed:?}");
+}

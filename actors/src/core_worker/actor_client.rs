@@ -91,6 +91,11 @@ impl QueuedCall for PendingCall {
         self.task.head().state() == TaskState::Waiting
     }
 
+    fn is_last_retry(&self) -> bool {
+        let retries = self.actor.wire.max_task_retries;
+        retries > 0 && self.task.head().attempts() == retries
+    }
+
     fn try_again(&self) -> bool {
         let head = self.task.head();
         let again = head.attempts() < self.actor.wire.max_task_retries && !head.is_cancelled();
@@ -423,8 +428,15 @@ impl RemoteActor {
     }
 
     /// A call was answered. Returns it if it was in flight.
-    fn on_answer(&self, call: TaskId) -> Option<PendingCall> {
-        self.inner.lock().core.on_answer(call)
+    fn on_answer(self: &Arc<Self>, call: TaskId) -> Option<PendingCall> {
+        let mut inner = self.inner.lock();
+        let (answered, is_next_alone) = (inner.core.on_answer(call), inner.core.is_next_alone());
+        drop(inner);
+        if let Some(core) = is_next_alone.then(|| self.core.upgrade()).flatten() {
+            let actor = self.clone();
+            core.on_worker_thread(move |_| actor.decide(ActorCallCore::send_alone));
+        }
+        answered
     }
 
     /// The host has not run a call, because the actor had ended.

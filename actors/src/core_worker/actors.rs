@@ -346,6 +346,10 @@ impl CoreWorker {
     /// If the control store does not answer.
     pub fn free_name(&self, gcs: &GcsPort, actor: ActorId) -> Result<(), GcsError> {
         let Some(death) = self.actors.requested_death(actor) else { return Ok(()) };
+        if let (ActorDeath::OutOfScope, Some(engine)) = (&death, self.engine()) {
+            // Its `Drop` may save what the next actor with this name loads.
+            engine.wait_for_drop(|| self.is_gone() || !self.actors.owns(actor));
+        }
         let Some(info) = gcs.actor(actor)? else { return Ok(()) };
         let step = ActorStep::Dead(death);
         match gcs.write(ActorWrite::Step { actor, incarnation: info.incarnation, step }) {

@@ -119,7 +119,9 @@ impl CoreWorker {
     fn work_for(&self, job: JobId) -> WorkReport {
         let Some(node) = self.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
         let stats = node.stats();
-        let is_busy = task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done);
+        let is_busy = task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
+            || self.actors.has_ending()
+            || node.actors.has_ending();
         WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known: self.peers.processes() }
     }
 
@@ -127,6 +129,9 @@ impl CoreWorker {
     /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
     pub(super) fn work_elsewhere(self: &Arc<Self>) -> Option<u64> {
         let job = self.engine()?.config.job;
+        if self.actors.has_ending() {
+            return None;
+        }
         let own = self.work_for(job);
         let (mut asked, mut next) = (BTreeSet::from([self.me()]), own.known);
         let mut submitted = own.submitted;

@@ -111,10 +111,17 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
 pub(crate) fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     wait_until(until, || {
-        let all_ended = unfinished(node).iter().all(|task| own.contains(&task.head().id));
-        let Some(cluster) = node.config.cluster.as_ref().filter(|_| all_ended) else { return all_ended };
-        let submitted = cluster.clone().work_elsewhere();
-        submitted.is_some() && cluster.clone().work_elsewhere() == submitted
+        let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));
+        // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
+        let submitted_if_idle = || {
+            if !have_ended() || (own.is_empty() && node.actors.has_ending()) {
+                return None;
+            }
+            let cluster = node.config.cluster.clone();
+            cluster.map_or_else(|| Some(node.stats().tasks_submitted), |cluster| cluster.work_elsewhere())
+        };
+        let submitted = submitted_if_idle();
+        submitted.is_some() && submitted_if_idle() == submitted
     })
 }
 

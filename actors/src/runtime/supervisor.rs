@@ -377,6 +377,8 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
     let options = cell.options();
     let namespace = options.namespace.as_deref().unwrap_or(&node.config.namespace);
     let name = options.name.as_deref().map(|name| (namespace, name));
+    let dropping = name.map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
+    node.actors.on_dropping(dropping.clone());
     // The control store first: a caller that finds the name free in this process must find it free there, too.
     let hosted = match node.managing_worker(cell.id()) {
         Some(cluster) => cluster.hosted_ends(cell.id(), &reason).map(|lease| (cluster.clone(), lease)),
@@ -387,14 +389,17 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
     };
     node.actors.remove(cell.id(), name);
     // Drops the state and the arguments of waiting calls, which is user code.
-    node.call_back("drop", move |_| {
+    node.call_back("drop", move |node| {
         cell.clone().die(&reason);
-        if let Some((cluster, lease)) = hosted {
-            // All calls are answered by now. Callers that learned of the end earlier would report them as lost. After the
-            // report, the worker can end.
-            let id = cell.id();
-            cell.when_gone(Box::new(move || cluster.hosted_down(id, lease, &reason, exit)));
-        }
+        let (node, id) = (node.clone(), cell.id());
+        cell.when_gone(Box::new(move || {
+            node.actors.on_dropped(dropping);
+            if let Some((cluster, lease)) = hosted {
+                // All calls are answered by now. Callers that learned of the end earlier would report them as lost. After the
+                // report, the worker can end.
+                cluster.hosted_down(id, lease, &reason, exit);
+            }
+        }));
         cell.clear(false);
     });
 }

@@ -7,6 +7,7 @@
 //! - Calls wait while the actor is not available.
 //! - When the actor is lost, calls in flight may have run. Those with retries left are sent first after the restart, in their
 //!   order. The others fail.
+//! - One of them may end the worker each time. So last retries are sent one at a time, if the actor runs its calls that way.
 //! - When the actor has ended in a worker that lives, the worker answers the calls in flight.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
 //!
@@ -42,6 +43,8 @@ pub trait QueuedCall {
     fn is_over(&self) -> bool;
     /// Takes the right to send the call. Returns false if it was cancelled.
     fn claim(&self) -> bool;
+    /// Whether the call was lost before, and has no further retry.
+    fn is_last_retry(&self) -> bool;
     /// Prepares the call to be sent again. Returns false if it has no retries left.
     fn try_again(&self) -> bool;
 }
@@ -345,22 +348,42 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         let ActorStatus::Alive { process, .. } = &self.place else { return };
         let (process, mut batch) = (*process, 0);
         while !self.flow.is_paused && !self.waiting.is_empty() {
-            if batch == BATCH_MAX || !self.flow.has_room() {
+            let waits_for_answer =
+                self.is_next_alone() && !self.under_way.is_empty() && self.flow.checks <= RELAYED_CHECKS_MAX;
+            let has_room = self.flow.has_room() && !waits_for_answer;
+            if batch == BATCH_MAX || !has_room {
                 self.flow.is_paused = true;
-                let is_batch = self.flow.has_room();
-                return effects.push(if is_batch { ActorCallEffect::SendFurther } else { ActorCallEffect::AwaitRoom });
+                return effects.push(if has_room { ActorCallEffect::SendFurther } else { ActorCallEffect::AwaitRoom });
             }
-            let Some(call) = self.waiting.pop_front().filter(T::claim) else { continue };
-            batch += 1;
-            self.sent += 1;
-            self.flow.checks = 0;
-            let (number, at_once) = (self.sent, self.under_way.is_empty());
-            self.under_way.insert(call.id(), InFlight { number, call: call.clone(), relayed_bytes: 0 });
-            effects.push(ActorCallEffect::Send { process, call, number, at_once });
+            batch += usize::from(self.send_next(process, effects));
         }
     }
 
+    /// Sends the next call without a pause, if none is in flight. Call it after an answer, if [`ActorCallCore::is_next_alone`].
+    pub fn send_alone(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
+        if let (ActorStatus::Alive { process, .. }, true) = (&self.place, self.under_way.is_empty()) {
+            self.send_next(*process, effects);
+        }
+    }
+
+    /// Returns false if the call was cancelled.
+    fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
+        let Some(call) = self.waiting.pop_front().filter(T::claim) else { return false };
+        self.sent += 1;
+        self.flow.checks = 0;
+        let (number, at_once) = (self.sent, self.under_way.is_empty());
+        self.under_way.insert(call.id(), InFlight { number, call: call.clone(), relayed_bytes: 0 });
+        effects.push(ActorCallEffect::Send { process, call, number, at_once });
+        true
+    }
+
     // --- queries -----------------------------------------------------------------------------------------------------
+
+    /// Whether the next call waits until no other one is in flight.
+    #[must_use]
+    pub fn is_next_alone(&self) -> bool {
+        self.limits.running <= 1 && self.waiting.front().is_some_and(T::is_last_retry)
+    }
 
     /// The last known status.
     #[must_use]

@@ -120,11 +120,21 @@ impl ActorClient {
         !self.state.lock().owned.is_empty()
     }
 
+    /// Whether this process owns the actor, and has no report of its death.
+    pub(in crate::core_worker) fn owns(&self, actor: ActorId) -> bool {
+        self.state.lock().owned.contains(&actor)
+    }
+
+    /// Whether an actor of this process may be dropping its state.
+    pub(in crate::core_worker) fn has_ending(&self) -> bool {
+        let state = self.state.lock();
+        state.owned.iter().any(|actor| state.known.get(actor).is_none_or(|known| known.strong_count() == 0))
+    }
+
     /// Ends the actors of this process after their calls. Those without a handle are ending already.
     pub(in crate::core_worker) fn end_owned(&self, reason: &str) {
         for actor in self.all() {
-            let is_owned = self.state.lock().owned.contains(&actor.id());
-            if is_owned {
+            if self.owns(actor.id()) {
                 actor.tell_actor_manager_to_end(reason, true);
             }
         }

@@ -426,8 +426,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// A call of this actor was cancelled, perhaps before it started.
-    pub fn on_cancelled_call(&self) {
+    pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call<A>) {
         self.signals.on_cancelled();
+        let (group, sequence) = (self.rules.group_of(call.method()), call.head().sequence.load(Ordering::Relaxed));
+        if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence, call.caller(), group) {
+            self.queue_turn(None);
+        }
     }
 
     fn refuse(&self, call: &dyn Call<A>) {

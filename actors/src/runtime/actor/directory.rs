@@ -3,7 +3,11 @@
 //! It holds the only permanent address of each [`UserActor`], which therefore ends when its entry is removed. The control store
 //! ensures that names are unique.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{btree_map, BTreeMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use actinic_gcs::ActorId;
 use actix::Addr;
@@ -21,6 +25,8 @@ struct Entry {
 struct Tables {
     by_id: FxHashMap<ActorId, Entry>,
     by_name: BTreeMap<(String, String), ActorId>,
+    /// The number of dead actors that drop their state, by namespace and name.
+    dropping: BTreeMap<Option<(String, String)>, usize>,
 }
 
 #[derive(Default)]
@@ -113,6 +119,33 @@ impl Directory {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether an actor is about to drop its state, or does so. That can submit further work.
+    #[must_use]
+    pub fn has_ending(&self) -> bool {
+        // In the order in which an actor passes through both.
+        self.all().iter().any(|actor| !actor.is_held() || actor.is_ending()) || !self.tables.lock().dropping.is_empty()
+    }
+
+    /// An actor has died. [`Directory::on_dropped`] follows.
+    pub fn on_dropping(&self, name: Option<(String, String)>) {
+        *self.tables.lock().dropping.entry(name).or_default() += 1;
+    }
+
+    pub fn on_dropped(&self, name: Option<(String, String)>) {
+        if let btree_map::Entry::Occupied(mut count) = self.tables.lock().dropping.entry(name) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+
+    /// Whether a dead actor with this name still drops its state.
+    #[must_use]
+    pub fn is_dropping(&self, namespace: &str, name: &str) -> bool {
+        self.tables.lock().dropping.contains_key(&Some((namespace.to_owned(), name.to_owned())))
     }
 
     /// Removes a dead actor.

@@ -329,6 +329,20 @@ impl<C> MailboxCore<C> {
         }
     }
 
+    /// A call was cancelled. If it still waits, it needs no exclusive access, so it delays no other call. Returns whether to queue a
+    /// turn.
+    pub fn on_cancelled(&mut self, sequence: u64, caller: TaskId, group: usize) -> bool {
+        let queue = &mut self.groups[group].queue;
+        if let Ok(at) = queue.binary_search_by_key(&sequence, |call| call.sequence) {
+            queue[at].access = Access::Shared;
+        } else if let Some(calls) = self.stalled.get_mut(&caller) {
+            if let Ok(at) = calls.binary_search_by_key(&sequence, |call| call.queued.sequence) {
+                calls[at].queued.access = Access::Shared;
+            }
+        }
+        self.wants_turn()
+    }
+
     /// Removes the waiting calls that are `over` and have a result, because they were cancelled.
     pub fn remove_ended(&mut self, over: impl Fn(&C) -> bool) -> Vec<C> {
         let mut ended = Vec::new();

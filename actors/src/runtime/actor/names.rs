@@ -11,19 +11,40 @@ use std::{
 use actinic_gcs::ActorId;
 
 use super::{mailbox::ActorPhase, user_actor::Sync, AnyActor};
-use crate::runtime::{
-    blocking,
-    engine::Engine,
-    task::{TaskHead, TaskKind, TaskState},
-    task_registry,
+use crate::{
+    options::ActorOptions,
+    runtime::{
+        blocking,
+        engine::Engine,
+        shutdown,
+        task::{TaskHead, TaskKind, TaskState},
+        task_registry,
+    },
 };
 
 /// The longest wait for an actor that has no handle, but still runs calls or its constructor.
 const CALLS_MAX: Duration = Duration::from_secs(1);
 /// The longest wait if all calls are answered. User code may still run: the drop of their arguments, or a checkpoint.
 const ANSWERED_MAX: Duration = Duration::from_secs(60);
+/// The longest wait for the drop of an actor's state.
+const DROP_MAX: Duration = Duration::from_secs(10);
 
 impl Engine {
+    /// Waits until the former actor with this name has dropped its state. Its `Drop` may save what the next constructor loads.
+    pub(super) fn wait_for_predecessor(self: &Arc<Self>, options: &ActorOptions) {
+        let Some(name) = &options.name else { return };
+        let namespace = options.namespace.as_deref().unwrap_or(&self.config.namespace);
+        self.wait_for_drop(|| !self.actors.is_dropping(namespace, name));
+    }
+
+    /// Waits for a limited time, since `Drop` is user code.
+    pub(crate) fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
+        if !is_dropped() {
+            let wait = || shutdown::wait_until(blocking::deadline_after(DROP_MAX), || self.is_down() || is_dropped());
+            blocking::blocked(self, wait);
+        }
+    }
+
     /// Whether an actor has ended or will, whatever its handles do. After a crash, this waits for the decision of the supervisor.
     #[must_use]
     pub fn has_ended(&self, actor: &dyn AnyActor) -> bool {

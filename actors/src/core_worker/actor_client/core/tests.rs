@@ -57,6 +57,10 @@ impl QueuedCall for Fake {
         self.0.over.get()
     }
 
+    fn is_last_retry(&self) -> bool {
+        false
+    }
+
     fn try_again(&self) -> bool {
         let left = self.0.retries.get();
         self.0.retries.set(left.saturating_sub(1));

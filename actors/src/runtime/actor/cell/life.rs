@@ -23,7 +23,7 @@ use crate::{
         },
         context,
         engine::Engine,
-        task::{Object, Task, TaskHead},
+        task::{Object, Task, TaskHead, TaskState},
     },
 };
 
@@ -49,6 +49,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
         self.head.mark_queued();
         let _ = self.head.claim();
+        self.node.wait_for_predecessor(&self.options);
         let has_checkpoint = self.checkpoints.has_saved();
         let failure = self.build().err();
         self.head.finish();
@@ -196,7 +197,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// How a call uses the state, and its place in the order of calls.
     pub(super) fn place_of(&self, call: &dyn Call<A>) -> (Access, u64) {
-        (self.rules.access_of(call.method()), call.head().sequence.load(Ordering::Relaxed))
+        // A cancelled call does not run.
+        let access =
+            if call.head().state() == TaskState::Done { Access::Shared } else { self.rules.access_of(call.method()) };
+        (access, call.head().sequence.load(Ordering::Relaxed))
     }
 
     /// Ends the current life by a crash. Returns `false` if it was over already.
