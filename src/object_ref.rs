@@ -116,6 +116,9 @@ impl<T: Data> ObjectRef<T> {
     }
 
     /// The value, if it is ready: see [`ObjectRef::is_ready`].
+    ///
+    /// On a cluster, a ready value over 100 KiB can be on another machine. Then this waits until it is fetched, or computed again
+    /// after a loss. [`ObjectRef::get_timeout`] bounds that wait.
     #[must_use]
     pub fn try_get(&self) -> Option<Result<T, TaskError>> {
         if !self.is_ready() {

@@ -70,6 +70,21 @@ fn lost_objects_are_computed_again_with_their_freed_inputs() {
 }
 
 #[test]
+fn a_freed_input_of_many_lost_objects_is_computed_once() {
+    let (mut cluster, rt, there) = two_nodes();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_owned();
+    let input = first.options().scheduling_strategy(there.clone()).remote(path.clone(), 7);
+    let all: Vec<_> =
+        (0..8).map(|_| next.options().scheduling_strategy(there.clone()).remote(path.clone(), &input)).collect();
+    drop(input);
+    rt.wait(&all, all.len(), None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    all.iter().for_each(|lost| assert_eq!(rt.get(lost).unwrap()[0], 8));
+    assert_eq!((runs(&path, "first"), runs(&path, "next")), (2, 16));
+}
+
+#[test]
 fn a_lost_object_is_recovered_for_tasks_that_need_it() {
     let (mut cluster, rt, there) = two_nodes();
     let folder = tempfile::tempdir().unwrap();

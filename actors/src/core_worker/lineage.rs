@@ -89,13 +89,25 @@ pub struct Lineage {
     requested: Mutex<BTreeMap<StoredId, Requested>>,
     /// Whether lost objects of this process are never computed again.
     is_off: AtomicBool,
+    /// Whether a node was lost since the last search for lost results.
+    has_new_loss: AtomicBool,
 }
 
 impl Lineage {
     pub(super) fn new(bytes_max: u64) -> Arc<Self> {
         let (core, results) = (LineageCore::new(bytes_max), Results::default());
         let state = Mutex::new(State { core, results, waiting: BTreeMap::new() });
-        Arc::new(Self { state, requested: Mutex::default(), is_off: AtomicBool::new(false) })
+        Arc::new(Self {
+            state,
+            requested: Mutex::default(),
+            is_off: AtomicBool::new(false),
+            has_new_loss: AtomicBool::new(false),
+        })
+    }
+
+    /// A node was lost, and the directory of objects no longer lists it.
+    pub(super) fn on_node_died(&self) {
+        self.has_new_loss.store(true, Ordering::Release);
     }
 
     /// Enters the large results of a task.
@@ -290,6 +302,15 @@ impl CoreWorker {
         self.with_lineage(|State { core, results, waiting }, finder, effects| {
             if core.on_lost(object.task, &|object| finder.find(results, object), effects) {
                 waiting.entry(object.task).or_default().extend(then.take().map(|then| ((object, stored.node), then)));
+            }
+            // All at once. One after the other, each of them would compute the freed inputs that they share.
+            if self.objects.lineage.has_new_loss.swap(false, Ordering::AcqRel) {
+                let find = |object| finder.find(results, object);
+                for (object, result) in &*results {
+                    if result.object.strong_count() > 0 && find(*object).is_none() {
+                        let _ = core.on_lost(object.task, &find, effects);
+                    }
+                }
             }
         });
         if let Some(then) = then {

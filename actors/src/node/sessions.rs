@@ -100,7 +100,7 @@ impl NodeSessions {
         let mut table = self.0.lock();
         for node in nodes {
             table.core.on_declared_dead(*node);
-            table.send(*node, SessionStep::End("it was declared dead".to_owned()));
+            table.send(*node, SessionStep::End("it has left the cluster or was declared dead".to_owned()));
         }
     }
 

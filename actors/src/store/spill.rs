@@ -115,7 +115,8 @@ impl SpillFolder {
 
     pub(super) fn delete(&self, file: FileId) {
         let path = self.path_of(file);
-        if let Err(error) = fs::remove_file(&path) {
+        // A closed store has removed its folder.
+        if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             tracing::warn!(path = %path.display(), %error, "a spilled object could not be deleted");
         }
     }

@@ -377,6 +377,7 @@ impl ObjectClient {
     pub fn node_died(&self, node: NodeId) {
         let mut effects = Vec::new();
         self.directory.lock().on_node_died(node, &mut effects);
+        self.lineage.on_node_died();
         self.carry_out(effects);
     }
 
