@@ -179,7 +179,7 @@ fn register<A: ActorClass>(
     patience: Duration,
 ) -> Result<Option<A::Handle>> {
     let if_exists = if share { IfExists::Get } else { IfExists::Fail };
-    let until = Instant::now() + patience;
+    let (mut until, mut last_holder) = (Instant::now() + patience, None);
     loop {
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
@@ -193,6 +193,10 @@ fn register<A: ActorClass>(
             Err(GcsError::Refused(TableError::NameTaken { holder, .. })) => holder,
             Err(error) => return Err(Error::Gcs(error)),
         };
+        // The limit applies to each holder, because a new one shows that the name was free in between.
+        if share && last_holder.replace(holder) != Some(holder) {
+            until = Instant::now() + patience;
+        }
         if !core.has_ended(holder) {
             if Instant::now() >= until {
                 core.check_actor(gcs, holder)?;

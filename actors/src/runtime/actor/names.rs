@@ -28,6 +28,8 @@ const CALLS_MAX: Duration = Duration::from_secs(1);
 const ANSWERED_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for the drop of an actor's state.
 const DROP_MAX: Duration = Duration::from_secs(10);
+/// The part of that wait in which a task keeps its CPU. Lending it would start other tasks that wait for the same name.
+const DROP_BRIEF: Duration = Duration::from_millis(100);
 
 impl Engine {
     /// Waits until the former actor with this name has dropped its state. Its `Drop` may save what the next constructor loads.
@@ -39,7 +41,7 @@ impl Engine {
 
     /// Waits for a limited time, since `Drop` is user code.
     pub(crate) fn wait_for_drop(self: &Arc<Self>, is_dropped: impl Fn() -> bool) {
-        if !is_dropped() {
+        if !shutdown::wait_until(blocking::deadline_after(DROP_BRIEF), &is_dropped) {
             let wait = || shutdown::wait_until(blocking::deadline_after(DROP_MAX), || self.is_down() || is_dropped());
             blocking::blocked(self, wait);
         }
