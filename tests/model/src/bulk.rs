@@ -212,7 +212,7 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
         let more = leaks::bytes().saturating_sub(before);
         (more > NOISE + LEFT_MAX * count as usize).then(|| format!("{LEFT}{count} leave {more} bytes"))
     };
-    // Tasks whose references were dropped may still need the CPU of the task that runs this step.
+    // Tasks without references may still need the CPU of the task that runs this step.
     actinic::block_in_place(|| leaks::nothing(leak))?;
     // These have few items, and their time is that of timeouts and recalls.
     let is_small = matches!(make, Make::AsyncTimeouts | Make::TasksWithOwnGroups | Make::CallsWithFeedback);
