@@ -41,7 +41,7 @@ fn an_idle_connection_sends_a_keepalive_after_a_second() {
     let [few, many] = [10, 40].map(|nodes| control::measure(nodes, 0, 0, 1).unwrap());
     assert!(few.signs_s[0] < 2.0, "{few:?}");
     assert!((10.0..39.0).contains(&many.signs_s[0]) && (10.0..39.0).contains(&many.signs_s[1]), "{many:?}");
-    assert_eq!(many.sign_bytes_s, many.signs_s.map(|signs| 4.0 * signs));
+    assert_eq!(many.sign_bytes_s, many.signs_s.map(|signs| 20.0 * signs));
 }
 
 #[test]

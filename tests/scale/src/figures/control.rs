@@ -1,7 +1,7 @@
 //! The requests of a cluster to its control store, and the heartbeats between its nodes.
 //!
 //! There are two kinds of heartbeats. Schedulers send each other load reports. And each connection sends a keepalive in
-//! a direction that was idle for a second. A keepalive is a frame of four bytes. The additional ninety bytes of TLS,
+//! a direction that was idle for a second. A keepalive is a header of 20 bytes. The additional ninety bytes of TLS,
 //! TCP and IP are not counted, as for all other messages. Direct connections between processes have their own
 //! keepalives, but here messages between processes are relayed by their nodes.
 //!

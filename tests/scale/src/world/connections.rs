@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{meter::Core, model::MS};
 
-/// The time after which a silent connection is closed, as in `core_worker/poller/keepalive.rs`.
+/// The time after which a silent connection is closed. The simulation does not resume sessions (`net/session.rs`).
 const SILENCE_NS: u64 = 7_000 * MS;
 
 /// The number of a direct connection.
