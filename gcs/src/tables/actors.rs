@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{keys, limits, Applied, ApplyError, Bound, Page, PageRequest, Reply, Table, TableError, Txn};
 use crate::{
     record,
-    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, NodeInfo},
+    spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, JobInfo, JobState, Lifetime, NodeInfo},
     store::Column,
     ActorId, Millis,
 };
@@ -161,14 +161,21 @@ fn register(now: Millis, spec: &ActorSpec, if_exists: IfExists, txn: &mut Txn<'_
     Ok(Reply::Registered { actor: spec.id, created: true })
 }
 
-/// Whether the managing node of an actor is dead, so that no other process will report the actor's death.
+/// Whether no process will report the actor's death: its managing node is dead, or may never have received it.
 fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
     let Some(owner) = info.spec.owner else { return Ok(false) };
+    if let (ActorState::DependenciesUnready, Lifetime::Job(job)) = (info.state, info.spec.lifetime) {
+        // The creator of a named actor registers it before it sends it to the managing node, and can end in between.
+        let job = txn.record::<JobInfo>(Column::Jobs, &keys::job(job))?;
+        if job.is_some_and(|job| job.state != JobState::Running) {
+            return Ok(true);
+        }
+    }
     let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0))?;
     Ok(node.is_some_and(|node| !node.is_alive()))
 }
 
-/// The current state of an actor: dead if its managing node is, even if the row has another state.
+/// The current state of an actor: dead if it is lost, even if the row has another state.
 fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     if info.state != ActorState::Dead && is_lost(&info, txn)? {
         (info.state, info.location, info.death) = (ActorState::Dead, None, Some(ActorDeath::OwnerDied));
@@ -176,7 +183,7 @@ fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError>
     Ok(info)
 }
 
-/// Records the death of an actor if its managing node is dead. Returns whether this is the case.
+/// Records the death of an actor if it is lost. Returns whether this is the case.
 fn bury_if_lost(now: Millis, actor: ActorId, txn: &mut Txn<'_>) -> Result<bool, ApplyError> {
     let Some(mut info) = find(actor, txn)? else { return Ok(true) };
     if !is_lost(&info, txn)? {

@@ -4,9 +4,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    spec::Limit,
-    testing::{actor, Bench},
-    NodeId, WorkerId,
+    spec::{JobOutcome, Limit},
+    tables::JobWrite,
+    testing::{actor, job, Bench},
+    JobId, NodeId, WorkerId,
 };
 
 const HERE: ActorLocation = ActorLocation { node: NodeId(1), worker: WorkerId(2) };
@@ -154,6 +155,20 @@ fn a_name_is_free_once_its_managing_node_is_dead() {
     // The managing node of the first actor is isolated but alive, and reports the actor's death late.
     assert!(step(&mut bench, 1, 0, ActorStep::Dead(ActorDeath::Killed)).is_err());
     assert_eq!(by_name(&bench, "hits"), Some(ActorId(2)));
+}
+
+#[test]
+fn an_actor_without_arguments_ends_with_its_job() {
+    let mut bench = Bench::new();
+    bench.apply(JobWrite::Add(Box::new(job(1)))).unwrap();
+    let of_job = |id, name| ActorSpec { owner: Some(HERE), lifetime: Lifetime::Job(JobId(1)), ..named(id, name) };
+    register(&mut bench, of_job(1, "unready"), IfExists::Fail).unwrap();
+    register(&mut bench, of_job(2, "managed"), IfExists::Fail).unwrap();
+    step(&mut bench, 2, 0, ActorStep::PendingCreation).unwrap();
+    assert_eq!(by_name(&bench, "unready"), Some(ActorId(1)));
+    bench.apply(JobWrite::Finish { job: JobId(1), outcome: JobOutcome::Succeeded }).unwrap();
+    assert_eq!((by_name(&bench, "unready"), by_name(&bench, "managed")), (None, Some(ActorId(2))));
+    assert!(register(&mut bench, named(3, "unready"), IfExists::Fail).is_ok());
 }
 
 fn any_step() -> impl Strategy<Value = ActorStep> {
