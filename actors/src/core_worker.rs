@@ -174,6 +174,7 @@ impl ConnectionPoller for CoreWorker {
     }
 
     fn wait(&self, latch: &Arc<Latch>, deadline: Option<Instant>, received: &dyn Fn()) -> bool {
+        self.lend_cpu_to_children();
         self.peers.poller().wait(latch, deadline, received)
     }
 

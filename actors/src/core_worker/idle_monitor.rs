@@ -5,7 +5,7 @@
 //! moment between the checks. Tasks with accelerators use no permits; the threads that run them are counted instead.
 //!
 //! Regular checks cost less than a message at each blocking call; a CPU is lent up to 10 ms later. Checks are made only while the
-//! worker has tasks.
+//! worker has tasks. A task that blocks while its children wait for a worker lends its CPU at once, since they may need it.
 //!
 //! Two steps come first, since each further worker is a process:
 //!
@@ -48,6 +48,8 @@ pub(super) struct Look {
 pub(super) struct Checked {
     /// Whether the checks must go on.
     pub(super) runs: bool,
+    /// Whether this is a worker for tasks that has had none since the last check.
+    pub(super) is_idle: bool,
     /// A change that the node must know.
     pub(super) for_node: Option<WorkerToNode>,
     /// A change that the owner of the tasks must know: their lease, and the number of tasks that wait at an `await`.
@@ -116,10 +118,18 @@ impl BlockedDetector {
         self.serving.is_some() && self.owner.is_none()
     }
 
+    /// All tasks are blocked, and stay so until other workers have run their children. Returns a change that the node must know.
+    pub(super) fn on_blocked_for_children(&mut self, progress: u64) -> Option<WorkerToNode> {
+        let serving = self.serving?;
+        (self.progress, self.looks) = (progress, LOOKS);
+        (self.notified.replace(serving) != Some(serving)).then_some(WorkerToNode::Blocked(serving))
+    }
+
     pub(super) fn check(&mut self, look: &Look) -> Checked {
         let progressed = std::mem::replace(&mut self.progress, look.progress) != look.progress;
         // The checks continue between consecutive tasks: starting them again for each task would wake a thread each time.
-        let mut checked = Checked { runs: look.busy || progressed, for_node: None, for_owner: None };
+        let runs = look.busy || progressed;
+        let mut checked = Checked { runs, is_idle: !runs && self.owner.is_some(), for_node: None, for_owner: None };
         let Some(serving) = self.serving else { return checked };
         // Tasks at an `await` may have run for a moment since the last check. Others may have ended, so that the next ones follow.
         let is_blocked = look.busy && look.all_wait && (!progressed || look.at_await > 0);
@@ -177,6 +187,16 @@ impl CoreWorker {
         true
     }
 
+    /// A thread is about to sleep until an object is ready.
+    pub(super) fn lend_cpu_to_children(&self) {
+        if self.is_driver || !self.submitter.needs_other_workers() {
+            return;
+        }
+        if let Some(engine) = self.engine() {
+            self.receiver.on_blocked_for_children(&engine, |change| self.to_node(change));
+        }
+    }
+
     /// Whether other processes need something that this one owns or has lent.
     pub(super) fn is_owner(&self) -> bool {
         self.references.is_needed() || !self.groups.is_empty()
@@ -219,8 +239,11 @@ impl CoreWorker {
         // For tasks that have become ready while all threads slept.
         self.help(node);
         let can_take_more = !self.submitter.has_queued_plain();
-        let checked = self.receiver.check_blocked(self.hosted.is_starting_any(), can_take_more, node);
-        checked.for_node.iter().for_each(|change| self.to_node(change));
+        let is_starting = self.hosted.is_starting_any();
+        let checked = self.receiver.check_blocked(is_starting, can_take_more, node, |change| self.to_node(change));
+        if checked.is_idle {
+            self.carry_out(self.submitter.on_parents_ended());
+        }
         if let Some((owner, lease, count)) = checked.for_owner {
             // Without this message, the owner only sends fewer tasks.
             let _ = self.to_process(owner, &WorkerToWorker::WaitingTasks { lease, count });

@@ -20,7 +20,7 @@ use super::{
     Importer,
 };
 use crate::{
-    protocol::{LeaseId, ProcessId},
+    protocol::{LeaseId, ProcessId, WorkerToNode},
     runtime::{
         engine::Engine,
         task::{Task, TaskState},
@@ -195,14 +195,33 @@ impl TaskReceiver {
         all_wait(engine) && self.blocked_detector.lock().has_cpu() && !self.inbound.lock().tasks.is_empty()
     }
 
-    /// Checks whether all tasks wait. `can_take_more` tells whether this worker has nothing else to run.
-    pub(super) fn check_blocked(&self, is_actor_starting: bool, can_take_more: bool, engine: &Engine) -> Checked {
+    /// A task blocks while its children wait for other workers. `to_node` is called under a lock, so that changes keep their order.
+    pub(super) fn on_blocked_for_children(&self, engine: &Engine, to_node: impl FnOnce(&WorkerToNode)) {
+        let progress = engine.run_queue.progress();
+        if all_wait(engine) && !self.inbound.lock().tasks.is_empty() {
+            let mut detector = self.blocked_detector.lock();
+            detector.on_blocked_for_children(progress).as_ref().map(to_node);
+        }
+    }
+
+    /// Checks whether all tasks wait. `can_take_more` tells whether this worker has nothing else to run. `to_node` is called as in
+    /// [`TaskReceiver::on_blocked_for_children`].
+    pub(super) fn check_blocked(
+        &self,
+        is_actor_starting: bool,
+        can_take_more: bool,
+        engine: &Engine,
+        to_node: impl FnOnce(&WorkerToNode),
+    ) -> Checked {
         // Read first: a task that starts meanwhile counts as progress at the next check.
         let progress = engine.run_queue.progress();
         let all_wait = all_wait(engine);
         let busy = is_actor_starting || !self.inbound.lock().tasks.is_empty();
         let at_await = if busy && all_wait { self.count_at_await() } else { 0 };
-        self.blocked_detector.lock().check(&Look { busy, progress, all_wait, at_await, can_take_more })
+        let mut detector = self.blocked_detector.lock();
+        let checked = detector.check(&Look { busy, progress, all_wait, at_await, can_take_more });
+        checked.for_node.as_ref().map(to_node);
+        checked
     }
 
     /// The number of received tasks if all of them wait at an `await`. Zero if one does not, or if there are more than

@@ -116,6 +116,11 @@ impl TaskSubmitter {
         self.decide(|core, effects| core.on_cancelled(effects))
     }
 
+    /// This worker has neither tasks nor actors.
+    pub(super) fn on_parents_ended(&self) -> Effects {
+        self.decide(|core, effects| core.on_parents_ended(effects))
+    }
+
     pub(super) fn on_recalled(&self, lease: LeaseId) -> Effects {
         self.decide(|core, effects| core.on_recalled(lease, effects))
     }
@@ -265,6 +270,12 @@ impl TaskSubmitter {
     pub(super) fn has_queued_plain(&self) -> bool {
         let state = self.state.lock();
         state.core.has_queued_of(state.plain)
+    }
+
+    /// Whether tasks wait for a worker, and this process can run none of them itself.
+    pub(super) fn needs_other_workers(&self) -> bool {
+        let state = self.state.lock();
+        state.core.has_queued() && !state.core.has_queued_of(state.plain)
     }
 
     /// The worker that has the task.

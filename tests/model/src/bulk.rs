@@ -216,12 +216,14 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     actinic::block_in_place(|| leaks::nothing(leak))?;
     // These have few items, and their time is that of timeouts and recalls.
     let is_small = matches!(make, Make::AsyncTimeouts | Make::TasksWithOwnGroups | Make::CallsWithFeedback);
-    if is_small || all < NOTABLE || all < tenth * GROWTH_MAX {
+    // Each `wait` receives and returns all references that are left: ten times the items are a hundred times the references.
+    let growth_max = if take == Take::WaitOneByOne { 10 * GROWTH_MAX } else { GROWTH_MAX };
+    if is_small || all < NOTABLE || all < tenth * growth_max {
         return Ok(());
     }
     // Another program may have used the processor.
     let (tenth, all) = (timed(make, take, count / 10)?.max(tenth), timed(make, take, count)?.min(all));
-    if all < NOTABLE || all < tenth * GROWTH_MAX {
+    if all < NOTABLE || all < tenth * growth_max {
         return Ok(());
     }
     Err(format!("{SLOW}{count} take {all:?}, a tenth of them {tenth:?}"))

@@ -32,6 +32,15 @@ fn a_blocked_worker_lends_its_cpus_until_it_continues() {
 }
 
 #[test]
+fn a_task_that_blocks_for_its_children_lends_its_cpus_at_once() {
+    let mut detector = detector();
+    assert!(matches!(detector.on_blocked_for_children(2), Some(WorkerToNode::Blocked(LEASE))));
+    assert!(detector.on_blocked_for_children(2).is_none());
+    assert_eq!(for_node(&detector.check(&Look { progress: 2, ..BLOCKED })), None);
+    assert_eq!(for_node(&detector.check(&Look { progress: 2, all_wait: false, ..BLOCKED })), Some(false));
+}
+
+#[test]
 fn a_worker_between_two_short_tasks_keeps_its_cpus() {
     let mut detector = detector();
     for progress in 2..100 {

@@ -11,7 +11,8 @@
 //!   together. The estimate is the mean duration of each function so far ([`durations`]). So short tasks are sent in batches, and
 //!   long ones one at a time.
 //! - **Demand.** The owner requests enough leases to finish the queue within [`SPREAD_US`], and never more than it has tasks.
-//! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow.
+//! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. A worker
+//!   without tasks of its own returns it earlier.
 //! - **Recall.** A recalled lease gets no more tasks and is returned when it is empty.
 //! - **Resource shortage.** If idle leases of this owner hold resources that another of its classes needs, the node sends a notice.
 //!   The owner then returns idle leases at once (`shortage`).
@@ -451,6 +452,15 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.look_whether_held_back(now, effects);
         self.repeat_demands(now, effects);
         self.settle(effects);
+    }
+
+    /// The tasks that have submitted to this core have ended, so no further ones follow soon: returns the idle leases.
+    pub fn on_parents_ended(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        if self.queued == 0 {
+            let idle: Vec<Slot> = self.held.iter().filter(|(_, held)| held.is_empty()).map(|(slot, _)| slot).collect();
+            idle.into_iter().for_each(|slot| self.give_up(slot, effects));
+            self.settle(effects);
+        }
     }
 
     // --- decisions -------------------------------------------------------------------------------------------------

@@ -51,3 +51,17 @@ fn a_worker_skips_tasks_that_a_waiting_thread_has_run() {
     (1..3).for_each(|task| kit.core.on_submit(kit.class, Job(task, false), &mut kit.effects));
     assert_eq!(kit.help(HelpedTask::Ended), Some(0));
 }
+
+#[test]
+fn a_worker_without_tasks_returns_its_idle_leases_at_once() {
+    let mut kit = kit();
+    kit.submit(0..2);
+    (1..=2).for_each(|number| kit.grant(number));
+    kit.done(1, 0, 10);
+    kit.effects.clear();
+    kit.core.on_parents_ended(&mut kit.effects);
+    let is_return = |effect: &&TaskSubmitterEffect<Job>| matches!(effect, TaskSubmitterEffect::Return(_));
+    assert!(
+        matches!(kit.effects.iter().filter(is_return).collect::<Vec<_>>()[..], [TaskSubmitterEffect::Return(idle)] if *idle == lease(1))
+    );
+}
