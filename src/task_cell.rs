@@ -474,7 +474,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         K::CAN_LEAVE
     }
 
-    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<RunTask, TaskError>> {
+    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let function = K::function()?;
         let args = self.shared_args()?;
         let num_returns = self.head.options.as_ref().and_then(|options| options.num_returns).unwrap_or(1) as u32;
@@ -493,7 +493,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         };
         let exported = panics::catch(|| args.export(exporter)).unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);
-        Some(exported.map(run))
+        Some(exported.map(|args| Box::new(run(args))))
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {

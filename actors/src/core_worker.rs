@@ -460,7 +460,7 @@ impl CoreWorker {
         let refused = match exported {
             Ok(mut run) => {
                 (run.gpus, run.is_additional) = (self.submitter.gpus_of(lease), is_additional);
-                let sent = self.to_process_soon(worker, &WorkerToWorker::Run(lease, Box::new(run)), at_once);
+                let sent = self.to_process_soon(worker, &WorkerToWorker::Run(lease, run), at_once);
                 sent.err().map(|error| serialize::not_sent(task.head().name(), error))
             }
             Err(error) => Some(error),
@@ -487,7 +487,7 @@ impl CoreWorker {
     }
 
     /// Encodes a task or call for the process that is to run it. A cancelled one is not sent.
-    fn export_task(self: &Arc<Self>, to: ProcessId, task: &Arc<dyn Task>) -> Result<RunTask, TaskError> {
+    fn export_task(self: &Arc<Self>, to: ProcessId, task: &Arc<dyn Task>) -> Result<Box<RunTask>, TaskError> {
         if task.head().is_cancelled() {
             return Err(task.head().cancelled_error());
         }

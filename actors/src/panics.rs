@@ -46,6 +46,7 @@ pub fn install_hook() {
 pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
     struct Unguard;
     impl Drop for Unguard {
+        #[inline]
         fn drop(&mut self) {
             GUARDED.set(GUARDED.get() - 1);
         }

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 mod actor;
+pub mod compact;
 pub mod hello;
 mod label_match;
 pub mod node;
@@ -450,7 +451,10 @@ impl RunTask {
     #[must_use]
     pub fn large_inputs(&self) -> BTreeMap<StoredId, u64> {
         let values = self.args.iter().flat_map(WireArg::values);
-        values.filter_map(|value| value.remote.as_ref()).map(|remote| (remote.stored, remote.bytes)).collect()
+        // Unlike `collect`, this costs nothing for a task without any.
+        let mut inputs = BTreeMap::new();
+        inputs.extend(values.filter_map(|value| value.remote.as_ref()).map(|remote| (remote.stored, remote.bytes)));
+        inputs
     }
 }
 

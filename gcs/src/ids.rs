@@ -136,11 +136,13 @@ const KIND_ACTOR: u8 = 2;
 const KIND_GROUP: u8 = 3;
 const KIND_ATTEMPT: u8 = 4;
 
+#[inline]
 fn derive(kind: u8, parent: u128, number: u64) -> u128 {
-    let mut bytes = [0_u8; 25];
+    // Whole words: a read that spans two recent writes would stall the processor.
+    let mut bytes = [0_u8; 32];
     bytes[..16].copy_from_slice(&parent.to_le_bytes());
     bytes[16..24].copy_from_slice(&number.to_le_bytes());
-    bytes[24] = kind;
+    bytes[24..].copy_from_slice(&u64::from(kind).to_le_bytes());
     xxh3_128(&bytes)
 }
 
@@ -160,6 +162,7 @@ impl TaskId {
     /// The id from which the ids of the children, objects and groups of an attempt derive. Without it, those of two attempts would be
     /// equal, and both can exist at the same time. The first attempt has number 0.
     #[must_use]
+    #[inline]
     pub fn attempt(self, number: u32) -> Self {
         match number {
             0 => self,

@@ -369,7 +369,7 @@ impl CoreWorker {
     ) -> Result<usize, TaskError> {
         let run = self.export_task(to, task)?;
         let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
-        let frame = WorkerToWorker::Call(actor.id(), Box::new(run));
+        let frame = WorkerToWorker::Call(actor.id(), run);
         let sent = self.to_process_soon(to, &frame, at_once);
         sent.map_err(|error| super::serialize::not_sent(task.head().name(), error))?;
         self.repeat_cancel(to, task.head());

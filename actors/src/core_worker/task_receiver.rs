@@ -2,17 +2,15 @@
 //!
 //! Invariant: each is answered once, unless its owner has stolen it back.
 
-use std::{
-    collections::{hash_map::Entry, BTreeMap},
-    sync::{Arc, Weak},
-    time::Instant,
-};
+mod inbound;
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
 use parking_lot::Mutex;
-use rustc_hash::{FxHashMap, FxHashSet};
-use smallvec::SmallVec;
 
+pub(super) use self::inbound::ExecutionKey;
+use self::inbound::{Execution, InboundTasks};
 use super::{
     idle_monitor::{all_wait, BlockedDetector, Checked, Look},
     task_replies::ReplyTo,
@@ -29,42 +27,6 @@ use crate::{
 
 /// The maximum number of tasks that a check examines: all that the owner of a lease sends to its worker.
 const EXAMINED_MAX: usize = DEPTH_MAX + ADDITIONAL_MAX;
-
-/// The unanswered executions of a task. There is nearly always one: a task that was lost in transit may arrive again under another
-/// lease while the first one still runs.
-type Executions = SmallVec<[Execution; 1]>;
-
-struct Execution {
-    to: ReplyTo,
-    owner: ProcessId,
-    task: Weak<dyn Task>,
-}
-
-/// Unanswered tasks and calls of other processes.
-#[derive(Default)]
-struct InboundTasks {
-    tasks: FxHashMap<TaskId, Executions>,
-    /// Calls of killed actors and tasks of lost owners that have not ended. Their results are not sent.
-    taken: FxHashSet<(TaskId, ReplyTo)>,
-    last_done: Option<Instant>,
-}
-
-impl InboundTasks {
-    /// Returns `false` if there is no such execution.
-    fn remove(&mut self, task: TaskId, to: ReplyTo) -> bool {
-        let Entry::Occupied(mut executions) = self.tasks.entry(task) else { return false };
-        let Some(at) = executions.get().iter().position(|execution| execution.to == to) else { return false };
-        executions.get_mut().remove(at);
-        if executions.get().is_empty() {
-            executions.remove();
-        }
-        true
-    }
-
-    fn executions(&self, task: TaskId) -> &[Execution] {
-        self.tasks.get(&task).map_or(&[], SmallVec::as_slice)
-    }
-}
 
 /// What is known when the results of a received task are ready.
 pub(super) struct Finished {
@@ -91,45 +53,41 @@ impl TaskReceiver {
         self.functions.get(&function).copied()
     }
 
-    /// A task or call is about to run. Returns whether it is the only one.
-    pub(super) fn on_started(&self, task: &Arc<dyn Task>, owner: ProcessId, to: ReplyTo) -> bool {
-        let tasks = &mut self.inbound.lock().tasks;
-        tasks.entry(task.head().id).or_default().push(Execution { to, owner, task: Arc::downgrade(task) });
-        tasks.len() == 1
+    /// A task or call is about to run. Returns its key for [`TaskReceiver::on_done`], and whether it is the only one.
+    pub(super) fn on_started(&self, task: &Arc<dyn Task>, owner: ProcessId, to: ReplyTo) -> (ExecutionKey, bool) {
+        let execution = Execution { id: task.head().id, to, owner, task: Arc::downgrade(task), needs_answer: true };
+        let mut inbound = self.inbound.lock();
+        (inbound.insert(execution), inbound.len() == 1)
     }
 
     /// The results of a task are ready. Returns `None` if they are not sent. `is_additional` tells whether it ran beside others.
-    pub(super) fn on_done(&self, task: TaskId, to: ReplyTo, now: Instant, is_additional: bool) -> Option<Finished> {
+    pub(super) fn on_done(&self, key: ExecutionKey, now: Instant, is_additional: bool) -> Option<Finished> {
         let mut inbound = self.inbound.lock();
-        if !inbound.remove(task, to) {
-            inbound.taken.remove(&(task, to));
+        if !inbound.remove(key) {
             return None;
         }
         let before = if is_additional { None } else { inbound.last_done.replace(now) };
-        Some(Finished { is_last: inbound.tasks.is_empty(), before })
+        Some(Finished { is_last: inbound.is_empty(), before })
     }
 
     /// The owner has stolen the task back: its results are not sent.
     pub(super) fn on_stolen(&self, task: TaskId, to: ReplyTo) {
-        self.inbound.lock().remove(task, to);
+        self.inbound.lock().take_one(task, to);
     }
 
     /// An unanswered task.
     pub(super) fn task(&self, task: TaskId, to: ReplyTo) -> Option<Arc<dyn Task>> {
-        let inbound = self.inbound.lock();
-        inbound.executions(task).iter().find(|execution| execution.to == to)?.task.upgrade()
+        self.inbound.lock().of(task).find(|execution| execution.to == to)?.task.upgrade()
     }
 
     /// All unanswered executions of a task.
     pub(super) fn executions(&self, task: TaskId) -> Vec<Arc<dyn Task>> {
-        self.inbound.lock().executions(task).iter().filter_map(|execution| execution.task.upgrade()).collect()
+        self.inbound.lock().of(task).filter_map(|execution| execution.task.upgrade()).collect()
     }
 
     /// The owners on a node that have unanswered tasks or calls here.
     pub(super) fn owners_on(&self, node: NodeId) -> Vec<ProcessId> {
-        let inbound = self.inbound.lock();
-        let owners = inbound.tasks.values().flatten().map(|execution| execution.owner);
-        owners.filter(|owner| owner.node == node).collect()
+        self.inbound.lock().unanswered().map(|execution| execution.owner).filter(|owner| owner.node == node).collect()
     }
 
     /// Takes the unanswered calls of an actor. Their results are not sent. Returns each with its caller.
@@ -145,22 +103,15 @@ impl TaskReceiver {
 
     pub(super) fn tasks_under(&self, lease: LeaseId) -> Vec<Arc<dyn Task>> {
         let inbound = self.inbound.lock();
-        let executions = inbound.tasks.values().flatten().filter(|execution| execution.to == ReplyTo::Task(lease));
+        let executions = inbound.unanswered().filter(|execution| execution.to == ReplyTo::Task(lease));
         executions.filter_map(|execution| execution.task.upgrade()).collect()
     }
 
     fn take(&self, is_taken: impl Fn(&Execution) -> bool) -> Vec<(ProcessId, Arc<dyn Task>)> {
-        let mut inbound = self.inbound.lock();
-        let InboundTasks { tasks, taken, .. } = &mut *inbound;
         let mut found = Vec::new();
-        tasks.retain(|id, executions| {
-            executions.retain(|execution| {
-                let Some(task) = is_taken(execution).then(|| execution.task.upgrade()).flatten() else { return true };
-                taken.insert((*id, execution.to));
-                found.push((execution.owner, task));
-                false
-            });
-            !executions.is_empty()
+        self.inbound.lock().take_all(|execution| {
+            let task = is_taken(execution).then(|| execution.task.upgrade()).flatten();
+            task.map(|task| found.push((execution.owner, task))).is_some()
         });
         found
     }
@@ -178,11 +129,9 @@ impl TaskReceiver {
 
     /// Whether a received task has not ended, and whether a received call has not.
     pub(super) fn is_serving(&self) -> (bool, bool) {
-        let inbound = self.inbound.lock();
-        let unanswered = inbound.tasks.values().flatten().map(|execution| execution.to);
         let (mut tasks, mut calls) = (false, false);
-        for to in unanswered.chain(inbound.taken.iter().map(|(_, to)| *to)) {
-            match to {
+        for execution in self.inbound.lock().running() {
+            match execution.to {
                 ReplyTo::Task(_) => tasks = true,
                 ReplyTo::Call(_) => calls = true,
             }
@@ -192,13 +141,13 @@ impl TaskReceiver {
 
     /// Whether all received tasks wait, and their lease has a CPU for other tasks.
     pub(super) fn has_free_cpu(&self, engine: &Engine) -> bool {
-        all_wait(engine) && self.blocked_detector.lock().has_cpu() && !self.inbound.lock().tasks.is_empty()
+        all_wait(engine) && self.blocked_detector.lock().has_cpu() && !self.inbound.lock().is_empty()
     }
 
     /// A task blocks while its children wait for other workers. `to_node` is called under a lock, so that changes keep their order.
     pub(super) fn on_blocked_for_children(&self, engine: &Engine, to_node: impl FnOnce(&WorkerToNode)) {
         let progress = engine.run_queue.progress();
-        if all_wait(engine) && !self.inbound.lock().tasks.is_empty() {
+        if all_wait(engine) && !self.inbound.lock().is_empty() {
             let mut detector = self.blocked_detector.lock();
             detector.on_blocked_for_children(progress).as_ref().map(to_node);
         }
@@ -216,7 +165,7 @@ impl TaskReceiver {
         // Read first: a task that starts meanwhile counts as progress at the next check.
         let progress = engine.run_queue.progress();
         let all_wait = all_wait(engine);
-        let busy = is_actor_starting || !self.inbound.lock().tasks.is_empty();
+        let busy = is_actor_starting || !self.inbound.lock().is_empty();
         let at_await = if busy && all_wait { self.count_at_await() } else { 0 };
         let mut detector = self.blocked_detector.lock();
         let checked = detector.check(&Look { busy, progress, all_wait, at_await, can_take_more });
@@ -232,15 +181,15 @@ impl TaskReceiver {
         };
         // Usually the first one shows that not all wait. Tasks are dropped without the lock, since the last reference drops their
         // results, which runs user code.
-        let first = self.inbound.lock().tasks.values().flatten().next().and_then(|execution| execution.task.upgrade());
+        let first = self.inbound.lock().unanswered().next().and_then(|execution| execution.task.upgrade());
         if !waits(&first) {
             return 0;
         }
         let inbound = self.inbound.lock();
-        if inbound.tasks.len() > EXAMINED_MAX {
+        if inbound.len() > EXAMINED_MAX {
             return 0;
         }
-        let tasks: Vec<_> = inbound.tasks.values().flatten().map(|execution| execution.task.upgrade()).collect();
+        let tasks: Vec<_> = inbound.unanswered().map(|execution| execution.task.upgrade()).collect();
         drop(inbound);
         if tasks.iter().all(waits) {
             u32::try_from(tasks.len()).unwrap_or(u32::MAX)
@@ -284,28 +233,41 @@ mod tests {
     }
 
     /// Receives a task with this number.
-    fn receive(receiver: &TaskReceiver, number: u64, to: ReplyTo) -> Arc<dyn Task> {
+    fn receive(receiver: &TaskReceiver, number: u64, to: ReplyTo) -> (Arc<dyn Task>, ExecutionKey) {
         let driver = TaskId::driver(JobId(1));
         let head = TaskHead::new(driver.child(number), driver, "job", TaskKind::Function, None, None);
         let task: Arc<dyn Task> = Arc::new(Job(head));
-        receiver.on_started(&task, OWNER, to);
-        task
+        let (key, _) = receiver.on_started(&task, OWNER, to);
+        (task, key)
+    }
+
+    #[test]
+    fn a_task_is_found_before_and_after_the_first_lookup() {
+        let receiver = TaskReceiver::new(BTreeMap::new());
+        let count = |task: &Arc<dyn Task>| receiver.executions(task.head().id).len();
+        let (first, first_key) = receive(&receiver, 1, TASK);
+        assert_eq!(count(&first), 1);
+        let ((second, _), _again) = (receive(&receiver, 2, TASK), receive(&receiver, 1, CALL));
+        assert_eq!((count(&first), count(&second)), (2, 1));
+        receiver.on_done(first_key, Instant::now(), false);
+        receiver.on_stolen(second.head().id, TASK);
+        assert_eq!((count(&first), count(&second)), (1, 0));
     }
 
     #[test]
     fn taken_executions_run_until_they_end() {
         let receiver = TaskReceiver::new(BTreeMap::new());
         let (task, call) = (receive(&receiver, 1, TASK), receive(&receiver, 2, CALL));
-        let ends = |task: &Arc<dyn Task>, to| receiver.on_done(task.head().id, to, Instant::now(), false).is_some();
+        let ends = |key| receiver.on_done(key, Instant::now(), false).is_some();
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);
         assert_eq!(receiver.take_calls(ACTOR).len(), 0);
         assert_eq!(receiver.take_tasks(ProcessId { worker: WorkerId(2), ..OWNER }).len(), 0);
         assert_eq!(receiver.is_serving(), (true, true));
-        assert!(!ends(&call, CALL), "its results are not sent");
+        assert!(!ends(call.1), "its results are not sent");
         assert_eq!(receiver.is_serving(), (true, false));
         assert_eq!(receiver.take_tasks(OWNER).len(), 1);
         assert_eq!(receiver.is_serving(), (true, false));
-        assert!(!ends(&task, TASK), "its results are not sent");
+        assert!(!ends(task.1), "its results are not sent");
         assert_eq!(receiver.is_serving(), (false, false));
     }
 }

@@ -12,7 +12,11 @@ use std::{
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
-use super::{held_answers::Answer, task_receiver::Finished, CoreWorker, ReceivedTask};
+use super::{
+    held_answers::Answer,
+    task_receiver::{ExecutionKey, Finished},
+    CoreWorker, ReceivedTask,
+};
 use crate::{
     error::TaskErrorKind,
     protocol::{LeaseId, ProcessId, WireOutcome, WireValue, WorkerToWorker},
@@ -26,13 +30,15 @@ impl CoreWorker {
     /// Answers a received task or call when all its results are ready.
     pub(super) fn answer_when_done(self: &Arc<Self>, owner: ProcessId, to: ReplyTo, imported: ReceivedTask) {
         let ReceivedTask { task, objects } = imported;
-        if self.receiver.on_started(&task, owner, to) {
+        let (key, is_first) = self.receiver.on_started(&task, owner, to);
+        if is_first {
             self.submitter.wake();
         }
         let completion = Arc::new(TaskReply {
             core: self.clone(),
             owner,
             to,
+            key,
             id: task.head().id,
             task: Arc::downgrade(&task),
             is_additional: task.head().grant().is_some_and(|grant| grant.id == Grant::ELSEWHERE),
@@ -61,7 +67,7 @@ impl CoreWorker {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplyTo {
     Task(LeaseId),
     Call(ActorId),
@@ -81,6 +87,7 @@ struct TaskReply {
     core: Arc<CoreWorker>,
     owner: ProcessId,
     to: ReplyTo,
+    key: ExecutionKey,
     id: TaskId,
     task: Weak<dyn Task>,
     /// Whether it runs beside other tasks of its lease.
@@ -102,8 +109,7 @@ impl Dependent for TaskReply {
         if let ReplyTo::Call(actor) = self.to {
             self.core.hosted.on_results(actor, self.id);
         }
-        let Some(Finished { is_last, before }) = self.core.receiver.on_done(self.id, self.to, now, self.is_additional)
-        else {
+        let Some(Finished { is_last, before }) = self.core.receiver.on_done(self.key, now, self.is_additional) else {
             // The owner has stolen the task back.
             return;
         };

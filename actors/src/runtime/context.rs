@@ -57,17 +57,11 @@ impl Frame {
 
     /// A frame for a new run of `task`.
     #[must_use]
+    #[inline]
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
-        Self {
-            id: task.head().id,
-            name: task.head().name,
-            seed: task.head().seed(),
-            task: Some(task),
-            gpus,
-            children: 0,
-            puts: 0,
-            groups: 0,
-        }
+        let head = task.head();
+        let (id, name, seed) = (head.id, head.name, head.seed());
+        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0 }
     }
 }
 
@@ -108,6 +102,7 @@ impl ThreadState {
 
     /// The caller id of a call that `parent` makes. Outside of tasks, each thread is a caller of its own.
     #[must_use]
+    #[inline]
     pub fn caller(&self, parent: TaskId) -> TaskId {
         if parent == self.node.driver.id() {
             self.caller
@@ -227,6 +222,7 @@ fn state() -> Option<Rc<ThreadState>> {
 
 /// Runs `f` with the frames of this thread. A thread that is ending may have lost its thread-local state; then the result is the
 /// default.
+#[inline]
 fn with_stack<R: Default>(f: impl FnOnce(&mut Vec<Frame>) -> R) -> R {
     STACK.try_with(|stack| f(&mut stack.borrow_mut())).unwrap_or_default()
 }
@@ -281,12 +277,14 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     Ok(state)
 }
 
+#[inline]
 pub fn push_frame(frame: Frame) {
     log_label::begins(&frame);
     with_stack(|stack| stack.push(frame));
 }
 
 /// Pops the frame of the task that has ended or was suspended.
+#[inline]
 pub fn pop_frame() -> Option<Frame> {
     let frame = with_stack(Vec::pop);
     log_label::ends();
@@ -308,6 +306,7 @@ pub fn runs_caller(caller: TaskId) -> bool {
 
 /// The number of tasks on this thread. `usize::MAX` if the thread is ending, so it cannot run any.
 #[must_use]
+#[inline]
 pub fn depth() -> usize {
     STACK.try_with(|stack| stack.borrow().len()).unwrap_or(usize::MAX)
 }
@@ -320,6 +319,7 @@ pub fn current_task() -> Option<Arc<dyn Task>> {
 
 /// Whether the current task was cancelled. `false` outside of tasks.
 #[must_use]
+#[inline]
 pub fn is_cancelled() -> bool {
     with_stack(|stack| {
         stack.last().and_then(|frame| frame.task.as_ref()).is_some_and(|task| task.head().is_cancelled())
@@ -347,6 +347,7 @@ pub fn current_gpus() -> Arc<[u32]> {
 
 /// The ids of the current task and of its next child.
 #[must_use]
+#[inline]
 pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
@@ -359,6 +360,7 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
 
 /// Adds a child to the current task, if there is one. Calls that a task makes after it was cancelled are not added, so no later cancel
 /// reaches them.
+#[inline]
 pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
         let parent = stack.last().and_then(|frame| frame.task.as_ref());

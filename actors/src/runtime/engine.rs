@@ -327,6 +327,7 @@ impl Engine {
     }
 
     #[must_use]
+    #[inline]
     pub fn is_down(&self) -> bool {
         self.threads.are_ending()
     }

@@ -180,13 +180,18 @@ pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
     Ok(())
 }
 
+#[inline]
 fn current_label() -> Option<&'static Mutex<CurrentLabel>> {
     HAS_PAGE.load(Ordering::Relaxed).then(|| CURRENT_LABEL.get()).flatten()
 }
 
 /// A task starts or continues on this thread.
+#[inline]
 pub(crate) fn begins(frame: &Frame) {
-    let Some(current_label) = current_label() else { return };
+    current_label().into_iter().for_each(|label| push_label(label, frame));
+}
+
+fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
     let kind = frame.task.as_ref().map(|task| task.head().kind);
     let source = match kind {
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => LabelSource::Actor(actor, frame.name),
@@ -198,8 +203,12 @@ pub(crate) fn begins(frame: &Frame) {
 }
 
 /// The task that started last on this thread has ended or was suspended.
+#[inline]
 pub(crate) fn ends() {
-    let Some(current_label) = current_label() else { return };
+    current_label().into_iter().for_each(pop_label);
+}
+
+fn pop_label(current_label: &Mutex<CurrentLabel>) {
     let me = THREAD.with(|thread| *thread);
     let mut current_label = current_label.lock();
     if let Some(at) = current_label.running.iter().rposition(|(thread, _)| *thread == me) {

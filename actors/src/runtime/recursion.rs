@@ -43,6 +43,7 @@ thread_local! {
 struct Leave;
 
 impl Drop for Leave {
+    #[inline]
     fn drop(&mut self) {
         DEPTH.set(DEPTH.get() - 1);
     }
@@ -67,13 +68,19 @@ fn run_or_queue(step: impl FnOnce() + 'static, queue: impl FnOnce(&mut Queued) -
     DEPTH.set(depth + 1);
     let _leave = Leave;
     step();
-    if depth == 0 {
-        while let Some(step) = LATER.with_borrow_mut(|later| later.next()) {
-            step();
-        }
-        let spare = LATER.with_borrow_mut(|later| std::mem::replace(&mut **later, Queued::new()));
-        drop(spare);
+    if depth == 0 && LATER.with_borrow(|later| later.wakes.capacity() + later.others.capacity() > 0) {
+        run_queued();
     }
+}
+
+/// Runs the queued steps, and frees their queues.
+#[cold]
+fn run_queued() {
+    while let Some(step) = LATER.with_borrow_mut(|later| later.next()) {
+        step();
+    }
+    let spare = LATER.with_borrow_mut(|later| std::mem::replace(&mut **later, Queued::new()));
+    drop(spare);
 }
 
 /// Runs the queued steps that wake waiters. Call it before this thread sleeps, since the thread may wait for one of them.

@@ -54,6 +54,7 @@ pub enum TaskState {
 }
 
 impl TaskState {
+    #[inline]
     fn of(raw: u8) -> Self {
         match raw {
             0 => Self::Waiting,
@@ -248,21 +249,25 @@ impl TaskHead {
     }
 
     #[must_use]
+    #[inline]
     pub fn state(&self) -> TaskState {
         TaskState::of(self.state.load(Ordering::Acquire))
     }
 
+    #[inline]
     fn exchange(&self, from: TaskState, to: TaskState) -> bool {
         self.state.compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
     /// Claims the task for execution. Returns `false` if another thread has it, or it is not ready.
     #[must_use]
+    #[inline]
     pub fn claim(&self) -> bool {
         self.exchange(TaskState::Queued, TaskState::Running)
     }
 
     /// All arguments are ready.
+    #[inline]
     pub fn mark_queued(&self) -> bool {
         self.exchange(TaskState::Waiting, TaskState::Queued)
     }
@@ -315,6 +320,7 @@ impl TaskHead {
 
     /// Whether [`TaskHead::keep_args`] was called.
     #[must_use]
+    #[inline]
     pub fn keeps_args(&self) -> bool {
         self.marks.keeps_args.load(Ordering::Acquire)
     }
@@ -356,6 +362,7 @@ impl TaskHead {
     }
 
     /// Ends the task. Returns `true` for the call that does so.
+    #[inline]
     pub fn finish(&self) -> bool {
         self.state.swap(TaskState::Done as u8, Ordering::AcqRel) != TaskState::Done as u8
     }
@@ -406,12 +413,14 @@ impl TaskHead {
 
     /// Whether the task must run in this process.
     #[must_use]
+    #[inline]
     pub fn is_kept_here(&self) -> bool {
         self.marks.is_kept_here()
     }
 
     /// Whether the future of this attempt exists.
     #[must_use]
+    #[inline]
     pub fn is_inflight(&self) -> bool {
         self.marks.is_inflight()
     }
@@ -423,6 +432,7 @@ impl TaskHead {
 
     /// Whether the task was requested to end.
     #[must_use]
+    #[inline]
     pub fn is_cancelled(&self) -> bool {
         self.marks.is_cancelled()
     }
@@ -438,6 +448,7 @@ impl TaskHead {
     /// Both the owner of a call and the actor's process can run it again, and neither knows the attempts of the other one. So the
     /// attempts that follow in this process have numbers of their own.
     #[must_use]
+    #[inline]
     pub fn seed(&self) -> TaskId {
         let attempts = self.attempts();
         match self.begun_at.load(Ordering::Relaxed).checked_sub(1) {
@@ -448,6 +459,7 @@ impl TaskHead {
 
     /// The number of earlier attempts.
     #[must_use]
+    #[inline]
     pub fn attempts(&self) -> u32 {
         self.attempts.load(Ordering::Relaxed)
     }
@@ -465,6 +477,7 @@ impl TaskHead {
 
     /// An argument is ready. Returns `true` for the last one.
     #[must_use]
+    #[inline]
     pub fn one_ready(&self) -> bool {
         self.missing.fetch_sub(1, Ordering::AcqRel) == 1
     }
@@ -567,7 +580,7 @@ pub trait Task: Send + Sync {
     }
 
     /// Encodes the task for another process. `None` if it cannot leave this one.
-    fn export(&self, _exporter: &dyn TaskEncoder) -> Option<Result<RunTask, TaskError>> {
+    fn export(&self, _exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         None
     }
 

@@ -129,7 +129,7 @@ impl Draft {
     /// Why it cannot be encoded.
     pub(super) fn of(task: &Arc<dyn Task>) -> Result<Self, String> {
         let encoder = RecipeEncoder::default();
-        let run = task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
+        let run = *task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
         let (values, head) = (encoder.values.take(), task.head());

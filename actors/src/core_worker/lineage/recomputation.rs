@@ -72,8 +72,12 @@ impl Task for Recomputation {
         true
     }
 
-    fn export(&self, encoder: &dyn TaskEncoder) -> Option<Result<RunTask, TaskError>> {
-        Some(self.recipe.export(self.first_attempt.wrapping_add(self.head.attempts()), &self.inputs, encoder))
+    fn export(&self, encoder: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        Some(
+            self.recipe
+                .export(self.first_attempt.wrapping_add(self.head.attempts()), &self.inputs, encoder)
+                .map(Box::new),
+        )
     }
 
     fn settle(self: Arc<Self>, _node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {

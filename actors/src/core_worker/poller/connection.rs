@@ -20,7 +20,6 @@ use std::{
 };
 
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
-use serde::Serialize;
 
 use super::{
     channel::Channel,
@@ -32,10 +31,10 @@ use super::{
 use crate::{
     net::{
         connection::{SendError, OUTGOING_BYTES_MAX},
-        frame::{decode, frame_bytes, FrameError, FRAME_BYTES_MAX, LENGTH_BYTES},
+        frame::{frame_bytes, FrameError, FRAME_BYTES_MAX, LENGTH_BYTES},
         frame_writer::{seal_frame, WriteError},
     },
-    protocol::WorkerToWorker,
+    protocol::{compact, WorkerToWorker},
 };
 
 /// Buffer size for one read.
@@ -404,7 +403,7 @@ impl Incoming {
     /// Removes the next message from the buffer.
     fn next_message(&mut self) -> Result<Option<WorkerToWorker>, FrameError> {
         let frame = self.buffer.next_frame()?;
-        frame.map(|frame| decode(&self.buffer.bytes[frame])).transpose()
+        frame.map(|frame| compact::decode(&self.buffer.bytes[frame])).transpose()
     }
 }
 
@@ -491,7 +490,7 @@ impl Outgoing {
     }
 
     /// Appends a frame, or nothing on an error.
-    fn encode(&mut self, frame: &impl Serialize) -> Result<(), SendError> {
+    fn encode(&mut self, message: &WorkerToWorker) -> Result<(), SendError> {
         if self.written > KEPT_BYTES_MAX && self.written >= self.waiting() {
             // Frees what was sent, so that the buffer of a slow connection does not grow with everything ever sent. At most as many
             // bytes are moved as were sent since the last time.
@@ -499,7 +498,7 @@ impl Outgoing {
         }
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; LENGTH_BYTES]);
-        let encoded = rmp_serde::encode::write(&mut self.bytes, frame).map_err(|_| WriteError::Unencodable);
+        let encoded = compact::encode(message, &mut self.bytes).map_err(|_| WriteError::Unencodable);
         let sealed = encoded.and_then(|()| seal_frame(&mut self.bytes[start..]));
         if sealed.is_err() {
             self.bytes.truncate(start);

@@ -39,6 +39,7 @@ pub enum Cpu {
 impl Cpu {
     /// Whether the thread holds a CPU at present.
     #[must_use]
+    #[inline]
     pub fn is_held(self) -> bool {
         matches!(self, Self::Permit | Self::Granted(_))
     }
@@ -167,19 +168,29 @@ pub(super) struct Suspended {
 }
 
 /// Suspends the CPU of this thread.
+#[inline]
 pub(super) fn suspend() -> Suspended {
     let cpu = CPU.replace(Cpu::None);
     // Each task passes here, and few have lent their CPU.
-    let suspended = Suspended { cpu, loan: if cpu == Cpu::Lent { replace_loan(None) } else { None } };
-    suspended.loan.iter().for_each(|own| own.0.update(|state| state.is_suspended = true));
-    suspended
+    Suspended { cpu, loan: if matches!(cpu, Cpu::Lent) { suspend_loan() } else { None } }
+}
+
+#[cold]
+fn suspend_loan() -> Option<OwnLoan> {
+    replace_loan(None).inspect(|own| own.0.update(|state| state.is_suspended = true))
+}
+
+#[cold]
+fn resume_loan(loan: Option<OwnLoan>) {
+    loan.iter().for_each(|own| own.0.update(|state| state.is_suspended = false));
+    drop(replace_loan(loan));
 }
 
 impl Drop for Suspended {
+    #[inline]
     fn drop(&mut self) {
-        self.loan.iter().for_each(|own| own.0.update(|state| state.is_suspended = false));
-        if CPU.replace(self.cpu) == Cpu::Lent || self.loan.is_some() {
-            drop(replace_loan(self.loan.take()));
+        if matches!(CPU.replace(self.cpu), Cpu::Lent) || self.loan.is_some() {
+            resume_loan(self.loan.take());
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use actinic_gcs::{resources::CPU, TaskId};
+use parking_lot::MutexGuard;
 
 use super::{ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
 use crate::{
@@ -94,8 +95,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 }
                 // The turn runs it itself, since there is one reader at a time.
                 Some(Start::Call(call, Access::Reader, group)) => {
-                    self.run_shared(&call, Access::Reader, group);
-                    self.start_next(&mut self.inner.lock())
+                    self.start_next(&mut self.run_shared(&call, Access::Reader, group))
                 }
                 // A caller that waits for another call must not run this one: it may take longer, or wait for this thread. A worker
                 // thread continues the turn.
@@ -105,8 +105,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 }
                 Some(Start::Call(call, access, group)) => {
                     self.end_turn();
-                    self.run_shared(&call, access, group);
-                    let mut inner = self.inner.lock();
+                    let mut inner = self.run_shared(&call, access, group);
                     if !inner.core.begin_help() {
                         return;
                     }
@@ -211,7 +210,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         ran
     }
 
-    pub(super) fn run_shared(self: &Arc<Self>, call: &Arc<dyn Call<A>>, access: Access, group: usize) {
+    /// Returns the locked mailbox for the next step.
+    fn run_shared<'a>(
+        self: &'a Arc<Self>,
+        call: &Arc<dyn Call<A>>,
+        access: Access,
+        group: usize,
+    ) -> MutexGuard<'a, Inner<A>> {
         let mut ran = Ran::Done;
         if call.head().claim() {
             let state = self.state.read();
@@ -224,10 +229,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 self.fail_dead(call.as_ref(), "it ended when the call started");
             }
         }
-        match ran {
-            Ran::Done => self.end_call(&mut self.inner.lock(), call, access, group),
-            Ran::Crashed(panic) => self.on_crash(call, &panic, access, group),
+        if let Ran::Crashed(panic) = ran {
+            self.on_crash(call, &panic, access, group);
+            return self.inner.lock();
         }
+        let mut inner = self.inner.lock();
+        self.end_call(&mut inner, call, access, group);
+        inner
     }
 
     /// A call that is not part of a batch has ended.

@@ -1,0 +1,116 @@
+//! The table of unanswered tasks and calls of other processes.
+//!
+//! Most tasks are never looked up by their id, and a hash table would cost each of them a cache miss. So the index by id exists only
+//! from the first lookup until the table is empty again.
+
+use std::{sync::Weak, time::Instant};
+
+use actinic_gcs::TaskId;
+use rustc_hash::FxHashMap;
+use slab::Slab;
+use smallvec::SmallVec;
+
+use crate::{core_worker::task_replies::ReplyTo, protocol::ProcessId, runtime::task::Task};
+
+/// One run of a task. A task that was lost in transit may arrive again under another lease while the first one still runs.
+pub(super) struct Execution {
+    pub(super) id: TaskId,
+    pub(super) to: ReplyTo,
+    pub(super) owner: ProcessId,
+    pub(super) task: Weak<dyn Task>,
+    /// False once it was stolen, its actor was killed, or its owner was lost.
+    pub(super) needs_answer: bool,
+}
+
+/// The place of an execution in the table, until the execution has ended.
+#[derive(Clone, Copy)]
+pub(in crate::core_worker) struct ExecutionKey(usize);
+
+#[derive(Default)]
+pub(super) struct InboundTasks {
+    executions: Slab<Execution>,
+    unanswered: usize,
+    /// Empty, or complete. A task has nearly always one execution.
+    by_id: FxHashMap<TaskId, SmallVec<[usize; 1]>>,
+    pub(super) last_done: Option<Instant>,
+}
+
+/// An empty table with more places is freed, since a pass visits the free places, too.
+const KEPT_PLACES_MAX: usize = 1_024;
+
+impl InboundTasks {
+    pub(super) fn insert(&mut self, execution: Execution) -> ExecutionKey {
+        let (id, key) = (execution.id, self.executions.insert(execution));
+        self.unanswered += 1;
+        if !self.by_id.is_empty() {
+            self.by_id.entry(id).or_default().push(key);
+        }
+        ExecutionKey(key)
+    }
+
+    /// An execution has ended. Returns whether it needs an answer.
+    pub(super) fn remove(&mut self, ExecutionKey(key): ExecutionKey) -> bool {
+        let Execution { id, needs_answer, .. } = self.executions.remove(key);
+        self.unanswered -= usize::from(needs_answer);
+        if let Some(keys) = self.by_id.get_mut(&id) {
+            keys.retain(|other| *other != key);
+            if keys.is_empty() {
+                self.by_id.remove(&id);
+            }
+        }
+        if self.executions.is_empty() && self.executions.capacity() > KEPT_PLACES_MAX {
+            (self.executions, self.by_id) = Default::default();
+        }
+        needs_answer
+    }
+
+    /// The number of executions that need an answer.
+    pub(super) fn len(&self) -> usize {
+        self.unanswered
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unanswered == 0
+    }
+
+    /// All executions that have not ended.
+    pub(super) fn running(&self) -> impl Iterator<Item = &Execution> {
+        self.executions.iter().map(|(_, execution)| execution)
+    }
+
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = &Execution> {
+        self.running().filter(|execution| execution.needs_answer)
+    }
+
+    /// The unanswered executions of a task.
+    pub(super) fn of(&mut self, task: TaskId) -> impl Iterator<Item = &Execution> {
+        let keys = self.keys_of(task);
+        keys.into_iter().map(|key| &self.executions[key]).filter(|execution| execution.needs_answer)
+    }
+
+    fn keys_of(&mut self, task: TaskId) -> SmallVec<[usize; 1]> {
+        if self.by_id.is_empty() {
+            self.executions.iter().for_each(|(key, execution)| self.by_id.entry(execution.id).or_default().push(key));
+        }
+        self.by_id.get(&task).cloned().unwrap_or_default()
+    }
+
+    /// One execution of a task needs no answer any more.
+    pub(super) fn take_one(&mut self, task: TaskId, to: ReplyTo) {
+        let is_it = |execution: &Execution| execution.to == to && execution.needs_answer;
+        if let Some(key) = self.keys_of(task).into_iter().find(|key| is_it(&self.executions[*key])) {
+            self.executions[key].needs_answer = false;
+            self.unanswered -= 1;
+        }
+    }
+
+    /// The executions for which `take` returns true need no answer any more.
+    pub(super) fn take_all(&mut self, mut take: impl FnMut(&Execution) -> bool) {
+        for (_, execution) in &mut self.executions {
+            if execution.needs_answer && take(execution) {
+                execution.needs_answer = false;
+                self.unanswered -= 1;
+            }
+        }
+    }
+}

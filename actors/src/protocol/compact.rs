@@ -1,0 +1,240 @@
+//! A fixed layout for the most frequent messages on direct connections: tasks, calls and their results.
+//!
+//! Serde takes a quarter of the time of an empty task. This layout covers messages with *plain* values, which have no references
+//! and no buffers. All other messages are MessagePack. Numbers are little-endian.
+//!
+//! ```text
+//! message   MARKER  RUN     lease  task                    lease    node (16)  number (8)
+//!           MARKER  CALL    actor (16)  task               values   count (4), then for each: length (4)  bytes
+//!           MARKER  DONE    lease  task id (16)  ran_us (8)  values
+//!           MARKER  ANSWER  actor (16)  task id (16)  values
+//! task      id (16)  parent (16)  function (16)  attempt (4)  num_returns (4)  flags (1)  [caller (16)]  values
+//! ```
+
+use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
+use bytes::Bytes;
+
+use super::{LeaseId, RunTask, WireArg, WireOutcome, WireValue, WorkerToWorker};
+use crate::net::frame::{self, FrameError};
+
+/// No MessagePack value starts with this byte.
+const MARKER: u8 = 0xc1;
+
+const RUN: u8 = 0;
+const CALL: u8 = 1;
+const DONE: u8 = 2;
+const ANSWER: u8 = 3;
+
+const HAS_CPU: u8 = 1;
+const IS_ADDITIONAL: u8 = 2;
+const HAS_CALLER: u8 = 4;
+
+/// Appends a message.
+///
+/// # Errors
+/// If it cannot be encoded. A part of it may have been appended.
+pub fn encode(message: &WorkerToWorker, out: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    let start = out.len();
+    if put_message(message, out).is_some() {
+        return Ok(());
+    }
+    out.truncate(start);
+    rmp_serde::encode::write(out, message)
+}
+
+/// Decodes a message in either form.
+///
+/// # Errors
+/// If the bytes are not exactly one message.
+pub fn decode(bytes: &[u8]) -> Result<WorkerToWorker, FrameError> {
+    if let [MARKER, rest @ ..] = bytes {
+        let mut input = Input(rest);
+        if let Some(message) = input.message().filter(|_| input.0.is_empty()) {
+            return Ok(message);
+        }
+    }
+    frame::decode(bytes)
+}
+
+/// Returns `None` if the layout does not cover the message.
+fn put_message(message: &WorkerToWorker, out: &mut Vec<u8>) -> Option<()> {
+    let put_lease = |kind: u8, lease: &LeaseId, out: &mut Vec<u8>| {
+        put_id(kind, lease.node.0, out);
+        out.extend_from_slice(&lease.number.to_le_bytes());
+    };
+    match message {
+        WorkerToWorker::Run(lease, run) => {
+            put_lease(RUN, lease, out);
+            put_task(run, out)
+        }
+        WorkerToWorker::Call(actor, run) => {
+            put_id(CALL, actor.0, out);
+            put_task(run, out)
+        }
+        WorkerToWorker::Done { lease, task, ran_us, outcomes } => {
+            put_lease(DONE, lease, out);
+            out.extend_from_slice(&task.0.to_le_bytes());
+            out.extend_from_slice(&ran_us.to_le_bytes());
+            put_values(outcomes.iter().map(|outcome| outcome.as_ref().ok()), out)
+        }
+        WorkerToWorker::Answer { actor, task, outcomes } => {
+            put_id(ANSWER, actor.0, out);
+            out.extend_from_slice(&task.0.to_le_bytes());
+            put_values(outcomes.iter().map(|outcome| outcome.as_ref().ok()), out)
+        }
+        _ => None,
+    }
+}
+
+fn put_id(kind: u8, id: u128, out: &mut Vec<u8>) {
+    out.extend_from_slice(&[MARKER, kind]);
+    out.extend_from_slice(&id.to_le_bytes());
+}
+
+fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
+    let RunTask { id, parent, caller, attempt, function, num_returns, args, gpus, has_cpu, is_additional, name } = run;
+    if !gpus.is_empty() || name.is_some() {
+        return None;
+    }
+    [id.0, parent.0, function.0].iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
+    [attempt, num_returns].iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
+    let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+    out.push(flag(HAS_CPU, *has_cpu) | flag(IS_ADDITIONAL, *is_additional) | flag(HAS_CALLER, caller.is_some()));
+    caller.iter().for_each(|caller| out.extend_from_slice(&caller.0.to_le_bytes()));
+    put_values(args.iter().map(|arg| if let WireArg::Value(value) = arg { Some(value) } else { None }), out)
+}
+
+fn put_values<'a>(values: impl ExactSizeIterator<Item = Option<&'a WireValue>>, out: &mut Vec<u8>) -> Option<()> {
+    out.extend_from_slice(&u32::try_from(values.len()).ok()?.to_le_bytes());
+    for value in values {
+        let WireValue { meta, buffers, refs, actors, remote } = value?;
+        if !buffers.is_empty() || !refs.is_empty() || !actors.is_empty() || remote.is_some() {
+            return None;
+        }
+        out.extend_from_slice(&u32::try_from(meta.len()).ok()?.to_le_bytes());
+        out.extend_from_slice(meta);
+    }
+    Some(())
+}
+
+/// The bytes that are not read yet.
+struct Input<'a>(&'a [u8]);
+
+impl Input<'_> {
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (taken, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*taken)
+    }
+
+    fn id(&mut self) -> Option<u128> {
+        self.take().map(u128::from_le_bytes)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.take().map(u32::from_le_bytes)
+    }
+
+    fn u64(&mut self) -> Option<u64> {
+        self.take().map(u64::from_le_bytes)
+    }
+
+    fn lease(&mut self) -> Option<LeaseId> {
+        Some(LeaseId { node: NodeId(self.id()?), number: self.u64()? })
+    }
+
+    fn message(&mut self) -> Option<WorkerToWorker> {
+        Some(match self.take()? {
+            [RUN] => WorkerToWorker::Run(self.lease()?, self.task()?),
+            [CALL] => WorkerToWorker::Call(ActorId(self.id()?), self.task()?),
+            [DONE] => {
+                let (lease, task, ran_us) = (self.lease()?, TaskId(self.id()?), self.u64()?);
+                WorkerToWorker::Done { lease, task, ran_us, outcomes: self.values(WireOutcome::Ok)? }
+            }
+            [ANSWER] => {
+                let (actor, task) = (ActorId(self.id()?), TaskId(self.id()?));
+                WorkerToWorker::Answer { actor, task, outcomes: self.values(WireOutcome::Ok)? }
+            }
+            _ => return None,
+        })
+    }
+
+    fn task(&mut self) -> Option<Box<RunTask>> {
+        let (id, parent, function) = (TaskId(self.id()?), TaskId(self.id()?), FunctionId(self.id()?));
+        let (attempt, num_returns, [flags]) = (self.u32()?, self.u32()?, self.take()?);
+        let caller = if flags & HAS_CALLER == 0 { None } else { Some(TaskId(self.id()?)) };
+        let (has_cpu, is_additional) = (flags & HAS_CPU != 0, flags & IS_ADDITIONAL != 0);
+        let (args, gpus, name) = (self.values(WireArg::Value)?, Vec::new(), None);
+        let run =
+            RunTask { id, parent, caller, attempt, function, num_returns, args, gpus, has_cpu, is_additional, name };
+        Some(Box::new(run))
+    }
+
+    fn values<T>(&mut self, wrap: impl Fn(WireValue) -> T) -> Option<Vec<T>> {
+        // Each value takes four bytes at least, so a false count reserves little memory.
+        let count = Some(self.u32()? as usize).filter(|count| *count <= self.0.len() / 4)?;
+        let mut values = Vec::with_capacity(count);
+        for _ in 0..count {
+            let length = self.u32()? as usize;
+            let (meta, rest) = self.0.split_at_checked(length)?;
+            self.0 = rest;
+            values.push(wrap(WireValue { meta: Bytes::copy_from_slice(meta), ..WireValue::default() }));
+        }
+        Some(values)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn any_value() -> impl Strategy<Value = WireValue> {
+        (any::<Vec<u8>>(), prop::bool::weighted(0.1)).prop_map(|(meta, has_buffer)| {
+            let buffers = vec![Bytes::new(); usize::from(has_buffer)];
+            WireValue { meta: meta.into(), buffers, ..WireValue::default() }
+        })
+    }
+
+    fn any_message() -> impl Strategy<Value = WorkerToWorker> {
+        let fields = (0..4_u8, any::<[u128; 5]>(), any::<[u32; 3]>(), any::<[bool; 4]>());
+        (fields, prop::collection::vec(any_value(), 0..3)).prop_map(|((kind, ids, numbers, flags), values)| {
+            let (lease, task) = (LeaseId { node: NodeId(ids[0]), number: numbers[0].into() }, TaskId(ids[1]));
+            let run = Box::new(RunTask {
+                id: task,
+                parent: TaskId(ids[2]),
+                caller: flags[0].then_some(TaskId(ids[3])),
+                attempt: numbers[1],
+                function: FunctionId(ids[4]),
+                num_returns: numbers[2],
+                args: values.iter().cloned().map(WireArg::Value).collect(),
+                gpus: vec![0; usize::from(flags[1])],
+                has_cpu: flags[2],
+                is_additional: flags[3],
+                name: None,
+            });
+            let outcomes = values.into_iter().map(Ok).collect();
+            match kind {
+                RUN => WorkerToWorker::Run(lease, run),
+                CALL => WorkerToWorker::Call(ActorId(ids[0]), run),
+                DONE => WorkerToWorker::Done { lease, task, ran_us: numbers[1].into(), outcomes },
+                _ => WorkerToWorker::Answer { actor: ActorId(ids[0]), task, outcomes },
+            }
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn a_message_reads_back_and_damage_causes_no_panic(message in any_message(), at: usize, byte: u8) {
+            let mut bytes = Vec::new();
+            encode(&message, &mut bytes).unwrap();
+            let as_serde = |message: &WorkerToWorker| rmp_serde::to_vec(message).unwrap();
+            prop_assert_eq!(as_serde(&decode(&bytes).unwrap()), as_serde(&message));
+            let at = at % bytes.len();
+            prop_assert!(decode(&bytes[..at]).is_err());
+            bytes[at] = byte;
+            let _ = decode(&bytes);
+        }
+    }
+}
