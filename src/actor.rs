@@ -50,8 +50,8 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     type Handle: Handle<Actor = Self>;
     /// The name of the class with its module path.
     const NAME: &'static str;
-    /// Whether the class has `async` methods.
-    const HAS_ASYNC: bool;
+    /// Whether the class has `async` methods on `&self`. Only these can overlap by default.
+    const HAS_ASYNC_READERS: bool;
     /// The concurrency groups of its methods.
     const GROUPS: &'static [&'static str];
     /// Runs the constructor.

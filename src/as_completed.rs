@@ -73,6 +73,11 @@ impl<T: Data, W> Completions<T, W> {
         self.refs.len()
     }
 
+    /// The references that were not returned yet.
+    pub(crate) fn refs(&self) -> impl Iterator<Item = &ObjectRef<T>> {
+        self.refs.iter().map(|(_, (object, ..))| object)
+    }
+
     /// Whether the next reference is ready.
     pub(crate) fn has_next(&self) -> bool {
         !self.ready.lock().indices.is_empty()

@@ -189,8 +189,10 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
 fn runs_here(error: &TaskError) -> TaskError {
     match error.kind().clone() {
         TaskErrorKind::Infeasible { task, demand, reason } => {
-            let reason =
-                format!("a task that returns a stream runs in the process that submits it, and there {reason}");
+            let reason = format!(
+                "a task that returns a stream runs in the process that submits it, which has neither the GPUs \
+                 nor the placement groups of the cluster: {reason}"
+            );
             TaskErrorKind::Infeasible { task, demand, reason }.into()
         }
         _ => error.clone(),

@@ -172,11 +172,13 @@ macro_rules! __actor_options {
                 self
             }
             /// How often a call that crashed the actor is retried. The default is 0. -1 means no limit.
+            ///
+            /// On a cluster, the limit also applies to calls that are lost with the actor's worker.
             pub fn max_task_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.creation.options.max_task_retries = $crate::__private::retry_limit(times_);
                 self
             }
-            /// The maximum number of concurrent calls. The default is 1, or 1,000 for `async` methods.
+            /// The maximum number of concurrent calls. The default is 1, or 1,000 for `async` methods on `&self`.
             pub fn max_concurrency(mut self, calls_: usize) -> Self {
                 self.creation.options.max_concurrency = Some(calls_);
                 self

@@ -496,7 +496,7 @@ impl Runtime {
         self.node.supervisor.dead_letters()
     }
 
-    /// The number of restarts of actors. On a cluster: of this job's actors, as far as the control store knows them.
+    /// The number of restarts of actors. On a cluster: of the actors that end with this job, as far as the control store knows them.
     #[must_use]
     pub fn actor_restarts(&self) -> u64 {
         if self.node.config.cluster.is_none() {

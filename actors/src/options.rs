@@ -169,8 +169,8 @@ impl Default for ActorOptions {
 impl ActorOptions {
     /// The limits of concurrent calls: of methods without a concurrency group, then of each group.
     #[must_use]
-    pub fn concurrency_limits(&self, has_async: bool) -> Vec<usize> {
-        let default = self.max_concurrency.unwrap_or(if has_async { ASYNC_CONCURRENCY_DEFAULT } else { 1 });
+    pub fn concurrency_limits(&self, has_async_readers: bool) -> Vec<usize> {
+        let default = self.max_concurrency.unwrap_or(if has_async_readers { ASYNC_CONCURRENCY_DEFAULT } else { 1 });
         let groups = self.concurrency_groups.iter().map(|(_, limit)| *limit);
         std::iter::once(default).chain(groups).collect()
     }
@@ -178,8 +178,8 @@ impl ActorOptions {
     /// Whether synchronous methods without a concurrency group run one at a time, although `async` ones run concurrently. If there
     /// are no groups, the mailbox ensures this for all methods.
     #[must_use]
-    pub fn separates_synchronous(&self, has_async: bool) -> bool {
-        has_async && self.max_concurrency.is_none() && !self.concurrency_groups.is_empty()
+    pub fn separates_synchronous(&self, has_async_readers: bool) -> bool {
+        has_async_readers && self.max_concurrency.is_none() && !self.concurrency_groups.is_empty()
     }
 
     /// Sets one resource that the actor reserves.

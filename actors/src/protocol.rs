@@ -566,6 +566,8 @@ pub enum Query {
     FindActor(ActorId),
     /// What the process still does for a job.
     Work(JobId),
+    /// To the host of an actor: whether the actor has ended there, or will.
+    HasEnded(ActorId),
 }
 
 /// What a process still does for a job.
@@ -591,6 +593,7 @@ pub enum QueryResult {
     /// The reference that counts the actor's handles, which the receiver must release. None if the actor has no handle.
     HeldActor(Option<ObjectId>),
     Work(WorkReport),
+    HasEnded(bool),
 }
 
 impl WorkerToWorker {

@@ -222,7 +222,8 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
 fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[RemoteMethod]) -> TokenStream {
     let handle = format_ident!("{name}Handle");
     let options = format_ident!("__actinic_{name}_options");
-    let async_methods = methods.iter().filter(|method| method.is_async).map(RemoteMethod::is_compiled);
+    let async_readers =
+        methods.iter().filter(|method| method.is_async && !method.exclusive).map(RemoteMethod::is_compiled);
     let groups = methods.iter().filter_map(|RemoteMethod { conditions, group, .. }| {
         let group = group.as_ref()?;
         Some(quote!(#(#conditions)* #group))
@@ -244,7 +245,7 @@ fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[Re
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Handle = #handle;
                 const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
-                const HAS_ASYNC: bool = false #(|| #async_methods)*;
+                const HAS_ASYNC_READERS: bool = false #(|| #async_readers)*;
                 const GROUPS: &'static [&'static str] = &[#(#groups),*];
 
                 fn build(

@@ -131,7 +131,7 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
             factory,
             dependencies,
             checkpoints,
-            has_async: A::HAS_ASYNC,
+            has_async_readers: A::HAS_ASYNC_READERS,
         };
         let cell = ActorCell::new(node, parts);
         let handle = ActorHandle::at(Ok(Place::Here(cell.clone())));
@@ -225,7 +225,7 @@ pub(super) fn spec_of<A: ActorClass>(
             times => Limit::AtMost(times),
         },
         max_concurrency: options
-            .concurrency_limits(A::HAS_ASYNC)
+            .concurrency_limits(A::HAS_ASYNC_READERS)
             .into_iter()
             .fold(0, |sum, limit| sum.saturating_add(u32::try_from(limit.max(1)).unwrap_or(u32::MAX))),
         max_pending_calls: Limit::AtMost(u32::try_from(options.max_pending_calls).unwrap_or(u32::MAX)),

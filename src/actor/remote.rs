@@ -263,6 +263,9 @@ pub(super) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> R
         return Err(Error::Unsupported(why));
     };
     let owner = ProcessId { node: owner.node, worker: owner.worker };
+    if info.state == spec::ActorState::Dead || core.has_ended_in_host(&info) {
+        return Ok(None);
+    }
     let wire = wire_of::<A>(&info.spec);
     Ok(core.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::at(Ok(Place::There(actor))))))
 }
@@ -337,7 +340,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
         factory,
         dependencies,
         checkpoints,
-        has_async: A::HAS_ASYNC,
+        has_async_readers: A::HAS_ASYNC_READERS,
     };
     context::with_thread(|thread| {
         let cell = ActorCell::new(&thread.node, parts);

@@ -37,6 +37,8 @@ impl Progress {
 ///
 /// `next` reads an input first, and more as long as no result is ready. If the inputs come slowly, it waits for them.
 ///
+/// Dropping the iterator cancels the tasks of the results that it has not returned.
+///
 /// ```
 /// use actinic::{prelude::*, util::{self, Progress}};
 ///
@@ -68,7 +70,7 @@ where
 }
 
 /// An iterator over the results of a map.
-pub struct Mapped<I, R, F> {
+pub struct Mapped<I, R: Data, F> {
     inputs: Fuse<I>,
     call: F,
     under_way: UnderWay<R, ()>,
@@ -103,8 +105,9 @@ impl<I: Iterator, R: Data, F: FnMut(I::Item) -> ObjectRef<R>> Iterator for Mappe
     }
 }
 
-impl<I, R, F> Drop for Mapped<I, R, F> {
+impl<I, R: Data, F> Drop for Mapped<I, R, F> {
     fn drop(&mut self) {
+        self.under_way.cancel();
         if let Some(bar) = &self.bar {
             bar.finish();
         }

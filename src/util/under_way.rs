@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{as_completed::Completions, data::Data, object_ref::ObjectRef};
+use crate::{as_completed::Completions, data::Data, object_ref::ObjectRef, runtime::Cancel};
 
 /// The results of calls, each with a value of the caller: in the order of the calls, or in the order in which they become ready.
 pub(super) enum UnderWay<R, W> {
@@ -29,6 +29,14 @@ impl<R: Data, W> UnderWay<R, W> {
         match self {
             Self::Ordered(all) => all.push_back((result, with)),
             Self::Unordered(all) => all.push(result, with),
+        }
+    }
+
+    /// Cancels the calls of all results.
+    pub(super) fn cancel(&self) {
+        match self {
+            Self::Ordered(all) => all.iter().for_each(|(result, _)| _ = result.cancel()),
+            Self::Unordered(all) => all.refs().for_each(|result| _ = result.cancel()),
         }
     }
 

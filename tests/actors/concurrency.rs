@@ -317,7 +317,7 @@ impl Platform {
     }
 }
 
-const _: () = assert!(!<Platform as actinic::actor::ActorClass>::HAS_ASYNC, "the async method is not compiled");
+const _: () = assert!(!<Platform as actinic::actor::ActorClass>::HAS_ASYNC_READERS, "the async method is not compiled");
 
 #[test]
 fn a_method_that_is_not_compiled_has_no_remote_call() {

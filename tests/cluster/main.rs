@@ -43,6 +43,7 @@ mod parity;
 #[path = "../support/processes.rs"]
 mod processes;
 mod references;
+mod repetitions;
 mod scheduling;
 mod tls;
 mod user_code;

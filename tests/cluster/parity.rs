@@ -13,7 +13,7 @@ use actinic::{cluster::Cluster, options::OverflowPolicy, prelude::*, util::Actor
 
 use crate::processes::{connect, here, hold, let_go, report_here, wait_until, PATIENCE};
 
-fn on_both(program: impl Fn(Runtime, &Path)) {
+pub(crate) fn on_both(program: impl Fn(Runtime, &Path)) {
     program(Runtime::builder().num_cpus(2).init().unwrap(), tempfile::tempdir().unwrap().path());
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
     program(connect(cluster.address()), tempfile::tempdir().unwrap().path());

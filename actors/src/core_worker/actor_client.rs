@@ -91,15 +91,16 @@ impl QueuedCall for PendingCall {
         self.task.head().state() == TaskState::Waiting
     }
 
-    fn is_last_retry(&self) -> bool {
-        let retries = self.actor.wire.max_task_retries;
-        retries > 0 && self.task.head().attempts() == retries
+    fn was_lost(&self) -> bool {
+        self.task.head().attempts() > 0
     }
 
-    fn try_again(&self) -> bool {
+    fn try_again(&self, has_started: bool) -> bool {
         let head = self.task.head();
-        let again = head.attempts() < self.actor.wire.max_task_retries && !head.is_cancelled();
-        if again {
+        let again = head.retries() < self.actor.wire.max_task_retries && !head.is_cancelled();
+        if again && !has_started && !self.was_lost() {
+            head.mark_suspect();
+        } else if again {
             head.mark_requeued();
         }
         again

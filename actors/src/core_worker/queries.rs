@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::JobId;
+use actinic_gcs::{
+    spec::{ActorInfo, ActorLocation},
+    ActorId, JobId,
+};
 use parking_lot::Mutex;
 
 use super::{reference_counter::ReferenceEffect, CoreWorker};
@@ -21,7 +24,7 @@ use crate::{
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
 fn time_limit(query: Query) -> Duration {
     match query {
-        Query::Ready | Query::Explain(_) | Query::Work(_) => Duration::from_secs(2),
+        Query::Ready | Query::Explain(_) | Query::Work(_) | Query::HasEnded(_) => Duration::from_secs(2),
         // Without the answer, the caller would get a wrong result.
         Query::Cancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => Duration::from_millis(DELAY_MS_MAX),
     }
@@ -116,6 +119,28 @@ impl CoreWorker {
         }
     }
 
+    /// Whether an actor has ended although its row in the control store says that it is alive. A caller gets the error of a crash
+    /// before the row changes.
+    #[must_use]
+    pub fn has_ended_in_host(self: &Arc<Self>, info: &ActorInfo) -> bool {
+        let Some(ActorLocation { node, worker }) = info.location else { return false };
+        let (host, query, began) = (ProcessId { node, worker }, Query::HasEnded(info.spec.id), Instant::now());
+        if host == self.me() {
+            return self.has_ended_here(info.spec.id);
+        }
+        match self.query(&[(host, query)]).pop().flatten() {
+            Some(QueryResult::HasEnded(has_ended)) => has_ended,
+            // Without an answer before the time limit, the host was lost.
+            _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
+        }
+    }
+
+    /// After a crash, this waits for the decision of the supervisor.
+    fn has_ended_here(&self, actor: ActorId) -> bool {
+        let Some(engine) = self.engine().filter(|_| !self.hosted.is_abandoned(actor)) else { return false };
+        engine.actors.get(actor).is_none_or(|cell| engine.has_ended(&*cell))
+    }
+
     fn work_for(&self, job: JobId) -> WorkReport {
         let Some(node) = self.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
         let stats = node.stats();
@@ -167,15 +192,25 @@ impl CoreWorker {
             Query::Work(job) => QueryResult::Work(self.work_for(job)),
             Query::Explain(id) => {
                 let (Some(node), Some(object)) = (self.engine(), object(id)) else { return };
-                let core = self.clone();
-                // The explanation asks the resource scheduler, which may run on this very thread.
-                node.io.clone().spawn_blocking(move || {
-                    let result = QueryResult::Explained(explain(&node, &object));
-                    let _ = core.to_process_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
-                });
-                return;
+                return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
+            }
+            Query::HasEnded(actor) => {
+                return self.answer_later(from, number, move |core| QueryResult::HasEnded(core.has_ended_here(actor)));
             }
         };
         let _ = self.to_process_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
+    }
+
+    /// Answers on another thread, since `answer` asks an actor that may run on this one.
+    fn answer_later(
+        self: &Arc<Self>,
+        to: ProcessId,
+        number: u64,
+        answer: impl FnOnce(&Self) -> QueryResult + Send + 'static,
+    ) {
+        let (Some(engine), core) = (self.engine(), self.clone()) else { return };
+        engine.io.spawn_blocking(move || {
+            let _ = core.to_process_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
+        });
     }
 }

@@ -222,7 +222,9 @@ impl NodeSupervisor {
         match event {
             SupervisorEvent::Added(actor, supervisor, spec) => {
                 // An actor of the cluster can return to a process in which it has ended.
-                let _ = self.core.remove(actor);
+                if self.node.config.cluster.is_some() {
+                    let _ = self.core.remove(actor);
+                }
                 if let Err(error) = self.core.add_child(actor, supervisor, Arc::from(spec)) {
                     tracing::error!(%error, "an actor cannot be supervised with these options and ends");
                     if let Some(cell) = self.node.actors.get(actor) {

@@ -27,6 +27,10 @@ type WaitFn = fn() -> JoinHandle<Result<(), TaskError>>;
 type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
+    /// These have few items, and run only in the main program.
+    pub(crate) const SITUATIONS: [Self; 5] =
+        [Self::AsyncTimeouts, Self::TasksWithOwnGroups, Self::ReopenedNames, Self::FlakyCalls, Self::DroppedMaps];
+
     pub(crate) fn item(self) -> Item<MakeFn> {
         let (name, needs, run): (_, &[_], MakeFn) = match self {
             Self::Tasks => ("tasks", &["one"], lib::tasks),
@@ -63,6 +67,9 @@ impl Make {
             Self::TasksWithOwnGroups => {
                 ("tasks_with_own_groups", &["in_own_group", "one"], situations::tasks_with_own_groups)
             }
+            Self::ReopenedNames => ("reopened_names", &["Fragile"], situations::reopened_names),
+            Self::FlakyCalls => ("flaky_calls", &["Fragile"], situations::flaky_calls),
+            Self::DroppedMaps => ("dropped_maps", &["one", "endless"], situations::dropped_maps),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
         };
@@ -88,7 +95,7 @@ impl Make {
             // Each `wait` looks at all references that are left.
             _ if take == Take::WaitOneByOne => self.count_max(Take::Get).min(3_000),
             Self::History => 30_000,
-            Self::AsyncTimeouts | Self::TasksWithOwnGroups => 8,
+            _ if Self::SITUATIONS.contains(&self) => 8,
             Self::CallsWithFeedback => 30,
             Self::NestedByWait => 200,
             Self::Hops => 300,
@@ -215,7 +222,7 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     // Tasks without references may still need the CPU of the task that runs this step.
     actinic::block_in_place(|| leaks::nothing(leak))?;
     // These have few items, and their time is that of timeouts and recalls.
-    let is_small = matches!(make, Make::AsyncTimeouts | Make::TasksWithOwnGroups | Make::CallsWithFeedback);
+    let is_small = Make::SITUATIONS.contains(&make) || make == Make::CallsWithFeedback;
     // Each `wait` receives and returns all references that are left: ten times the items are a hundred times the references.
     let growth_max = if take == Take::WaitOneByOne { 10 * GROWTH_MAX } else { GROWTH_MAX };
     if is_small || all < NOTABLE || all < tenth * growth_max {

@@ -289,8 +289,8 @@ impl Generator {
             let make = *self.rng.pick(&[Make::TasksForHeldGpus, Make::TasksForHeldCpus]);
             return Step::Bulk { make, take: Take::CancelEach, count: make.count_max(Take::CancelEach) };
         }
-        if scope.depth == 0 && self.rng.chance(10) {
-            let make = *self.rng.pick(&[Make::AsyncTimeouts, Make::TasksWithOwnGroups]);
+        if scope.depth == 0 && self.rng.chance(20) {
+            let make = *self.rng.pick(&Make::SITUATIONS);
             return Step::Bulk { make, take: Take::Get, count: make.count_max(Take::Get) };
         }
         let makes = [

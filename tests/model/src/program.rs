@@ -385,6 +385,9 @@ pub(crate) enum Make {
     TasksWithoutCpus,
     AsyncTimeouts,
     TasksWithOwnGroups,
+    ReopenedNames,
+    FlakyCalls,
+    DroppedMaps,
     TasksForHeldGpus,
     TasksForHeldCpus,
 }

@@ -7,7 +7,8 @@
 //! - Calls wait while the actor is not available.
 //! - When the actor is lost, calls in flight may have run. Those with retries left are sent first after the restart, in their
 //!   order. The others fail.
-//! - One of them may end the worker each time. So last retries are sent one at a time, if the actor runs its calls that way.
+//! - If the actor runs one call at a time, only the oldest of them has certainly started. For the others, the first loss does not count
+//!   as a retry. One of them may end the worker each time, so they are sent again one at a time.
 //! - When the actor has ended in a worker that lives, the worker answers the calls in flight.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
 //!
@@ -19,12 +20,13 @@
 //! - Nothing is sent to a dead actor.
 
 pub mod effect_queue;
+mod in_flight;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use actinic_gcs::TaskId;
-use rustc_hash::FxHashMap;
 
+use self::in_flight::{CallsInFlight, InFlight};
 use crate::{
     options::OverflowPolicy,
     protocol::{ActorStatus, ProcessId, WireActor},
@@ -43,10 +45,11 @@ pub trait QueuedCall {
     fn is_over(&self) -> bool;
     /// Takes the right to send the call. Returns false if it was cancelled.
     fn claim(&self) -> bool;
-    /// Whether the call was lost before, and has no further retry.
-    fn is_last_retry(&self) -> bool;
-    /// Prepares the call to be sent again. Returns false if it has no retries left.
-    fn try_again(&self) -> bool;
+    /// Whether the call was lost before.
+    fn was_lost(&self) -> bool;
+    /// Prepares the call to be sent again. Returns false if it has no retries left. If it may not have started, its first loss takes
+    /// no retry.
+    fn try_again(&self, has_started: bool) -> bool;
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -99,14 +102,6 @@ pub const RELAYED_BYTES_MAX: usize = 32 << 20;
 /// After this number of checks one more call leaves, since those without an answer may wait for it.
 pub const RELAYED_CHECKS_MAX: u32 = 50;
 
-struct InFlight<T> {
-    /// The place in the order in which the calls were sent.
-    number: u64,
-    call: T,
-    /// Its size, if the nodes relay it.
-    relayed_bytes: usize,
-}
-
 /// Adapts the calls that leave to the speed of the actor's process.
 #[derive(Default)]
 struct Flow {
@@ -132,7 +127,7 @@ pub struct ActorCallCore<T> {
     /// Callers with a call that lacks arguments: that call and all later ones.
     stalled: BTreeMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
-    under_way: FxHashMap<TaskId, InFlight<T>>,
+    under_way: CallsInFlight<T>,
     sent: u64,
     /// Calls up to this number were lost with the actor.
     lost: u64,
@@ -153,7 +148,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             waiting: VecDeque::new(),
             stalled: BTreeMap::new(),
             stalled_calls: 0,
-            under_way: FxHashMap::default(),
+            under_way: CallsInFlight::default(),
             sent: 0,
             lost: 0,
             flow: Flow::default(),
@@ -206,14 +201,14 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// A call was answered. Returns it if it was in flight.
     pub fn on_answer(&mut self, call: TaskId) -> Option<T> {
-        let answered = self.under_way.remove(&call)?;
+        let answered = self.under_way.remove(call)?;
         self.flow.relayed_bytes -= answered.relayed_bytes;
         Some(answered.call)
     }
 
     /// A call was sent through the nodes.
     pub fn on_relayed(&mut self, call: TaskId, bytes: usize) {
-        if let Some(sent) = self.under_way.get_mut(&call) {
+        if let Some(sent) = self.under_way.recent(call) {
             sent.relayed_bytes = bytes;
             self.flow.relayed_bytes += bytes;
         }
@@ -300,11 +295,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         };
         self.lost = self.sent;
         self.flow.relayed_bytes = 0;
-        let mut under_way: Vec<InFlight<T>> = std::mem::take(&mut self.under_way).into_values().collect();
-        under_way.sort_unstable_by_key(|sent| sent.number);
         let mut again = VecDeque::new();
-        for InFlight { call, .. } in under_way {
-            if !dead && call.try_again() {
+        for (place, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
+            if !dead && call.try_again(place == 0 || self.limits.running > 1) {
                 again.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
@@ -372,7 +365,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.sent += 1;
         self.flow.checks = 0;
         let (number, at_once) = (self.sent, self.under_way.is_empty());
-        self.under_way.insert(call.id(), InFlight { number, call: call.clone(), relayed_bytes: 0 });
+        self.under_way.push(InFlight { id: call.id(), number, call: call.clone(), relayed_bytes: 0 });
         effects.push(ActorCallEffect::Send { process, call, number, at_once });
         true
     }
@@ -382,7 +375,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Whether the next call waits until no other one is in flight.
     #[must_use]
     pub fn is_next_alone(&self) -> bool {
-        self.limits.running <= 1 && self.waiting.front().is_some_and(T::is_last_retry)
+        self.limits.running <= 1 && self.waiting.front().is_some_and(T::was_lost)
     }
 
     /// The last known status.

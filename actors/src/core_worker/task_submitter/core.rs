@@ -34,6 +34,7 @@
 //! - The latest demand replaces all earlier ones.
 //! - A queue is in the order of submission.
 
+mod admission;
 mod class;
 mod demand;
 pub mod durations;
@@ -451,6 +452,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         busy.into_iter().for_each(|(slot, granted)| self.look_whether_stalled(now, slot, granted, effects));
         self.look_whether_held_back(now, effects);
         self.repeat_demands(now, effects);
+        self.admit(now);
         self.settle(effects);
     }
 

@@ -160,12 +160,12 @@ struct MethodRules {
 }
 
 impl MethodRules {
-    fn of(options: &ActorOptions, has_async: bool) -> Self {
+    fn of(options: &ActorOptions, has_async_readers: bool) -> Self {
         Self {
             groups: options.concurrency_groups.iter().map(|(name, _)| name.clone()).collect(),
             // Synchronous `&self` methods run concurrently only if the options set a limit explicitly.
             one_reader: options.max_concurrency.is_none_or(|limit| limit <= 1) && options.concurrency_groups.is_empty(),
-            separates_synchronous: options.separates_synchronous(has_async),
+            separates_synchronous: options.separates_synchronous(has_async_readers),
         }
     }
 
@@ -275,20 +275,20 @@ pub struct ActorParts<A> {
     /// Functions that save and load the state, if checkpoints are enabled.
     pub checkpoints: Option<CheckpointFns<A>>,
     /// Whether the class has `async` methods.
-    pub has_async: bool,
+    pub has_async_readers: bool,
 }
 
 impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Creates an actor without starting it.
     #[must_use]
     pub fn new(node: &Arc<Engine>, parts: ActorParts<A>) -> Arc<Self> {
-        let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async } = parts;
-        let limits = options.concurrency_limits(has_async);
+        let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async_readers } = parts;
+        let limits = options.concurrency_limits(has_async_readers);
         let cell = Arc::new(Self {
             id,
             label: options.name.as_ref().map_or_else(|| class.to_owned(), |name| format!("{class} '{name}'")),
             head,
-            rules: MethodRules::of(&options, has_async),
+            rules: MethodRules::of(&options, has_async_readers),
             node: node.clone(),
             inner: Mutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),

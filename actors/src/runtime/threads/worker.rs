@@ -68,7 +68,6 @@ impl Threads {
     }
 
     #[inline]
-    #[inline]
     pub(in crate::runtime) fn are_ending(&self) -> bool {
         self.down.load(Ordering::Relaxed)
     }

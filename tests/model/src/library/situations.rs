@@ -253,3 +253,60 @@ pub(crate) fn wait_for_mailbox() -> std::thread::JoinHandle<Result<(), TaskError
         actinic::get(&all).map(drop)
     })
 }
+
+#[remote]
+struct Fragile;
+
+#[remote]
+impl Fragile {
+    fn new() -> Self {
+        Self
+    }
+
+    fn one(&mut self) -> u64 {
+        1
+    }
+
+    fn crash(&mut self) -> u64 {
+        panic!("on purpose")
+    }
+
+    /// Crashes if it can remove the file: by a panic in the process `driver`, otherwise by the end of its process.
+    async fn crash_once(&mut self, file: std::path::PathBuf, driver: u32) -> u64 {
+        if std::fs::remove_file(file).is_err() {
+            return 1;
+        }
+        assert_ne!(std::process::id(), driver, "on purpose");
+        std::process::exit(3)
+    }
+}
+
+/// Opens a name again as soon as its actor has crashed.
+pub(crate) fn reopened_names(count: u64) -> Vec<ObjectRef<u64>> {
+    let open = || Fragile::options().name("fragile").get_if_exists(true).remote();
+    let mut crashed = Vec::new();
+    let reopen = |_| {
+        let actor = open();
+        let answer = actor.one();
+        actor.crash().get().unwrap_err();
+        crashed.push(actor);
+        answer
+    };
+    (0..count).map(reopen).collect()
+}
+
+/// Each call crashes the actor at its first attempt, and has one retry.
+pub(crate) fn flaky_calls(count: u64) -> Vec<ObjectRef<u64>> {
+    let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
+    let (actor, driver) = (options.max_restarts(-1).max_task_retries(1).remote(), std::process::id());
+    let file = |call| std::env::temp_dir().join(format!("actinic-model-{driver}-{call}"));
+    (0..count).for_each(|call| std::fs::write(file(call), []).unwrap());
+    (0..count).map(|call| actor.crash_once(file(call), driver)).collect()
+}
+
+/// Reads the first result of maps with further tasks that never end.
+pub(crate) fn dropped_maps(count: u64) -> Vec<ObjectRef<u64>> {
+    let call = |at| if at == 0 { one.remote() } else { endless.remote() };
+    let first = || actinic::util::map(0..20, call, actinic::util::Progress::Hidden).next().unwrap().unwrap();
+    (0..count).map(|_| actinic::put(first()).unwrap()).collect()
+}

@@ -57,11 +57,11 @@ impl QueuedCall for Fake {
         self.0.over.get()
     }
 
-    fn is_last_retry(&self) -> bool {
+    fn was_lost(&self) -> bool {
         false
     }
 
-    fn try_again(&self) -> bool {
+    fn try_again(&self, _has_started: bool) -> bool {
         let left = self.0.retries.get();
         self.0.retries.set(left.saturating_sub(1));
         self.0.claimable.set(left > 0);

@@ -2,7 +2,7 @@
 
 use actinic_gcs::Millis;
 
-use super::{Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
+use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
 use crate::protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId};
 
 /// Interval between repetitions of an unmet demand.
@@ -14,15 +14,32 @@ pub(super) struct SentDemands {
     revision: u64,
     /// When to repeat the unmet ones.
     repeat_at: Millis,
+    admission: Admission,
 }
 
 impl Default for SentDemands {
     fn default() -> Self {
-        Self { revision: 0, repeat_at: Millis(REPEAT_MS) }
+        Self { revision: 0, repeat_at: Millis(REPEAT_MS), admission: Admission::default() }
+    }
+}
+
+impl SentDemands {
+    /// Whether a class may send a changed demand now.
+    fn admits<T>(&mut self, id: ClassId, class: &Class<T>) -> bool {
+        // The first class is that of ordinary tasks.
+        id == ClassId(0) || class.notified > 0 || class.leases > 0 || self.admission.admits(id, &class.spec)
     }
 }
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
+    /// Lets further classes send their demand.
+    pub(super) fn admit(&mut self, now: Millis) {
+        let is_unmet = |id| self.classes.get(&id).is_some_and(|class| class.leases == 0 && !class.queue.is_empty());
+        for id in self.sent.admission.on_time(now, is_unmet) {
+            self.classes.get_mut(&id).into_iter().for_each(|class| class.touch(id, &mut self.touched));
+        }
+    }
+
     /// Sends the demands of all changed classes to the node. Call it once after a batch of events.
     pub fn settle(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let mut touched = std::mem::take(&mut self.touched);
@@ -31,7 +48,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             let Some(class) = self.classes.get_mut(&id) else { continue };
             class.is_touched = false;
             let want = wanted(class);
-            if (want, class.remote) != (class.notified, class.notified_elsewhere) {
+            if (want, class.remote) != (class.notified, class.notified_elsewhere) && self.sent.admits(id, class) {
                 self.sent.revision += 1;
                 effects.push(TaskSubmitterEffect::Demand(Box::new(notify(id, class, want, self.sent.revision))));
             }
@@ -95,8 +112,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// Sends the demand of a class at once if the node has none. Returns whether it did.
     pub fn settle_new(&mut self, id: ClassId, effects: &mut Vec<TaskSubmitterEffect<T>>) -> bool {
-        let Some(class) = self.classes.get_mut(&id).filter(|class| class.notified == 0 && !class.queue.is_empty())
-        else {
+        let is_new = |class: &&mut Class<T>| class.notified == 0 && !class.queue.is_empty();
+        let Some(class) = self.classes.get_mut(&id).filter(is_new).filter(|class| self.sent.admits(id, class)) else {
             return false;
         };
         let want = wanted(class);

@@ -4,6 +4,7 @@ use actinic_gcs::{resources::CPU, JobId, ResourceSet, WorkerId};
 
 use super::*;
 
+mod admission;
 mod helping;
 mod losses;
 mod spreading;

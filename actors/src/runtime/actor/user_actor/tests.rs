@@ -47,7 +47,7 @@ fn start<A: Send + std::marker::Sync + 'static>(
         factory,
         dependencies: Vec::new(),
         checkpoints: None,
-        has_async: false,
+        has_async_readers: false,
     };
     let cell = ActorCell::new(node, parts);
     context::with_thread(|thread| running.start_actor(cell.clone(), thread)).unwrap();

@@ -1,0 +1,69 @@
+//! The calls to one actor that were sent and have no answer.
+//!
+//! Answers mostly arrive in the order of the calls. So the calls are in a queue, and only those that an answer has overtaken move to
+//! a hash table, which costs a cache miss for each.
+
+use std::collections::VecDeque;
+
+use actinic_gcs::TaskId;
+use rustc_hash::FxHashMap;
+
+pub(super) struct InFlight<T> {
+    pub(super) id: TaskId,
+    /// The place in the order in which the calls were sent.
+    pub(super) number: u64,
+    pub(super) call: T,
+    /// Its size, if the nodes relay it.
+    pub(super) relayed_bytes: usize,
+}
+
+pub(super) struct CallsInFlight<T> {
+    in_order: VecDeque<InFlight<T>>,
+    overtaken: FxHashMap<TaskId, InFlight<T>>,
+}
+
+impl<T> Default for CallsInFlight<T> {
+    fn default() -> Self {
+        Self { in_order: VecDeque::new(), overtaken: FxHashMap::default() }
+    }
+}
+
+impl<T> CallsInFlight<T> {
+    pub(super) fn push(&mut self, sent: InFlight<T>) {
+        self.in_order.push_back(sent);
+    }
+
+    pub(super) fn remove(&mut self, call: TaskId) -> Option<InFlight<T>> {
+        if self.overtaken.contains_key(&call) {
+            return self.overtaken.remove(&call);
+        }
+        while let Some(oldest) = self.in_order.pop_front() {
+            if oldest.id == call {
+                return Some(oldest);
+            }
+            self.overtaken.insert(oldest.id, oldest);
+        }
+        None
+    }
+
+    /// A call that was sent recently.
+    pub(super) fn recent(&mut self, call: TaskId) -> Option<&mut InFlight<T>> {
+        self.overtaken.get_mut(&call).or_else(|| self.in_order.iter_mut().rfind(|sent| sent.id == call))
+    }
+
+    /// Removes all calls, the oldest first.
+    pub(super) fn take(&mut self) -> Vec<InFlight<T>> {
+        let Self { in_order, overtaken } = std::mem::take(self);
+        let mut all: Vec<InFlight<T>> = overtaken.into_values().chain(in_order).collect();
+        all.sort_unstable_by_key(|sent| sent.number);
+        all
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.in_order.len() + self.overtaken.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}

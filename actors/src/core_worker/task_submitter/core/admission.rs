@@ -1,0 +1,73 @@
+//! Limits the number of similar demands that wait at the node.
+//!
+//! Tasks that each demand another amount of memory each have a class of their own. The node examines all unmet demands in each
+//! pass, so thousands of them would cost quadratic time and delay all other tasks. Classes are *similar* if they differ only in
+//! quantities. Of these, [`ADMITTED_MAX`] send a demand for their first lease; the others follow in their order.
+//!
+//! Invariant: a class waits here for a bounded time, even if no admitted class ever gets a lease.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use actinic_gcs::{Millis, Quantity, ResourceSet};
+
+use crate::protocol::{ClassId, ClassSpec};
+
+pub(super) const ADMITTED_MAX: usize = 32;
+/// If no admitted class is served within this time, they no longer count. The next ones may have smaller demands.
+pub(super) const STALLED_MS: u64 = 100;
+
+#[derive(Default)]
+struct SimilarClasses {
+    admitted: BTreeSet<ClassId>,
+    waiting: VecDeque<ClassId>,
+    /// When the admitted classes have last changed.
+    moved_at: Option<Millis>,
+}
+
+#[derive(Default)]
+pub(super) struct Admission {
+    /// By their specification without quantities.
+    similar: BTreeMap<ClassSpec, SimilarClasses>,
+    waiting: BTreeSet<ClassId>,
+}
+
+impl Admission {
+    /// Whether a class without leases may send its demand now. Otherwise [`Admission::on_time`] returns it later.
+    pub(super) fn admits(&mut self, class: ClassId, spec: &ClassSpec) -> bool {
+        if self.waiting.contains(&class) {
+            return false;
+        }
+        let mut demand = ResourceSet::new();
+        spec.demand.iter().for_each(|(name, _)| demand.set(name, Quantity::ONE));
+        let similar = self.similar.entry(ClassSpec { demand, ..spec.clone() }).or_default();
+        if similar.admitted.len() < ADMITTED_MAX || similar.admitted.contains(&class) {
+            similar.admitted.insert(class);
+            return true;
+        }
+        similar.waiting.push_back(class);
+        self.waiting.insert(class);
+        false
+    }
+
+    /// Returns the classes that are admitted now. `is_unmet` tells whether a class has tasks and no lease.
+    pub(super) fn on_time(&mut self, now: Millis, is_unmet: impl Fn(ClassId) -> bool) -> Vec<ClassId> {
+        let mut next = Vec::new();
+        self.similar.retain(|_, SimilarClasses { admitted, waiting, moved_at }| {
+            if now >= moved_at.get_or_insert(now).after(STALLED_MS) {
+                admitted.clear();
+            }
+            admitted.retain(|class| is_unmet(*class));
+            while admitted.len() < ADMITTED_MAX {
+                let Some(class) = waiting.pop_front() else { break };
+                self.waiting.remove(&class);
+                if is_unmet(class) {
+                    admitted.insert(class);
+                    next.push(class);
+                    *moved_at = Some(now);
+                }
+            }
+            !admitted.is_empty()
+        });
+        next
+    }
+}

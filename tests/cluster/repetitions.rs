@@ -1,0 +1,81 @@
+//! Steps that a program repeats many times: crashes, reopened names, and tasks with demands of their own. Each test runs embedded and on
+//! a cluster.
+
+use std::{fs, path::PathBuf};
+
+use actinic::{
+    options::Lifetime,
+    prelude::*,
+    util::{self, Progress},
+};
+
+use crate::{
+    parity::on_both,
+    processes::{wait_until, PATIENCE},
+};
+
+#[remote]
+struct Fragile;
+
+#[remote]
+impl Fragile {
+    fn new() -> Self {
+        Self
+    }
+
+    fn crash(&mut self) {
+        panic!("on purpose");
+    }
+
+    /// Crashes if it can remove the file: by a panic in the process `driver`, otherwise by the end of its process.
+    async fn crash_once(&mut self, file: PathBuf, driver: u32) {
+        if fs::remove_file(file).is_ok() {
+            assert_ne!(std::process::id(), driver, "on purpose");
+            std::process::exit(3);
+        }
+    }
+}
+
+#[remote]
+async fn ends_if(ends: bool) {
+    if !ends {
+        std::future::pending::<()>().await;
+    }
+}
+
+#[test]
+fn a_name_gives_a_new_actor_right_after_a_crash() {
+    on_both(|rt, folder| {
+        for _ in 0..50 {
+            let actor = Fragile::options().name("fragile").lifetime(Lifetime::Detached).get_if_exists(true).remote();
+            rt.get(actor.crash_once(folder.join("none"), 0)).unwrap();
+            rt.get(actor.crash()).unwrap_err();
+        }
+    });
+}
+
+#[test]
+fn a_crash_takes_no_retry_of_the_calls_behind_it() {
+    on_both(|rt, folder| {
+        let actor = Fragile::options().max_restarts(-1).max_task_retries(1).remote();
+        let file = |call: u32| folder.join(call.to_string());
+        (0..100).step_by(20).for_each(|call| fs::write(file(call), "").unwrap());
+        rt.get((0..100).map(|call| actor.crash_once(file(call), std::process::id())).collect::<Vec<_>>()).unwrap();
+    });
+}
+
+#[test]
+fn thousands_of_tasks_can_each_demand_their_own_memory() {
+    on_both(|rt, _| {
+        let tasks: Vec<_> = (0..6_000).map(|task| ends_if.options().memory(1_000_000 + task).remote(true)).collect();
+        rt.get_timeout(tasks, PATIENCE).unwrap();
+    });
+}
+
+#[test]
+fn a_dropped_map_cancels_its_remaining_tasks() {
+    on_both(|rt, _| {
+        util::map(0..50, |input| ends_if.remote(input == 0), Progress::Hidden).next().unwrap().unwrap();
+        wait_until("no task is left", || rt.graph().tasks.is_empty());
+    });
+}
