@@ -10,11 +10,12 @@
 //! | [`Router`] | connections to this node's processes and to other nodes |
 //! | `sessions` | resumes broken connections to other nodes |
 //! | `members` | the node's lease in the control store, and the list of nodes |
+//! | `takeover` | continues detached actors after the loss of their managing node |
 //! | `gcs_membership` | the node's replica of the control store |
 //!
 //! The first five are Actix actors with a deterministic core each. All share a [`NodeShared`].
 //!
-//! Every node runs all components, so after the start of a cluster nothing depends on the head except detached actors.
+//! Every node runs all components, so after the start of a cluster nothing depends on the head.
 //!
 //! # Invariants
 //!
@@ -47,6 +48,7 @@ mod process_table;
 pub mod router;
 mod sessions;
 pub mod settings;
+mod takeover;
 pub mod worker_pool;
 
 use std::{io, net::TcpListener, sync::Arc};
@@ -339,6 +341,7 @@ async fn serve(
     let store = objects.store();
     shared.addresses.set_objects(ObjectManager::start_in_arbiter(&bulk.handle(), |_| objects));
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
+    shared.addresses.set_takeover(takeover::start(&shared)?);
     // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.
     local_listener::open(shared.clone())?;
     callers.open(&shared, Arbiter::current());

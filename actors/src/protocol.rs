@@ -264,6 +264,13 @@ pub enum WorkerToNode {
         managing_node: NodeId,
         request: ActorRequest,
     },
+    /// A request of a caller for a detached actor, which another node may have taken over.
+    DetachedActor {
+        actor: ActorId,
+        /// The managing node in the caller's handle.
+        managing_node: NodeId,
+        request: ActorRequest,
+    },
 }
 
 /// From a node to one of its drivers or workers.
@@ -394,6 +401,13 @@ pub enum NodeToWorker {
         actor: ActorId,
         place: ActorStatus,
     },
+    /// The sender now manages a detached actor that this worker hosts. The worker repeats reports that may have been lost.
+    TakeOver {
+        actor: ActorId,
+        lease: LeaseId,
+    },
+    /// End the detached actor with this lease without answers to its callers, since it may restart elsewhere.
+    AbandonActor(LeaseId),
 }
 
 /// Unsent bytes to a process or node, beyond which the output of workers is dropped. It must not displace other messages.

@@ -9,6 +9,7 @@
 //! - Everything has a bound ([`limits`]), and so has the work for one operation.
 
 mod actors;
+mod detached;
 mod error;
 mod events;
 mod functions;
@@ -28,6 +29,7 @@ mod txn;
 mod update;
 
 pub use actors::{ActorRead, ActorStep, ActorWrite, IfExists};
+pub use detached::{DetachedActor, RecordChange};
 pub use error::{ApplyError, Bound, TableError};
 pub use events::{EventRead, EventWrite};
 pub use functions::{FunctionRead, FunctionWrite};

@@ -36,7 +36,7 @@ fn status(address: &str) -> ClusterStatus {
 }
 
 /// Whether the control store has this number of replicas on living nodes.
-fn has_replicas(address: &str, count: usize) -> bool {
+pub(crate) fn has_replicas(address: &str, count: usize) -> bool {
     let gcs = status(address).gcs;
     gcs.shards.len() == 1 && gcs.shards[0].len() == count && gcs.shards[0].iter().all(|(_, lives)| *lives)
 }

@@ -45,6 +45,7 @@ mod processes;
 mod references;
 mod repetitions;
 mod scheduling;
+mod takeover;
 mod tls;
 mod user_code;
 

@@ -350,8 +350,9 @@ impl RemoteActor {
     pub(crate) fn tell_actor_manager_to_end(&self, reason: &str, drain: bool) {
         if let Some(core) = self.core.upgrade() {
             core.note_end(self.id(), drain);
-            core.to_actor_manager(
-                self.managing_node(),
+            core.to_manager_of(
+                self.id(),
+                self.owner,
                 ActorRequest::End { actor: self.id(), reason: reason.to_owned(), drain },
             );
         }

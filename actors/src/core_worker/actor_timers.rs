@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{ActorId, NodeId, TaskId};
+use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::{actor_client::RemoteActor, CoreWorker};
 use crate::{
     panics::Panic,
-    protocol::ActorStatus,
+    protocol::{ActorStatus, ProcessId},
     runtime::{
         actor::{
             timer::{Tick, Timed, Timers},
@@ -75,7 +75,7 @@ pub(super) struct ActorTimers {
 
 struct TimedActor {
     id: ActorId,
-    managing_node: NodeId,
+    owner: ProcessId,
     core: Weak<CoreWorker>,
     timers: Arc<Timers>,
     /// The last known status. It is updated even if this process has no handle.
@@ -87,7 +87,7 @@ impl ActorTimers {
         let new = || {
             Arc::new(TimedActor {
                 id: actor.id(),
-                managing_node: actor.managing_node(),
+                owner: actor.owner(),
                 core: Arc::downgrade(core),
                 timers: Arc::default(),
                 place: Mutex::new(actor.place()),
@@ -112,10 +112,9 @@ impl ActorTimers {
         self.by_actor.lock().keys().copied().collect()
     }
 
-    /// The actors that a node manages.
-    pub(super) fn managed_by(&self, node: NodeId) -> Vec<ActorId> {
-        let by_actor = self.by_actor.lock();
-        by_actor.values().filter(|timed| timed.managing_node == node).map(|timed| timed.id).collect()
+    /// The actors with their owners.
+    pub(super) fn owners(&self) -> Vec<(ActorId, ProcessId)> {
+        self.by_actor.lock().values().map(|timed| (timed.id, timed.owner)).collect()
     }
 
     /// Whether a timer runs, which needs this process.

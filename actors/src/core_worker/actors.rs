@@ -1,7 +1,7 @@
 //! Remote actors that this process calls, and actors that it hosts.
 //!
 //! An actor lives in a worker, and a node *manages* it: the node of the process that created it, or the head for a detached actor.
-//! That node's actor manager
+//! Another node takes over a detached actor if its managing node is lost. The node's actor manager
 //!
 //! 1. takes a lease for the actor's whole life;
 //! 2. has the leased worker host it; there it runs as in an embedded runtime, with supervision;
@@ -102,6 +102,15 @@ impl Drop for KeptRefs {
 impl CoreWorker {
     pub(crate) fn to_actor_manager(&self, managing_node: NodeId, request: ActorRequest) {
         self.to_node(&WorkerToNode::Actor { managing_node, request });
+    }
+
+    /// Sends a request of a caller to the node that manages the actor now.
+    pub(super) fn to_manager_of(&self, actor: ActorId, owner: ProcessId, request: ActorRequest) {
+        if owner.is_manager() {
+            self.to_node(&WorkerToNode::DetachedActor { actor, managing_node: owner.node, request });
+        } else {
+            self.to_actor_manager(owner.node, request);
+        }
     }
 
     // --- remote actors -----------------------------------------------------------------------------------------------
@@ -242,7 +251,7 @@ impl CoreWorker {
         let id = wire.id;
         let (actor, new) = self.actors.find_or_insert(id, || RemoteActor::new(wire, (object, owner), None, self));
         if new {
-            self.to_actor_manager(owner.node, ActorRequest::Watch(id));
+            self.to_manager_of(id, owner, ActorRequest::Watch(id));
         }
         (actor, new)
     }
@@ -420,19 +429,23 @@ impl CoreWorker {
         }
     }
 
-    /// A node was lost, and with it all actors that it managed.
+    /// A node was lost, and with it all actors that it managed, unless they are detached.
     pub(super) fn managing_node_died(self: &Arc<Self>, node: NodeId, reason: &str) {
         let reason = format!("its managing node was lost: {reason}");
-        let (mut called, hosted) = (self.actors.managed_by(node), self.hosted.managed_by(node));
-        called.extend(self.actors.timers.managed_by(node));
-        for actor in called {
-            let (reason, exit) = (reason.clone(), Exit::Failed(reason.clone()));
-            self.on_actor_status(actor, ActorStatus::Dead { reason, exit, host_answers: false });
+        for (actor, owner) in self.actors.owners() {
+            if owner.is_manager() {
+                // The lost node may have taken the actor over, so the last request may be lost.
+                if self.has_ended(actor) {
+                    let end = ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false };
+                    self.to_manager_of(actor, owner, end);
+                }
+                self.to_manager_of(actor, owner, ActorRequest::Watch(actor));
+            } else if owner.node == node {
+                let (reason, exit) = (reason.clone(), Exit::Failed(reason.clone()));
+                self.on_actor_status(actor, ActorStatus::Dead { reason, exit, host_answers: false });
+            }
         }
-        for actor in hosted {
-            self.hosted.abandon(actor);
-            self.end_hosted(actor, &reason, false);
-        }
+        self.abandon_hosted(|hosted| hosted.managing_node == node && !hosted.is_detached, &reason);
     }
 
     // --- hosted actors -----------------------------------------------------------------------------------------------
@@ -446,7 +459,9 @@ impl CoreWorker {
         let is_repeating = host.new.spec.max_task_retries != Limit::NEVER;
         let mut answered = SavedAnswers::default();
         host.answers.iter().cloned().for_each(|answer| answered.add(answer));
-        let hosted = Hosted { managing_node, lease, checkpoint_bytes_max, held, is_repeating, answered };
+        let (is_detached, unsaved) = (host.new.owner.is_manager(), None);
+        let hosted =
+            Hosted { managing_node, lease, is_detached, checkpoint_bytes_max, held, is_repeating, answered, unsaved };
         self.hosted.insert(actor, hosted);
         // An actor lends its CPU while its method or constructor waits for a task.
         self.receiver.serve(lease, None, false);
@@ -466,6 +481,24 @@ impl CoreWorker {
     pub fn take_over(self: &Arc<Self>, managing_node: NodeId, objects: &[ObjectId]) {
         let effects = self.references.on_sender_done(objects, ProcessId::manager(managing_node));
         self.carry_out_refs(effects);
+    }
+
+    /// The own node has taken over a detached actor. The former managing node may have missed the last reports.
+    pub(super) fn on_taken_over(&self, actor: ActorId, lease: LeaseId) {
+        let node = self.me().node;
+        self.hosted.take_over(actor, lease, node, |request| self.to_actor_manager(node, request));
+    }
+
+    /// Ends actors without answers to their callers, which their managing node may send elsewhere.
+    fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
+        for actor in self.hosted.all_with(is_abandoned) {
+            self.hosted.abandon(actor);
+            self.end_hosted(actor, reason, false);
+        }
+    }
+
+    pub(super) fn abandon_actor(&self, lease: LeaseId) {
+        self.abandon_hosted(|hosted| hosted.lease == lease, "its managing node was lost");
     }
 
     /// Ends an actor of this process.
@@ -571,7 +604,7 @@ impl CoreWorker {
             ));
         }
         let state = Bytes::copy_from_slice(state);
-        let answers = self.hosted.on_checkpoint(actor, calls);
+        let answers = self.hosted.on_checkpoint(actor, calls, &state);
         self.tell_actor_manager(actor, |lease| ActorRequest::Checkpoint { actor, lease, calls, state, answers });
         Ok(())
     }

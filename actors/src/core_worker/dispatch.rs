@@ -317,7 +317,7 @@ impl CoreWorker {
                 let reason = format!("the connection to its node was lost: {reason}");
                 self.on_actor_status(actor.id(), ActorStatus::Unavailable { reason });
             }
-            self.to_actor_manager(actor.managing_node(), ActorRequest::Watch(actor.id()));
+            self.to_manager_of(actor.id(), actor.owner(), ActorRequest::Watch(actor.id()));
         }
     }
 }
@@ -400,6 +400,8 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::CheckpointSaved { actor, calls } => core.hosted_checkpoint_done(actor, calls),
                 NodeToWorker::EndActor { actor, reason, drain } => core.end_hosted(actor, &reason, drain),
                 NodeToWorker::Actor { actor, place } => core.on_actor_status(actor, place),
+                NodeToWorker::TakeOver { actor, lease } => core.on_taken_over(actor, lease),
+                NodeToWorker::AbandonActor(lease) => core.abandon_actor(lease),
                 NodeToWorker::Accepted(_) | NodeToWorker::Refused(_) | NodeToWorker::Status(_) => {}
             }
         }

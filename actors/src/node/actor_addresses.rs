@@ -1,7 +1,7 @@
 //! The Actix addresses of the node's components. Events that arrive before a component has started are dropped.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{mpsc, Arc, OnceLock},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use super::{
     global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
     local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Waiting},
     object_manager::{BulkCaller, Figures, ObjectEvent, ObjectManager},
+    takeover::TakeoverEvent,
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
 };
@@ -25,6 +26,7 @@ pub(super) struct ActorAddresses {
     pool: OnceLock<Addr<WorkerPool>>,
     objects: OnceLock<Addr<ObjectManager>>,
     actors: OnceLock<Addr<ActorManager>>,
+    takeover: OnceLock<mpsc::Sender<TakeoverEvent>>,
 }
 
 fn send<A, E>(to: &OnceLock<Addr<A>>, event: E)
@@ -60,6 +62,16 @@ impl ActorAddresses {
         let manager = actors.clone();
         shared.router.set_manager(move |frame| manager.do_send(ActorManagerEvent::Received(Box::new(frame))));
         let _ = (self.local.set(local), self.global.set(global), self.pool.set(pool), self.actors.set(actors));
+    }
+
+    /// The takeover thread has started.
+    pub(super) fn set_takeover(&self, takeover: mpsc::Sender<TakeoverEvent>) {
+        let _ = self.takeover.set(takeover);
+    }
+
+    pub(super) fn takeover(&self, event: TakeoverEvent) {
+        // The thread ends only with the node.
+        let _ = self.takeover.get().map(|takeover| takeover.send(event));
     }
 
     pub(super) fn local(&self, event: LocalSchedulerEvent) {

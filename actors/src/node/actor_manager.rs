@@ -1,21 +1,28 @@
 //! The actor manager: places actors, restarts them, and sends their status to callers. [`core`] decides; this actor carries out the
 //! effects.
 //!
-//! Every node runs one for the actors that its processes create. The head's also manages detached actors. Its state is not
-//! replicated: if the managing node is lost, its actors end.
+//! Every node runs one for the actors that its processes create. These actors end with their owner, and so with the node. The
+//! head's also manages new detached actors, and saves their records in the control store. After its loss, other nodes take them over.
 
 pub mod core;
+mod record_writer;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{mpsc, Arc},
+    time::Duration,
+};
 
 use actinic_gcs::{
-    spec::Lifetime,
+    spec::{ActorInfo, Lifetime},
     tables::{ActorWrite, IfExists},
-    JobId, NodeId,
+    ActorId, JobId, NodeId,
 };
 use actix::prelude::*;
 
-use self::core::{ActorManagerCore, ActorManagerEffect};
+use self::{
+    core::{ActorManagerCore, ActorManagerEffect, LoadedActor},
+    record_writer::RecordWork,
+};
 use super::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent, NodeShared};
 use crate::protocol::{ActorRequest, ActorStatus, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId};
 
@@ -38,6 +45,12 @@ pub enum ActorManagerEvent {
     Node(NodeId),
     /// Another node disconnected.
     NodeDied(NodeId, String),
+    /// The record of a detached actor is saved.
+    Saved(ActorId),
+    /// The control store has refused the record of a detached actor, for this reason.
+    NotSaved(ActorId, String),
+    /// This node has taken over a detached actor.
+    TakenOver(Box<(ActorInfo, LoadedActor)>),
 }
 
 pub struct ActorManager {
@@ -45,13 +58,15 @@ pub struct ActorManager {
     core: ActorManagerCore,
     effects: Vec<ActorManagerEffect>,
     pass_due: bool,
+    /// Started for the first detached actor.
+    record_writer: Option<mpsc::Sender<RecordWork>>,
 }
 
 impl ActorManager {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>) -> Self {
         let core = ActorManagerCore::new(shared.spec.id);
-        Self { shared, core, effects: Vec::new(), pass_due: false }
+        Self { shared, core, effects: Vec::new(), pass_due: false, record_writer: None }
     }
 
     fn on_request(&mut self, from: ProcessId, code: Option<Arc<JobCode>>, request: ActorRequest) {
@@ -98,8 +113,8 @@ impl ActorManager {
     }
 
     fn carry_out(&mut self) {
-        let shared = &self.shared;
-        for effect in self.effects.drain(..) {
+        let shared = &self.shared.clone();
+        for effect in std::mem::take(&mut self.effects) {
             match effect {
                 ActorManagerEffect::Demand(code, demand) => {
                     let me = ProcessId::manager(shared.spec.id);
@@ -131,7 +146,24 @@ impl ActorManager {
                     shared.router.to_process(creator, NodeToWorker::ActorUnschedulable { actor, reason });
                 }
                 ActorManagerEffect::Forget(actor) => shared.gcs.record(ActorWrite::Delete(actor)),
+                ActorManagerEffect::Save(actor, writes) => self.write(RecordWork::Save(actor, writes.into())),
+                ActorManagerEffect::Announce => self.write(RecordWork::Announce),
+                ActorManagerEffect::TakeOver { host, actor, lease } => {
+                    shared.router.to_process(host, NodeToWorker::TakeOver { actor, lease });
+                }
             }
+        }
+    }
+
+    fn write(&mut self, work: RecordWork) {
+        let writer = self.record_writer.take().map_or_else(|| record_writer::start(&self.shared), Ok);
+        match (writer, work) {
+            // The thread ends only with the node.
+            (Ok(writer), work) => drop(self.record_writer.insert(writer).send(work)),
+            (Err(error), RecordWork::Save(actor, _)) => {
+                self.shared.actors(ActorManagerEvent::NotSaved(actor, error.to_string()));
+            }
+            (Err(_), RecordWork::Announce) => {}
         }
     }
 
@@ -206,6 +238,11 @@ impl Handler<ActorManagerEvent> for ActorManager {
             }
             ActorManagerEvent::Node(node) => self.core.on_node(node),
             ActorManagerEvent::NodeDied(node, reason) => self.core.on_node_died(now, node, &reason, &mut self.effects),
+            ActorManagerEvent::Saved(actor) => self.core.on_saved(actor, &mut self.effects),
+            ActorManagerEvent::NotSaved(actor, why) => {
+                self.core.on_end(actor, &format!("its record cannot be saved: {why}"), false, &mut self.effects);
+            }
+            ActorManagerEvent::TakenOver(taken) => self.core.on_taken_over(now, &taken.0, taken.1, &mut self.effects),
         }
         self.carry_out();
         if !std::mem::replace(&mut self.pass_due, true) {

@@ -8,7 +8,7 @@ use actinic_gcs::{
 };
 use parking_lot::RwLock;
 
-use super::{gcs_membership::GcsMembers, NodeShared};
+use super::{gcs_membership::GcsMembers, takeover::TakeoverEvent, NodeShared};
 use crate::protocol::{run_dir::NodeCard, GcsStatus};
 
 /// The state of the cluster, as this node last read it.
@@ -129,6 +129,7 @@ impl NodeShared {
         if !self.cluster.replace(cluster_view) {
             return;
         }
+        self.addresses.takeover(TakeoverEvent::NodesChanged);
         if let Some(server) = self.replicas.server() {
             let shards = self.gcs_addresses().into_iter().enumerate();
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));

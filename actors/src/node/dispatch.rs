@@ -10,7 +10,7 @@ use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{sessions, NodeShared};
+use super::{sessions, takeover::TakeoverEvent, NodeShared};
 use crate::{
     gcs::server::{ConnectionSink, InboundConnection},
     net::{
@@ -102,6 +102,13 @@ impl FrameHandler for WorkerHandler {
                     self.shared.pool(WorkerPoolEvent::Ready(self.process.worker));
                 }
                 WorkerToNode::Actor { managing_node, request } => self.to_actor_manager(managing_node, request),
+                WorkerToNode::DetachedActor { actor, managing_node, request } => {
+                    if managing_node == self.shared.spec.id || self.shared.router.has_node(managing_node) {
+                        self.to_actor_manager(managing_node, request);
+                    } else {
+                        self.shared.addresses.takeover(TakeoverEvent::Request(self.process, actor, request));
+                    }
+                }
                 WorkerToNode::Relay { to, body, is_refusable } => {
                     let relayed = NodeToWorker::Relay { from: self.process, body, is_refusable };
                     self.shared.router.to_process(to, relayed);
@@ -161,6 +168,7 @@ impl RemoteNodeHandler {
             NodeToNode::Actor { from, code, request } => {
                 shared.actors(ActorManagerEvent::Request(from, code.map(Arc::from), request));
             }
+            NodeToNode::DetachedActorsChanged => shared.addresses.takeover(TakeoverEvent::ActorsChanged),
             NodeToNode::HostReplica { shard } => super::gcs_membership::hold(shared, shard),
             NodeToNode::JobEnded(job) => {
                 shared.pool(WorkerPoolEvent::JobEnded(job));

@@ -16,6 +16,7 @@ use super::{
     worker_pool::WorkerPoolEvent, NodeShared,
 };
 use crate::{
+    node::takeover::TakeoverEvent,
     placement::NodeResources,
     protocol::{
         placement_groups::PlacementGroupMessage, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
@@ -134,6 +135,9 @@ impl LocalScheduler {
                     self.shared.router.to_process(owner, NodeToWorker::Infeasible { class, reason });
                 }
                 LocalSchedulerEffect::Group(node, frame) => self.shared.to_group_node(node, frame),
+                LocalSchedulerEffect::Orphaned(lease, worker) => {
+                    self.shared.addresses.takeover(TakeoverEvent::Orphaned(lease, worker));
+                }
                 LocalSchedulerEffect::Spill(spilled) => self.spill(spilled),
                 LocalSchedulerEffect::Place(node, placed) => {
                     self.shared.router.to_node(node, &NodeToNode::Place(placed))

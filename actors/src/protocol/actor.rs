@@ -80,6 +80,11 @@ impl SavedAnswers {
         self.answers.iter().find(|answer| answer.call == call).map(|answer| &answer.outcomes)
     }
 
+    /// The answers, the oldest first.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &SavedAnswer> + DoubleEndedIterator {
+        self.answers.iter()
+    }
+
     #[must_use]
     pub fn to_vec(&self) -> Vec<SavedAnswer> {
         self.answers.iter().cloned().collect()

@@ -80,6 +80,8 @@ pub enum NodeToNode {
         code: Option<Box<JobCode>>,
         request: ActorRequest,
     },
+    /// The sender has created or ended a detached actor.
+    DetachedActorsChanged,
     /// From the node that leads a shard of the control store: start a replica.
     HostReplica {
         shard: usize,

@@ -66,6 +66,8 @@ columns! {
     Log = "log",
     /// The state of this replica: vote, membership, start of the log, identity.
     Raft = "raft",
+    /// The records of detached actors: roots by actor, and parts by actor and number.
+    DetachedActors = "detached_actors",
 }
 
 impl Column {

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A name belongs to at most one living actor of its namespace. It is free again once that actor is dead, or its managing node
-//!   is.
+//!   is and no other one can take over.
 //! - Only transitions of the state machine are accepted.
 //! - A write for an older incarnation is refused, so a late message of an isolated node changes nothing.
 
@@ -13,12 +13,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{keys, limits, Applied, ApplyError, Bound, Page, PageRequest, Reply, Table, TableError, Txn};
+use super::{
+    detached, keys, limits, Applied, ApplyError, Bound, Page, PageRequest, RecordChange, Reply, Table, TableError, Txn,
+};
 use crate::{
     record,
     spec::{ActorDeath, ActorInfo, ActorLocation, ActorSpec, ActorState, JobInfo, JobState, Lifetime, NodeInfo},
     store::Column,
-    ActorId, Millis,
+    ActorId, Millis, NodeId,
 };
 
 /// A write to the actor directory.
@@ -40,6 +42,15 @@ pub enum ActorWrite {
     },
     /// Deletes a dead actor. Returns [`Reply::Deleted`].
     Delete(ActorId),
+    /// Changes the record of a detached actor. Returns [`Reply::Done`].
+    Save {
+        actor: ActorId,
+        /// The sender, which must be the managing node.
+        manager: NodeId,
+        change: RecordChange,
+    },
+    /// Makes `to` the managing node of a detached actor, if `from` is dead. Repeating it has no effect. Returns [`Reply::Done`].
+    TakeOver { actor: ActorId, from: NodeId, to: NodeId },
 }
 
 /// What to do if a living actor has the name.
@@ -74,6 +85,12 @@ pub enum ActorRead {
     ByName { namespace: Arc<str>, name: Arc<str> },
     /// All actors, dead ones included: [`Reply::Actors`].
     List(PageRequest),
+    /// The living detached actors that have a record: [`Reply::DetachedActors`].
+    Detached(PageRequest),
+    /// The root of a detached actor's record: [`Reply::Value`].
+    Root(ActorId),
+    /// The parts of a detached actor's record: [`Reply::Parts`].
+    Parts(ActorId, PageRequest),
 }
 
 /// The row of a name: the actor that has it.
@@ -100,6 +117,8 @@ impl ActorWrite {
         match self {
             Self::Register { spec, if_exists } => register(now, spec, *if_exists, txn),
             Self::Step { actor, incarnation, step } => take_step(now, *actor, *incarnation, step, txn),
+            Self::Save { actor, manager, change } => detached::save(*actor, *manager, change, txn),
+            Self::TakeOver { actor, from, to } => detached::take_over(*actor, *from, *to, txn),
             Self::Delete(actor) => match find(*actor, txn)? {
                 None => Ok(Reply::Deleted(false)),
                 Some(info) if info.state != ActorState::Dead => Err(TableError::ActorNotDead(*actor).into()),
@@ -112,7 +131,7 @@ impl ActorWrite {
     }
 }
 
-fn find(actor: ActorId, txn: &Txn<'_>) -> Result<Option<ActorInfo>, ApplyError> {
+pub(super) fn find(actor: ActorId, txn: &Txn<'_>) -> Result<Option<ActorInfo>, ApplyError> {
     txn.record(Column::Actors, &keys::wide(actor.0))
 }
 
@@ -171,7 +190,12 @@ fn is_lost(info: &ActorInfo, txn: &Txn<'_>) -> Result<bool, ApplyError> {
             return Ok(true);
         }
     }
-    let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0))?;
+    // Another node takes over an actor with a record.
+    Ok(is_dead_node(owner.node, txn)? && detached::root(info.spec.id, txn)?.is_none())
+}
+
+pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyError> {
+    let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(node.0))?;
     Ok(node.is_some_and(|node| !node.is_alive()))
 }
 
@@ -218,6 +242,9 @@ fn take_step(now: Millis, actor: ActorId, incarnation: u32, step: &ActorStep, tx
         }
         ActorStep::Dead(cause) => {
             info.death = Some(cause.clone());
+            if info.spec.lifetime == Lifetime::Detached {
+                detached::delete(actor, txn)?;
+            }
             if let Some(key) = name_key(&info.spec) {
                 txn.delete(Column::ActorNames, key);
             }
@@ -244,6 +271,9 @@ impl ActorRead {
                 let living = info.filter(|info| info.state != ActorState::Dead);
                 Ok(Reply::Actor(living.map(Box::new)))
             }
+            Self::Detached(page) => detached::list(page, txn),
+            Self::Root(actor) => Ok(Reply::Value(detached::root(*actor, txn)?)),
+            Self::Parts(actor, page) => detached::parts(*actor, page, txn),
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Actors, b"", page)?;
                 let shown = |(_, value): &(_, Bytes)| as_it_is(record::decode(value)?, txn);

@@ -93,6 +93,9 @@ pub enum TableError {
     /// Only a dead actor can be deleted.
     #[error("actor {0} is not dead")]
     ActorNotDead(ActorId),
+    /// The sender may not change the record of a detached actor.
+    #[error("actor {0} is dead, or another node manages it")]
+    NotManaged(ActorId),
     /// The entries do not follow the last one in the log.
     #[error("the call log of actor {actor} continues at {expected}, not at {given}")]
     CallLogGap {

@@ -73,4 +73,7 @@ pub enum Reply {
     Keys(Page<Bytes>),
     /// Events by number.
     Events(Page<(u64, Event)>),
+    DetachedActors(Page<super::DetachedActor>),
+    /// Parts of a detached actor's record by number.
+    Parts(Page<(u64, Bytes)>),
 }

@@ -1,7 +1,7 @@
 //! The actors of other processes that this process calls, watches or owns.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
 };
 
@@ -27,8 +27,8 @@ pub(in crate::core_worker) struct ActorClient {
 #[derive(Default)]
 struct RemoteActors {
     known: FxHashMap<ActorId, Weak<RemoteActor>>,
-    /// Callbacks for the deaths of actors, with the managing node. They remain when the last handle of this process is dropped.
-    watched: FxHashMap<ActorId, (NodeId, Vec<OnDeath>)>,
+    /// Callbacks for the deaths of actors, with the owner. They remain when the last handle of this process is dropped.
+    watched: FxHashMap<ActorId, (ProcessId, Vec<OnDeath>)>,
     /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
     ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
     /// The actors that end with this process, until they are reported dead.
@@ -74,7 +74,7 @@ impl ActorClient {
     /// Adds a callback for the actor's death.
     pub(super) fn watch(&self, actor: &RemoteActor, on_death: OnDeath) {
         let mut state = self.state.lock();
-        state.watched.entry(actor.id()).or_insert((actor.managing_node(), Vec::new())).1.push(on_death);
+        state.watched.entry(actor.id()).or_insert((actor.owner(), Vec::new())).1.push(on_death);
     }
 
     /// A call was answered. Returns it if it was in flight.
@@ -164,23 +164,24 @@ impl ActorClient {
         self.all().into_iter().filter(is_there).collect()
     }
 
-    /// The actors of other managing nodes that this process calls at `node`, or that it cannot call now.
+    /// The actors that outlive `node`, and that this process calls there or cannot call now.
     pub(in crate::core_worker) fn uncertain(&self, node: NodeId) -> Vec<Arc<RemoteActor>> {
         let is_uncertain = |actor: &Arc<RemoteActor>| match actor.place() {
             ActorStatus::Alive { process, .. } => process.node == node,
             ActorStatus::Dead { .. } => false,
             ActorStatus::Pending | ActorStatus::Unavailable { .. } => true,
         };
-        self.all().into_iter().filter(|actor| actor.managing_node() != node && is_uncertain(actor)).collect()
+        let outlives = |actor: &Arc<RemoteActor>| actor.wire.detached || actor.managing_node() != node;
+        self.all().into_iter().filter(|actor| outlives(actor) && is_uncertain(actor)).collect()
     }
 
-    /// The actors that a node manages, each once.
-    pub(in crate::core_worker) fn managed_by(&self, node: NodeId) -> BTreeSet<ActorId> {
+    /// The actors that this process calls, watches or has timers for, with their owners.
+    pub(in crate::core_worker) fn owners(&self) -> BTreeMap<ActorId, ProcessId> {
         // Dropped without the lock: dropping the last handle takes it again.
-        let known = self.all();
+        let (known, timed) = (self.all(), self.timers.owners());
         let state = self.state.lock();
-        let watched = state.watched.iter().filter(|(_, (managing_node, _))| *managing_node == node).map(|(id, _)| *id);
-        known.iter().filter(|actor| actor.managing_node() == node).map(|actor| actor.id()).chain(watched).collect()
+        let watched = state.watched.iter().map(|(id, (owner, _))| (*id, *owner));
+        known.iter().map(|actor| (actor.id(), actor.owner())).chain(watched).chain(timed).collect()
     }
 
     /// All actors that this process calls or watches, each once.

@@ -13,9 +13,10 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::Classes;
 use crate::{
     core_worker::held_answers::{core::HeldAnswers, Answer},
-    protocol::{LeaseId, SavedAnswer, SavedAnswers},
+    protocol::{ActorRequest, LeaseId, SavedAnswer, SavedAnswers},
     recent::Recent,
     runtime::context,
+    supervision::Exit,
 };
 
 /// Number of ended actors that are remembered.
@@ -24,6 +25,7 @@ const ENDED_MAX: usize = 16_384;
 pub(super) struct Hosted {
     pub(super) managing_node: NodeId,
     pub(super) lease: LeaseId,
+    pub(super) is_detached: bool,
     pub(super) checkpoint_bytes_max: usize,
     /// For an actor with checkpoints: its answers.
     pub(super) held: Option<HeldAnswers<Answer>>,
@@ -31,6 +33,8 @@ pub(super) struct Hosted {
     pub(super) is_repeating: bool,
     /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
     pub(super) answered: SavedAnswers,
+    /// For a detached actor: the latest checkpoint with its number of calls, until the managing node has saved it.
+    pub(super) unsaved: Option<(u64, Bytes)>,
 }
 
 /// The actors that this process hosts for managing nodes.
@@ -158,7 +162,10 @@ impl HostedActors {
     }
 
     pub(in crate::core_worker) fn on_saved(&self, actor: ActorId, checkpoint: u64) -> Vec<Answer> {
-        self.with_held(actor, |held| held.on_saved(checkpoint)).unwrap_or_default()
+        let mut state = self.state.lock();
+        let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
+        hosted.unsaved.take_if(|(calls, _)| *calls <= checkpoint);
+        hosted.held.as_mut().map(|held| held.on_saved(checkpoint)).unwrap_or_default()
     }
 
     /// Whether the answer to a call waits for a checkpoint. `None` if the actor has none.
@@ -167,9 +174,10 @@ impl HostedActors {
     }
 
     /// A checkpoint is taken. Returns the results that belong to it.
-    pub(super) fn on_checkpoint(&self, actor: ActorId, checkpoint: u64) -> Vec<SavedAnswer> {
+    pub(super) fn on_checkpoint(&self, actor: ActorId, checkpoint: u64, state: &Bytes) -> Vec<SavedAnswer> {
         let mut answers = Vec::new();
         if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
+            hosted.unsaved = hosted.is_detached.then(|| (checkpoint, state.clone()));
             let is_repeating = hosted.is_repeating;
             if let Some(held) = &mut hosted.held {
                 held.on_checkpoint(checkpoint, |answer| answers.extend(is_repeating.then(|| answer.saved()).flatten()));
@@ -204,9 +212,25 @@ impl HostedActors {
         self.state.lock().hosted.get(&actor).map(|hosted| hosted.checkpoint_bytes_max)
     }
 
-    pub(super) fn managed_by(&self, node: NodeId) -> Vec<ActorId> {
-        let state = self.state.lock();
-        state.hosted.iter().filter(|(_, hosted)| hosted.managing_node == node).map(|(id, _)| *id).collect()
+    pub(super) fn all_with(&self, has: impl Fn(&Hosted) -> bool) -> Vec<ActorId> {
+        self.state.lock().hosted.iter().filter(|(_, hosted)| has(hosted)).map(|(id, _)| *id).collect()
+    }
+
+    /// Changes the managing node of an actor, and passes the reports for it to `send`. The lock is held meanwhile, so that no newer
+    /// report is sent before them.
+    pub(super) fn take_over(&self, actor: ActorId, lease: LeaseId, node: NodeId, send: impl Fn(ActorRequest)) {
+        let state = &mut *self.state.lock();
+        let Some(hosted) = state.hosted.get_mut(&actor).filter(|hosted| hosted.lease == lease) else {
+            let reason = state.ended.get(&actor).map_or("it has ended", |reason| reason).to_owned();
+            return send(ActorRequest::Down { actor, lease, exit: Exit::Failed(reason.clone()), reason });
+        };
+        hosted.managing_node = node;
+        if !state.starting.contains(&actor) {
+            send(ActorRequest::Up(actor, lease));
+        }
+        if let Some((calls, state)) = hosted.unsaved.clone() {
+            send(ActorRequest::Checkpoint { actor, lease, calls, state, answers: hosted.answered.to_vec() });
+        }
     }
 }
 
@@ -224,7 +248,9 @@ mod tests {
     fn host(hosted: &HostedActors, number: u64) {
         let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
         let (checkpoint_bytes_max, held, is_repeating) = (0, None, false);
-        let new = Hosted { managing_node, lease: lease(number), checkpoint_bytes_max, held, is_repeating, answered };
+        let (lease, is_detached, unsaved) = (lease(number), false, None);
+        let new =
+            Hosted { managing_node, lease, is_detached, checkpoint_bytes_max, held, is_repeating, answered, unsaved };
         hosted.insert(ACTOR, new);
     }
 

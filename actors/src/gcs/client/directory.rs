@@ -3,12 +3,13 @@
 //! Only the registration of a named actor waits for an answer, since the name may be taken. Callers report what happens to an
 //! actor; the [pending actor states](super::actor_states) count its incarnations.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorSpec, JobInfo, JobOutcome, NodeInfo, PlacementGroupInfo, PlacementGroupSpec},
     tables::{
-        limits, ActorRead, GroupRead, GroupWrite, IfExists, JobRead, JobWrite, NodeRead, Page, PageRequest, Read, Reply,
+        limits, ActorRead, DetachedActor, GroupRead, GroupWrite, IfExists, JobRead, JobWrite, NodeRead, Page,
+        PageRequest, Read, Reply,
     },
     ActorId, JobId, NodeId, PlacementGroupId,
 };
@@ -117,6 +118,19 @@ impl GcsPort {
     /// [`GcsError`].
     pub fn actors(&self) -> Result<Vec<ActorInfo>, GcsError> {
         self.all_pages(ActorRead::List, |reply| expect_reply!(reply, "list actors", Reply::Actors(page) => page))
+    }
+
+    /// The living detached actors that have a record.
+    pub(crate) fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
+        let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
+        self.all_pages(ActorRead::Detached, page)
+    }
+
+    /// The root and the parts of a detached actor's record.
+    pub(crate) fn detached_record(&self, actor: ActorId) -> Result<(Option<Bytes>, BTreeMap<u64, Bytes>), GcsError> {
+        let root = expect_reply!(self.read(ActorRead::Root(actor))?, "read a record", Reply::Value(root) => root)?;
+        let page = |reply| expect_reply!(reply, "read a record", Reply::Parts(page) => page);
+        Ok((root, self.all_pages(|page| ActorRead::Parts(actor, page), page)?.into_iter().collect()))
     }
 
     /// All nodes, including dead ones.

@@ -8,7 +8,8 @@
 //! - Each actor has its own lease for life.
 //! - After the loss of its worker, an actor is restarted with back-off, from its last checkpoint if there is one. Restarts inside
 //!   the worker count towards the same limit.
-//! - An actor ends with its owner unless it is detached.
+//! - An actor ends with its owner unless it is detached. The control store has a record of each detached actor, from which
+//!   another node can take it over.
 //! - Every change of an actor's status goes to all processes that watch it.
 //!
 //! # Invariants
@@ -17,6 +18,8 @@
 //! - Messages from a former host of an actor are ignored.
 //! - A dead actor stays dead. Its death is remembered for the last [`DEAD_MAX`] actors.
 
+mod detached;
+mod journal;
 mod loss;
 mod phases;
 
@@ -24,12 +27,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorLocation, Lifetime},
-    tables::ActorStep,
+    tables::{ActorStep, RecordChange},
     ActorId, Millis, NodeId,
 };
 use bytes::Bytes;
 
-use self::phases::Phases;
+pub use self::journal::{LoadedActor, Root};
+use self::{journal::Journal, phases::Phases};
 use crate::{
     options::SchedulingStrategy,
     protocol::{
@@ -48,6 +52,10 @@ pub const RETELL_MS: u64 = 1_000;
 pub const DEAD_MAX: usize = 4_096;
 /// A request for an unknown actor is answered after this time.
 pub const UNKNOWN_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
+
+/// A detached actor restarts no earlier than this after the loss of its host's node. If that node lives, it ends the actor
+/// meanwhile.
+pub const ORPHANED_MS_MAX: u64 = 1_000;
 
 /// Effects for the shell.
 #[derive(Debug, PartialEq)]
@@ -85,13 +93,26 @@ pub enum ActorManagerEffect {
     Warn(ProcessId, ActorId, String),
     /// Delete a dead actor from the control store.
     Forget(ActorId),
+    /// Apply these writes to the record of a detached actor in their order, then call [`ActorManagerCore::on_saved`].
+    Save(ActorId, Vec<RecordChange>),
+    /// Notify the other nodes that the list of detached actors has changed.
+    Announce,
+    /// Notify the host of a detached actor that this node manages it now.
+    TakeOver {
+        host: ProcessId,
+        actor: ActorId,
+        lease: LeaseId,
+    },
 }
 
 struct HostLease {
     lease: LeaseId,
     host: ProcessId,
     endpoints: Endpoints,
+    /// Whether callers have the address of the host.
     up: bool,
+    /// Whether the host has built the actor's state at least once.
+    is_built: bool,
     /// Whether the host builds the actor's state, for the first time or again.
     is_building: bool,
 }
@@ -134,6 +155,8 @@ struct Record {
 struct SavedState {
     checkpoint: Option<Bytes>,
     answers: SavedAnswers,
+    /// For a detached actor.
+    journal: Option<Box<Journal>>,
 }
 
 /// Why an actor has not started, as reported last.
@@ -148,6 +171,14 @@ impl Record {
     fn host(&self) -> Option<ProcessId> {
         match &self.phase {
             HostingPhase::Held(held) => Some(held.host),
+            _ => None,
+        }
+    }
+
+    /// The host and its lease, once it has built the actor's state.
+    fn built_host(&self) -> Option<(ProcessId, LeaseId)> {
+        match &self.phase {
+            HostingPhase::Held(held) if held.is_built => Some((held.host, held.lease)),
             _ => None,
         }
     }
@@ -208,35 +239,44 @@ impl ActorManagerCore {
         if let Some((reason, exit)) = self.dead.get(&actor) {
             return effects.push(ActorManagerEffect::Tell(from, actor, dead(reason, exit)));
         }
-        let mut watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
-        watchers.insert(from);
-        self.of_process.extend(watchers.iter().chain([&new.owner]).map(|process| (*process, actor)));
-        if new.spec.lifetime == Lifetime::Detached {
-            effects.push(ActorManagerEffect::Keep(Box::new(code.clone())));
-        }
         effects.push(ActorManagerEffect::Register(Box::new(new.clone())));
         let is_orphaned = new.spec.lifetime != Lifetime::Detached && self.gone.contains(&new.owner);
-        self.actors.insert(
-            actor,
-            Record {
-                requirements: requirements_of(&new),
-                new,
-                code,
-                args: Vec::new(),
-                phase: HostingPhase::Declared,
-                declared_by: from,
-                incarnation: 0,
-                restarts: VecDeque::new(),
-                streak: RestartStreak::default(),
-                saved: SavedState::default(),
-                watchers,
-                drain: false,
-                ended_in_host: false,
-                obstacle: None,
-            },
-        );
+        let mut record = self.new_record(from, new, code, effects);
+        record.watchers.insert(from);
+        self.of_process.insert((from, actor));
+        self.actors.insert(actor, record);
         if is_orphaned {
             self.on_end(actor, "its owner has ended", false, effects);
+        }
+    }
+
+    /// The record of an actor that is about to be inserted, with the processes that have waited for it.
+    fn new_record(
+        &mut self,
+        declared_by: ProcessId,
+        new: NewActor,
+        code: JobCode,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) -> Record {
+        let (actor, is_detached) = (new.spec.id, new.spec.lifetime == Lifetime::Detached);
+        let watchers = self.unknown.remove(&actor).map(|(_, waiting)| waiting).unwrap_or_default();
+        self.of_process.extend(watchers.iter().chain([&new.owner]).map(|process| (*process, actor)));
+        effects.extend(is_detached.then(|| ActorManagerEffect::Keep(Box::new(code.clone()))));
+        Record {
+            requirements: requirements_of(&new),
+            new,
+            code,
+            args: Vec::new(),
+            phase: HostingPhase::Declared,
+            declared_by,
+            incarnation: 0,
+            restarts: VecDeque::new(),
+            streak: RestartStreak::default(),
+            saved: SavedState { journal: is_detached.then(Box::default), ..SavedState::default() },
+            watchers,
+            drain: false,
+            ended_in_host: false,
+            obstacle: None,
         }
     }
 
@@ -250,6 +290,7 @@ impl ActorManagerCore {
         let phase = self.phases.last_turn();
         self.phases.turn(actor, record, phase);
         effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::PendingCreation));
+        record.save(|unsaved| unsaved.is_first = true, effects);
     }
 
     /// A process requests the status of an actor, now and after each change.
@@ -314,7 +355,7 @@ impl ActorManagerCore {
         // With a window, the earlier restarts do not count for ever.
         let used = if restarts.window.is_some() { 0 } else { record.restarts.len() as u32 };
         let restarts_left = restarts.max.map(|max| max.saturating_sub(used));
-        let held = HostLease { lease, host, endpoints, up: false, is_building: true };
+        let held = HostLease { lease, host, endpoints, up: false, is_built: false, is_building: true };
         self.phases.turn(actor, record, HostingPhase::Held(held));
         let hosted = HostActor {
             new: record.new.clone(),
@@ -352,12 +393,15 @@ impl ActorManagerCore {
         let incarnation = record.incarnation;
         record.obstacle = None;
         let HostingPhase::Held(held) = &mut record.phase else { return };
-        held.is_building = false;
-        let first = !std::mem::replace(&mut held.up, true);
+        // A host repeats its report to a node that has taken over.
+        if !std::mem::take(&mut held.is_building) {
+            return;
+        }
+        let first = !std::mem::replace(&mut held.is_built, true);
+        held.up |= record.saved.journal.is_none();
         let location = ActorLocation { node: held.host.node, worker: held.host.worker };
         effects.push(ActorManagerEffect::Step(actor, incarnation, ActorStep::Alive(location)));
-        if first {
-            let record = &*record;
+        if first && !record.save(|unsaved| unsaved.up = Some(lease), effects) {
             notify_all_watchers(actor, record, effects);
         }
     }
@@ -413,8 +457,8 @@ impl ActorManagerCore {
         self.bury(actor, reason, exit, death, effects);
     }
 
-    /// The host saved the actor's state after so many calls. It is kept in memory only, because the actor ends with this node. A state
-    /// that is too large to be sent to the next host does not replace the last one.
+    /// The host saved the actor's state after so many calls. Unless the actor is detached, it is kept in memory only, because
+    /// the actor ends with this node. A state that is too large to be sent to the next host does not replace the last one.
     pub fn on_checkpoint(
         &mut self,
         actor: ActorId,
@@ -426,7 +470,11 @@ impl ActorManagerCore {
         let Some(record) = self.held(actor, lease) else { return };
         if state.len() <= checkpoint_bytes_max(&record.args) {
             record.saved.checkpoint = Some(state);
+            record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
             answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
+            if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {
+                return;
+            }
         }
         effects.extend(record.host().map(|host| ActorManagerEffect::Saved { host, actor, calls }));
     }

@@ -132,6 +132,8 @@ pub enum LocalSchedulerEffect {
     CannotRunJob(NodeId, JobId),
     /// Notify the owner that no node can ever serve this class.
     Infeasible(ProcessId, ClassId, String),
+    /// This lease of a detached actor remains without its managing node, until it is returned.
+    Orphaned(LeaseId, ProcessId),
 }
 
 /// Identifies a demand and its origin.
@@ -453,8 +455,33 @@ impl LocalSchedulerCore {
         let gone: BTreeSet<ProcessId> =
             self.wanted.owners().chain(holders).filter(|owner| owner.node == node).collect();
         // They are not recorded as dead: the node can connect again.
-        gone.into_iter().for_each(|owner| self.forget(owner, effects));
+        for owner in gone {
+            if owner.is_manager() {
+                self.forget_manager(owner, effects);
+            } else {
+                self.forget(owner, effects);
+            }
+        }
         self.groups_lose_node(node, effects);
+    }
+
+    /// Withdraws the demands of a lost actor manager, and ends its leases. Detached actors continue, so that this node can take
+    /// them over.
+    fn forget_manager(&mut self, manager: ProcessId, effects: &mut Vec<LocalSchedulerEffect>) {
+        let held = self.of_process.range((manager, 0)..=(manager, u64::MAX));
+        for number in held.map(|(_, number)| *number).collect::<Vec<u64>>() {
+            let lease = LeaseId { node: self.node, number };
+            let is_detached = |granted: &&GrantedLease| {
+                self.wanted.get(&granted.key).is_some_and(|wanted| wanted.code.driver.is_manager())
+            };
+            if let Some(worker) = self.leases.get(&number).filter(is_detached).and_then(|granted| granted.worker) {
+                effects.push(LocalSchedulerEffect::Orphaned(lease, worker));
+            } else {
+                self.end(number);
+                effects.push(LocalSchedulerEffect::Ended(lease, LeaseEnd::Idle));
+            }
+        }
+        self.wanted.withdraw_owner(manager);
     }
 
     // --- decisions -------------------------------------------------------------------------------------------------

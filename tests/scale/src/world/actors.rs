@@ -256,7 +256,11 @@ impl World {
                 ActorManagerEffect::End { host, actor, reason, drain } => {
                     self.to_process(at, host, NodeToWorker::EndActor { actor, reason, drain });
                 }
-                ActorManagerEffect::Saved { .. } => {}
+                // The simulation has neither checkpoints nor detached actors.
+                ActorManagerEffect::Saved { .. }
+                | ActorManagerEffect::Save(..)
+                | ActorManagerEffect::Announce
+                | ActorManagerEffect::TakeOver { .. } => {}
                 ActorManagerEffect::Tell(to, actor, place) => {
                     self.to_process(at, to, NodeToWorker::Actor { actor, place })
                 }

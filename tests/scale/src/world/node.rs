@@ -297,6 +297,8 @@ impl World {
                 LocalSchedulerEffect::Revoke(worker, _) | LocalSchedulerEffect::Kill(worker, _) => {
                     self.kill(at, worker.worker)
                 }
+                // The simulation has no detached actors.
+                LocalSchedulerEffect::Orphaned(..) => {}
                 LocalSchedulerEffect::CannotRunJob(node, job) => self.to_node(at, node, NodeToNode::CannotRunJob(job)),
                 LocalSchedulerEffect::Infeasible(owner, class, reason) => {
                     self.to_process(at, owner, NodeToWorker::Infeasible { class, reason });

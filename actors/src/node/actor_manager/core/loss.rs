@@ -10,7 +10,7 @@ use actinic_gcs::{
     ActorId, Millis, NodeId,
 };
 
-use super::{unwanted, ActorManagerCore, ActorManagerEffect, HostingPhase};
+use super::{unwanted, ActorManagerCore, ActorManagerEffect, HostingPhase, ORPHANED_MS_MAX};
 use crate::{
     placement::GROUP_REMOVED,
     protocol::{ActorStatus, LeaseId, ProcessId},
@@ -100,7 +100,14 @@ impl ActorManagerCore {
         }
     }
 
-    fn host_lost(&mut self, now: Millis, actor: ActorId, reason: &str, effects: &mut Vec<ActorManagerEffect>) {
+    /// Restarts an actor without a host, or ends it.
+    pub(super) fn host_lost(
+        &mut self,
+        now: Millis,
+        actor: ActorId,
+        reason: &str,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if record.drain {
             return self.bury(actor, "no handle to it was left", Exit::Normal, ActorDeath::OutOfScope, effects);
@@ -127,8 +134,12 @@ impl ActorManagerCore {
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
         record.count_restart(now);
-        let until = Millis(u64::try_from(due.as_millis()).unwrap_or(u64::MAX));
+        let mut until = Millis(u64::try_from(due.as_millis()).unwrap_or(u64::MAX));
+        if record.saved.journal.is_some() && record.host().is_some_and(|host| !self.gone.contains(&host)) {
+            until = until.max(now.after(ORPHANED_MS_MAX));
+        }
         self.phases.turn(actor, record, HostingPhase::BackOff(until));
+        record.save(|_| (), effects);
         for watcher in &record.watchers {
             let place = ActorStatus::Unavailable { reason: reason.to_owned() };
             effects.push(ActorManagerEffect::Tell(*watcher, actor, place));
@@ -158,10 +169,10 @@ impl ActorManagerCore {
             }
             HostingPhase::Queued(_) | HostingPhase::Declared | HostingPhase::BackOff(_) => {}
         }
-        if record.new.spec.lifetime == Lifetime::Detached {
-            effects.push(ActorManagerEffect::Release(record.code.exe));
-        }
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Dead(death)));
+        if record.new.spec.lifetime == Lifetime::Detached {
+            effects.extend([ActorManagerEffect::Release(record.code.exe), ActorManagerEffect::Announce]);
+        }
         for watcher in &record.watchers {
             let (reason, exit, host_answers) = (reason.to_owned(), exit.clone(), record.ended_in_host);
             let place = ActorStatus::Dead { reason, exit, host_answers };

@@ -14,6 +14,8 @@ use crate::{
     supervision::Backoff,
 };
 
+mod detached;
+
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);
 

@@ -87,9 +87,22 @@ impl Demands {
     }
 
     pub(super) fn remove_owner(&mut self, owner: ProcessId) {
+        self.keys_of(owner).iter().for_each(|key| self.remove(key));
+    }
+
+    /// As [`Demands::remove_owner`], but a demand with leases remains until they end.
+    pub(super) fn withdraw_owner(&mut self, owner: ProcessId) {
+        for key in self.keys_of(owner) {
+            match self.change(&key).filter(|wanted| wanted.held > 0) {
+                Some(wanted) => wanted.want = 0,
+                None => self.remove(&key),
+            }
+        }
+    }
+
+    fn keys_of(&self, owner: ProcessId) -> Vec<DemandKey> {
         let from = DemandKey { owner, class: ClassId(0), placed: false };
-        let keys = self.all.range(from..).map(|(key, _)| *key).take_while(|key| key.owner == owner);
-        keys.collect::<Vec<DemandKey>>().iter().for_each(|key| self.remove(key));
+        self.all.range(from..).map(|(key, _)| *key).take_while(|key| key.owner == owner).collect()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&DemandKey, &ClassDemand)> {

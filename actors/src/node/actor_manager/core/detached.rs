@@ -1,0 +1,97 @@
+//! Saves the records of detached actors, and continues actors from the record that a dead node has left.
+//!
+//! Invariants:
+//!
+//! - Callers learn of a host only after the record names it.
+//! - A host learns that a checkpoint is saved only after the record contains it.
+
+use std::collections::VecDeque;
+
+use actinic_gcs::{
+    spec::{ActorInfo, ActorState},
+    tables::ActorStep,
+    ActorId, Millis,
+};
+
+use super::{
+    journal::{self, LoadedActor, Unsaved},
+    notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostLease, HostingPhase, Record,
+};
+use crate::protocol::{Endpoints, ProcessId};
+
+impl Record {
+    /// Changes the record of a detached actor. Returns false for other actors.
+    pub(super) fn save(&mut self, change: impl FnOnce(&mut Unsaved), effects: &mut Vec<ActorManagerEffect>) -> bool {
+        let Some(journal) = &mut self.saved.journal else { return false };
+        change(journal.change());
+        self.start_save(effects);
+        true
+    }
+
+    fn start_save(&mut self, effects: &mut Vec<ActorManagerEffect>) {
+        let actor = self.new.spec.id;
+        effects.extend(journal::next_save(self).map(|writes| ActorManagerEffect::Save(actor, writes)));
+    }
+}
+
+impl ActorManagerCore {
+    /// The control store has applied all writes of an [`ActorManagerEffect::Save`].
+    pub fn on_saved(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(saved) = record.saved.journal.as_mut().and_then(|journal| journal.on_saved()) else { return };
+        effects.extend(saved.is_first.then_some(ActorManagerEffect::Announce));
+        if let HostingPhase::Held(held) = &mut record.phase {
+            if let Some((_, calls)) = saved.checkpoint.filter(|(lease, _)| *lease == held.lease) {
+                effects.push(ActorManagerEffect::Saved { host: held.host, actor, calls });
+            }
+            if saved.up == Some(held.lease) && !std::mem::replace(&mut held.up, true) {
+                notify_all_watchers(actor, record, effects);
+            }
+        }
+        record.start_save(effects);
+    }
+
+    /// This node has taken over an actor in the control store. If its host is a worker of this node, the actor continues there.
+    /// Otherwise it restarts. Call [`ActorManagerCore::place`] after a batch of events.
+    pub fn on_taken_over(
+        &mut self,
+        now: Millis,
+        info: &ActorInfo,
+        loaded: LoadedActor,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let LoadedActor { mut new, args, root, saved } = loaded;
+        let (actor, me) = (new.spec.id, ProcessId::manager(self.me));
+        if self.actors.contains_key(&actor) {
+            return;
+        }
+        (new.owner, new.spec.owner) = (me, info.spec.owner);
+        // A request that has arrived before the actor was answered after a time limit.
+        self.dead.remove(&actor);
+        let counted = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
+        let restarts = VecDeque::from(vec![now; if counted { info.incarnation as usize } else { 0 }]);
+        let mut record = self.new_record(me, new, root.code, effects);
+        (record.args, record.saved, record.restarts, record.incarnation) = (args, saved, restarts, info.incarnation);
+        let is_alive = info.state == ActorState::Alive;
+        let host = root.host.filter(|(host, _)| host.node == self.me && !self.gone.contains(host));
+        if let Some((host, lease)) = host {
+            let endpoints = Endpoints::default();
+            let held = HostLease { lease, host, endpoints, up: true, is_built: true, is_building: !is_alive };
+            self.phases.turn(actor, &mut record, HostingPhase::Held(held));
+            self.of_process.insert((host, actor));
+            effects.push(ActorManagerEffect::TakeOver { host, actor, lease });
+        } else if !is_alive {
+            // It was being placed, so a restart is counted already.
+            let phase = self.phases.last_turn();
+            self.phases.turn(actor, &mut record, phase);
+        }
+        if info.state == ActorState::DependenciesUnready {
+            effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::PendingCreation));
+        }
+        notify_all_watchers(actor, &record, effects);
+        self.actors.insert(actor, record);
+        if host.is_none() && is_alive {
+            self.host_lost(now, actor, "its node was lost", effects);
+        }
+    }
+}

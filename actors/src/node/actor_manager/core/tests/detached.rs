@@ -1,0 +1,128 @@
+//! Tests of the records of detached actors, and of their takeover.
+
+use actinic_gcs::spec::{ActorInfo, ActorState};
+use proptest::prelude::*;
+
+use super::*;
+use crate::net::frame::decode;
+
+const ACTOR: ActorId = ActorId(1);
+
+/// The record in the control store, and the writes that it has not applied.
+#[derive(Default)]
+struct Stored {
+    root: Option<Bytes>,
+    parts: BTreeMap<u64, Bytes>,
+    pending: VecDeque<RecordChange>,
+}
+
+impl Stored {
+    /// Takes the effects, and queues their writes.
+    fn take(&mut self, world: &mut World) -> Vec<ActorManagerEffect> {
+        let effects = world.take();
+        for effect in &effects {
+            if let ActorManagerEffect::Save(_, writes) = effect {
+                assert!(self.pending.is_empty(), "one save is under way at a time");
+                self.pending.extend(writes.iter().cloned());
+            }
+        }
+        effects
+    }
+
+    /// Applies one write. Returns the effects that follow.
+    fn apply(&mut self, world: &mut World) -> Vec<ActorManagerEffect> {
+        let Some(RecordChange { root, parts }) = self.pending.pop_front() else { return Vec::new() };
+        self.root = root.or(self.root.take());
+        for (number, part) in parts {
+            self.parts.remove(&number);
+            self.parts.extend(part.map(|part| (number, part)));
+        }
+        if self.pending.is_empty() {
+            world.core.on_saved(ACTOR, &mut world.effects);
+        }
+        self.take(world)
+    }
+
+    fn load(&self) -> LoadedActor {
+        LoadedActor::new(decode(self.root.as_ref().unwrap()).unwrap(), &self.parts).unwrap()
+    }
+
+    /// The managing node is lost, and `node` takes over.
+    fn take_over(&mut self, node: NodeId) -> World {
+        self.pending.clear();
+        let (spec, state) = (new(1, None).spec, ActorState::Alive);
+        let info = ActorInfo { spec, state, incarnation: 0, location: None, death: None, since: Millis(0) };
+        let mut world = World { core: ActorManagerCore::new(node), ..World::new() };
+        world.core.on_taken_over(Millis(0), &info, self.load(), &mut world.effects);
+        world
+    }
+}
+
+/// A detached actor that is up in a worker of [`HERE`].
+fn started(max_restarts: Option<u32>) -> (World, Stored, LeaseId) {
+    let (mut world, mut stored, mut actor) = (World::new(), Stored::default(), new(1, max_restarts));
+    actor.spec.lifetime = Lifetime::Detached;
+    world.core.on_declare(owner(), actor, code(), &mut world.effects);
+    world.core.on_construct(ACTOR, Vec::new(), &mut world.effects);
+    stored.take(&mut world);
+    world.core.place(Millis(0), &mut world.effects);
+    let lease = world.grant(1)[0];
+    world.core.on_up(ACTOR, lease, &mut world.effects);
+    assert_eq!(statuses_for(&stored.take(&mut world), owner()), []);
+    assert_eq!(statuses_for(&stored.apply(&mut world), owner()), [], "the record does not name the host yet");
+    assert!(matches!(statuses_for(&stored.apply(&mut world), owner())[..], [ActorStatus::Alive { .. }]));
+    (world, stored, lease)
+}
+
+#[test]
+fn the_node_of_the_host_takes_over_without_a_restart() {
+    let (_, mut stored, lease) = started(Some(0));
+    let effects = stored.take_over(HERE).take();
+    assert!(effects.contains(&ActorManagerEffect::TakeOver { host: process(HERE, 1), actor: ACTOR, lease }));
+    assert!(!effects.iter().any(|effect| matches!(effect, ActorManagerEffect::Step(..))));
+}
+
+#[test]
+fn another_node_restarts_the_actor_within_its_limit() {
+    let restarts = ActorManagerEffect::Step(ACTOR, 0, ActorStep::Restarting);
+    assert!(started(Some(1)).1.take_over(THERE).take().contains(&restarts));
+    assert!(started(Some(0)).1.take_over(THERE).core.is_empty());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_record_has_each_acknowledged_checkpoint_after_any_write(
+        steps in prop::collection::vec((0..8_u8, 0..1_200_000_usize), 0..30),
+    ) {
+        let (mut world, mut stored, lease) = started(None);
+        let (mut calls, mut acknowledged) = (0_u8, 0);
+        for (step, bytes) in steps {
+            let effects = match step {
+                0..=2 => {
+                    calls += 1;
+                    let answer = SavedAnswer { call: TaskId(calls.into()), outcomes: vec![0; bytes / 4].into() };
+                    let state = (calls.into(), vec![calls; bytes + 1].into());
+                    world.core.on_checkpoint(ACTOR, lease, state, vec![answer], &mut world.effects);
+                    stored.take(&mut world)
+                }
+                3 => {
+                    world = stored.take_over(HERE);
+                    stored.take(&mut world)
+                }
+                _ => stored.apply(&mut world),
+            };
+            for effect in effects {
+                if let ActorManagerEffect::Saved { calls, .. } = effect {
+                    acknowledged = calls;
+                }
+            }
+            let SavedState { checkpoint, answers, .. } = stored.load().saved;
+            let state = checkpoint.unwrap_or_default();
+            let saved = state.first().copied().unwrap_or(0);
+            prop_assert!(u64::from(saved) >= acknowledged && state.last().is_none_or(|last| *last == saved));
+            prop_assert_eq!(answers.iter().last().map_or(0, |answer| answer.call.0), u128::from(saved));
+        }
+    }
+}
