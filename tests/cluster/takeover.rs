@@ -91,7 +91,7 @@ fn a_detached_actor_continues_after_the_loss_of_the_head() {
 }
 
 #[test]
-fn a_detached_actor_restarts_after_the_loss_of_host_and_manager() {
+fn a_detached_actor_restarts_after_losing_host_and_manager() {
     let (mut cluster, rt) = cluster(true);
     let plain = Account::options().name("plain").lifetime(Lifetime::Detached).resource("seat", 1.0).remote(0);
     let account = durable("durable", 0);

@@ -93,7 +93,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn a_record_has_each_acknowledged_checkpoint_after_any_write(
+    fn a_record_keeps_each_acknowledged_checkpoint(
         steps in prop::collection::vec((0..8_u8, 0..1_200_000_usize), 0..30),
     ) {
         let (mut world, mut stored, lease) = started(None);
