@@ -412,7 +412,7 @@ impl<A: Send + Sync + 'static> fmt::Debug for ActorHandle<A> {
 }
 
 /// A handle within a value: the index of its reference, or why the actor could not be created.
-type EncodedHandle = Result<u32, TaskError>;
+type EncodedHandle = Result<codec::RefIndex, TaskError>;
 
 impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -423,14 +423,14 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
         };
         let index = codec::encode_ref(inside)
             .ok_or_else(|| ser::Error::custom("an actor's handle can only be encoded as part of an object"))?;
-        EncodedHandle::Ok(index).serialize(serializer)
+        EncodedHandle::Ok(codec::RefIndex(index)).serialize(serializer)
     }
 }
 
 impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let index = match EncodedHandle::deserialize(deserializer)? {
-            Ok(index) => index,
+            Ok(codec::RefIndex(index)) => index,
             Err(error) => return Ok(Self::at(Err(error))),
         };
         let handle = codec::decode_ref(index)

@@ -190,8 +190,8 @@ fn runs_here(error: &TaskError) -> TaskError {
     match error.kind().clone() {
         TaskErrorKind::Infeasible { task, demand, reason } => {
             let reason = format!(
-                "a task that returns a stream runs in the process that submits it, which has neither the GPUs \
-                 nor the placement groups of the cluster: {reason}"
+                "a task that returns a stream runs in the process that submits it, so it can demand one CPU \
+                 and nothing else; there, {reason}"
             );
             TaskErrorKind::Infeasible { task, demand, reason }.into()
         }

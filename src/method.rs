@@ -229,14 +229,13 @@ fn call_here<M: Method>(actor: &Arc<ActorCell<M::Actor>>, args: M::Args) -> <M::
         let task: Arc<dyn Task> = cell.clone();
         actor.node().register(&task, thread);
         thread.counters.add(Count::ActorCalls, 1);
-        // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
-        // there.
-        let plain = cell.head.dependencies.is_none();
-        if plain {
+        if cell.head.dependencies.is_none() {
             let _ = cell.head.one_ready();
-        }
-        actor.offer(cell.clone(), plain, Some(thread));
-        if !plain {
+            actor.offer(cell, true, Some(thread));
+        } else {
+            // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
+            // there.
+            actor.offer(cell.clone(), false, Some(thread));
             arm(&cell);
         }
         refs

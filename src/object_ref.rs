@@ -516,13 +516,13 @@ impl<T: Data> Serialize for ObjectRef<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let index = codec::encode_ref(self.to_any())
             .ok_or_else(|| ser::Error::custom("an ObjectRef can only be encoded as part of an object"))?;
-        serializer.serialize_u32(index)
+        codec::RefIndex(index).serialize(serializer)
     }
 }
 
 impl<'de, T: Data> Deserialize<'de> for ObjectRef<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let index = u32::deserialize(deserializer)?;
+        let codec::RefIndex(index) = Deserialize::deserialize(deserializer)?;
         let object = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an ObjectRef can only be decoded as part of an object"))?;
         Self::from_any(object).map_err(de::Error::custom)

@@ -277,3 +277,33 @@ fn a_call_that_ends_its_worker_fails_no_call_behind_it() {
     // If an answer takes long, one more call is sent.
     assert!(failed.contains(&5) && failed.len() < 20, "{failed:?}");
 }
+
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[serde(untagged)]
+enum Setting {
+    Fixed(f64),
+    Pair(i8, Vec<u8>),
+    Computed(ObjectRef<u64>),
+    Named(String),
+}
+
+#[remote]
+fn describe(settings: Vec<Setting>) -> Vec<String> {
+    let text = |setting| match setting {
+        Setting::Fixed(number) => format!("fixed {number}"),
+        Setting::Pair(..) => "pair".to_owned(),
+        Setting::Computed(object) => format!("computed {}", object.get().unwrap()),
+        Setting::Named(name) => name,
+    };
+    settings.into_iter().map(text).collect()
+}
+
+#[test]
+fn a_reference_in_an_untagged_enum_stays_a_reference() {
+    on_both(|rt, _| {
+        let (computed, pair) = (Setting::Computed(rt.put(5).unwrap()), Setting::Pair(1, vec![2]));
+        // Large enough for the object store.
+        let settings = vec![Setting::Fixed(0.0), computed, pair, Setting::Named("x".repeat(200_000))];
+        assert_eq!(rt.get(describe.remote(rt.put(settings).unwrap())).unwrap()[..3], ["fixed 0", "computed 5", "pair"]);
+    });
+}

@@ -25,10 +25,12 @@ use serde::{
 pub(crate) mod context;
 mod gather;
 pub(crate) mod raw;
+mod ref_index;
 #[cfg(test)]
 mod tests;
 
 pub use gather::decode_all;
+pub use ref_index::RefIndex;
 
 /// An object reference within a value, of a type that only the public API knows.
 pub type AnyRef = Arc<dyn Any + Send + Sync>;

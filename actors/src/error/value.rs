@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     error::Error,
     marker::PhantomData,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Once, OnceLock},
 };
 
 use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
@@ -32,8 +32,10 @@ inventory::collect!(RegisteredError);
 /// Encodes and decodes an error type.
 pub struct ErrorCodec {
     type_name: &'static str,
-    encode: fn(&(dyn Error + 'static)) -> Option<Vec<u8>>,
+    /// `None` for a value of another type.
+    encode: fn(&(dyn Error + 'static)) -> Option<Result<Vec<u8>, codec::CodecError>>,
     decode: fn(&[u8]) -> Option<Box<AnyError>>,
+    warning: Once,
 }
 
 impl ErrorCodec {
@@ -42,9 +44,21 @@ impl ErrorCodec {
     pub fn of<E: Error + Serialize + DeserializeOwned + Send + Sync + 'static>() -> Self {
         Self {
             type_name: std::any::type_name::<E>(),
-            encode: |error| codec::to_vec(error.downcast_ref::<E>()?).ok(),
+            encode: |error| error.downcast_ref::<E>().map(codec::to_vec),
             decode: |bytes| Some(Box::new(codec::from_slice::<E>(bytes).ok()?)),
+            warning: Once::new(),
         }
+    }
+
+    /// The events of a worker have no subscriber, but its error output appears at the driver.
+    fn warn(&self, why: &str) {
+        self.warning.call_once(|| {
+            eprintln!(
+                "actinic: an error of the type {} reaches other processes as text only, so `downcast_ref` fails there \
+                 ({why}); return references and large values in a result instead",
+                self.type_name
+            );
+        });
     }
 }
 
@@ -124,8 +138,13 @@ impl ErrorValue {
         self.encoded.get_or_init(|| {
             let value = self.value.get()?.as_ref()?;
             let encode = |codec: &ErrorCodec| {
-                let bytes = (codec.encode)(value.as_ref()).filter(|bytes| bytes.len() <= ENCODED_BYTES_MAX)?;
-                Some(Encoded { type_name: codec.type_name.to_owned(), bytes })
+                let why = match (codec.encode)(value.as_ref())? {
+                    Ok(bytes) if bytes.len() > ENCODED_BYTES_MAX => format!("it has over {ENCODED_BYTES_MAX} bytes"),
+                    Ok(bytes) => return Some(Encoded { type_name: codec.type_name.to_owned(), bytes }),
+                    Err(error) => error.to_string(),
+                };
+                codec.warn(&why);
+                None
             };
             panics::catch(|| codecs().values().find_map(encode)).ok().flatten()
         });

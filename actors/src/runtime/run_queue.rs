@@ -113,6 +113,8 @@ pub struct RunQueue {
     stealers: RwLock<Vec<WorkerStealer>>,
     sleepers: Mutex<Vec<Sleeper>>,
     parked: AtomicUsize,
+    /// Workers that were woken and have not run since. It orders nothing, so it is not model-checked.
+    waking: std::sync::atomic::AtomicUsize,
     searching: AtomicUsize,
     monitor_asleep: AtomicBool,
     monitor: Mutex<Option<Thread>>,
@@ -161,6 +163,7 @@ impl RunQueue {
             lifo_slots: RwLock::default(),
             stealers: RwLock::default(),
             sleepers: Mutex::default(),
+            waking: 0.into(),
             parked: AtomicUsize::new(0),
             searching: AtomicUsize::new(0),
             monitor_asleep: AtomicBool::new(false),
@@ -452,7 +455,10 @@ impl RunQueue {
     /// The worker has woken, or does not sleep after all. Returns `false` if another thread has woken it.
     pub fn retract_sleep(&self, worker: usize) -> bool {
         let mut sleepers = self.sleepers.lock();
-        let Some(at) = sleepers.iter().position(|sleeper| sleeper.worker == worker) else { return false };
+        let Some(at) = sleepers.iter().position(|sleeper| sleeper.worker == worker) else {
+            self.waking.fetch_sub(1, Ordering::Relaxed);
+            return false;
+        };
         sleepers.swap_remove(at);
         self.parked.fetch_sub(1, Ordering::SeqCst);
         true
@@ -469,11 +475,18 @@ impl RunQueue {
             let parked = sleepers.iter().rposition(|sleeper| matches!(sleeper.place, SleepState::Parked(_)));
             let sleeper = parked.or(sleepers.len().checked_sub(1)).map(|at| sleepers.swap_remove(at));
             if sleeper.is_some() {
+                self.waking.fetch_add(1, Ordering::Relaxed);
                 self.parked.fetch_sub(1, Ordering::SeqCst);
             }
             sleeper
         };
         sleeper.inspect(|sleeper| sleeper.place.wake()).is_some()
+    }
+
+    /// The number of workers that were woken and have not run since.
+    #[must_use]
+    pub fn waking(&self) -> usize {
+        self.waking.load(Ordering::Relaxed)
     }
 
     /// Sets the thread of the monitor.

@@ -264,7 +264,7 @@ impl Generator {
                 scope.objects.extend(&outs);
                 Step::Split { outs, by_tuple }
             }
-            10 => Step::Echo { shape: self.rng.below(10) as u32, count: *self.rng.pick(&[1, 100, 20_000]) },
+            10 => Step::Echo { shape: self.rng.below(11) as u32, count: *self.rng.pick(&[1, 100, 20_000]) },
             11 => Step::Queue { items: self.rng.below(5) },
             12..=13 if scope.depth < 2 => self.bulk(scope),
             14..=15 => self.get_all(scope),

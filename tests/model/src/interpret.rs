@@ -295,6 +295,8 @@ fn async_stream(run: u32, id: Var, stream: Stream) -> impl futures::Stream<Item 
 
 /// Reads this number of items, or all. Returns their number if they were correct.
 fn read_stream(id: Var, stream: &Stream, read: Option<u64>) -> Result<u64, TaskError> {
+    // A task that runs again starts its streams again. Each has attempts of its own, in this process.
+    static STREAMS: AtomicU32 = AtomicU32::new(1 << 31);
     macro_rules! start {
         ($function:ident) => {{
             let mut options = $function.options().max_retries(stream.retries);
@@ -304,7 +306,7 @@ fn read_stream(id: Var, stream: &Stream, read: Option<u64>) -> Result<u64, TaskE
             if let Some(objects) = stream.backpressure {
                 options = options.backpressure(objects as usize);
             }
-            options.remote(run_number(), id, stream.clone())
+            options.remote(STREAMS.fetch_add(1, Ordering::SeqCst), id, stream.clone())
         }};
     }
     let references = if stream.is_async { start!(async_stream) } else { start!(blocking_stream) };

@@ -318,6 +318,7 @@ pub(crate) enum Untagged {
     Address { ip: IpAddr },
     Number(i64),
     Text(String),
+    Object(ObjectRef<u64>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -353,7 +354,7 @@ fn echo(payload: Vec<Payload>) -> Vec<Payload> {
 
 pub(crate) fn payload(shape: u32, number: u64) -> Payload {
     let ip: IpAddr = [10, 0, 0, number as u8].into();
-    match shape % 10 {
+    match shape % 11 {
         0 => Payload::Tagged(Tagged::Joined { ip, at: (ip, 80).into() }),
         1 => Payload::Tagged(Tagged::Left { after: Duration::from_millis(number), why: None }),
         2 => Payload::Untagged(Untagged::Address { ip }),
@@ -366,6 +367,7 @@ pub(crate) fn payload(shape: u32, number: u64) -> Payload {
         6 => Payload::Wide(u128::MAX - u128::from(number), i128::MIN, 'ß'),
         7 => Payload::Keys(BTreeMap::from([((number as u32, true), vec![None, Some(1)])])),
         8 => Payload::Float(f64::NEG_INFINITY, 0.1),
+        9 if number < 100 => Payload::Untagged(Untagged::Object(actinic::put(number).unwrap())),
         _ => Payload::Unit,
     }
 }

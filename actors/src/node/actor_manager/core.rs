@@ -597,9 +597,11 @@ impl ActorManagerCore {
     }
 }
 
-/// Whether the actor can share a worker: it has no resource demands and no constraints.
+/// Whether any node can take the actor: it has no resource demands and no constraints.
 fn is_light(record: &Record) -> bool {
-    record.requirements == ClassSpec::default()
+    let ClassSpec { demand, strategy, labels, .. } = &record.requirements;
+    let is_anywhere = matches!(strategy, SchedulingStrategy::Default | SchedulingStrategy::Spread);
+    is_anywhere && demand.is_empty() && *labels == Default::default()
 }
 
 /// What a node must have for an actor. The bundles of a placement group are not distinguished.

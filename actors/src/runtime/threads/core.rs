@@ -6,8 +6,8 @@
 //! additional thread from time to time.
 //!
 //! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. Within two ticks without progress a
-//! worker is woken or, if none sleeps, added, up to the limit. The same holds if no thread polls the connections to other
-//! processes.
+//! worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
+//! connections to other processes.
 
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub struct ThreadPoolView {
     pub parked: usize,
     /// Worker threads that are searching for work.
     pub searching: usize,
+    /// Worker threads that were woken or started, and that the operating system has not run since.
+    pub awaiting_cpu: usize,
     /// Work was moved out of a LIFO slot since the last tick.
     pub lifo_slot_moved: bool,
     /// Whether a thread polls the connections to other processes.
@@ -135,6 +137,10 @@ impl ThreadPoolCore {
     }
 
     fn add(&mut self, view: ThreadPoolView, effects: &mut Vec<ThreadPoolEffect>) {
+        if view.awaiting_cpu > 0 {
+            // That thread will take the work. On a busy machine, each further one would delay it more.
+            return;
+        }
         if view.threads < self.limits.threads_max {
             self.at_limit = false;
             self.stalled_ticks = 0;
@@ -189,6 +195,14 @@ mod tests {
             let effects = look(&mut core, ThreadPoolView { permits_free: 0, ..busy() });
             assert!(matches!(effects[..], [ThreadPoolEffect::TickAgain(_)]));
         }
+    }
+
+    #[test]
+    fn no_thread_is_added_while_another_one_awaits_a_cpu() {
+        let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
+        let mut effects = (0..10).flat_map(|_| look(&mut core, ThreadPoolView { awaiting_cpu: 1, ..busy() }));
+        assert!(effects.all(|effect| matches!(effect, ThreadPoolEffect::TickAgain(_))));
+        assert_eq!(look(&mut core, busy())[0], ThreadPoolEffect::Spawn);
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub struct Threads {
     alive: AtomicUsize,
     /// Whether a thread has blocked since the last tick while no worker thread could be woken.
     has_blocked: AtomicBool,
+    /// Threads that were started and have not run yet.
+    starting: AtomicUsize,
     /// Whether all threads end.
     down: AtomicBool,
     pub(in crate::runtime) resumed: ResumedTasks,
@@ -80,14 +82,17 @@ impl Threads {
 pub fn spawn_worker(node: &Arc<Engine>) -> std::io::Result<()> {
     let worker = node.threads.next.fetch_add(1, Ordering::Relaxed);
     node.threads.alive.fetch_add(1, Ordering::AcqRel);
+    node.threads.starting.fetch_add(1, Ordering::Relaxed);
     let ours = node.clone();
     let started =
         thread::Builder::new().name(format!("actinic-worker-{worker}")).stack_size(STACK_BYTES).spawn(move || {
             let _left = Left(&ours);
+            ours.threads.starting.fetch_sub(1, Ordering::Relaxed);
             run_worker(&ours, worker);
         });
     if let Err(error) = started {
         node.threads.alive.fetch_sub(1, Ordering::AcqRel);
+        node.threads.starting.fetch_sub(1, Ordering::Relaxed);
         return Err(error);
     }
     Ok(())
@@ -329,6 +334,7 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
         cpus: node.cpus_whole(),
         parked: run_queue.parked(),
         searching: run_queue.searching(),
+        awaiting_cpu: run_queue.waking() + node.threads.starting.load(Ordering::Relaxed),
         lifo_slot_moved,
         lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
     };

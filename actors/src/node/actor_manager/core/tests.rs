@@ -479,3 +479,17 @@ fn the_next_host_gets_the_results_of_the_latest_calls() {
     assert_eq!(answers.last(), Some(&answer(4_999)));
     assert!(answers.len() <= ANSWERS_MAX && answers.len() * 1_000 <= ANSWERS_BYTES_MAX);
 }
+
+#[test]
+fn actors_without_demands_are_spread_on_request_too() {
+    let mut world = World::new();
+    world.core.on_node(THERE);
+    for id in 1..=2 {
+        let mut actor = new(id, None);
+        actor.options.strategy = SchedulingStrategy::Spread;
+        world.core.on_declare(owner(), actor, code(), &mut world.effects);
+        world.core.on_construct(ActorId(id), Vec::new(), &mut world.effects);
+    }
+    world.core.place(Millis(0), &mut world.effects);
+    assert_eq!(world.grant(1).iter().map(|lease| lease.node).collect::<Vec<_>>(), [HERE, THERE]);
+}

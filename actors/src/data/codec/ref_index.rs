@@ -1,0 +1,64 @@
+//! The encoded form of a reference within a value.
+
+use std::fmt;
+
+use serde::{
+    de::{self, Visitor},
+    Deserialize, Deserializer, Serialize, Serializer,
+};
+
+/// The MessagePack extension type of a reference.
+const EXTENSION: i8 = b'R' as i8;
+
+/// An index from [`encode_ref`](super::encode_ref), as a MessagePack extension. An untagged enum would take a plain number for another
+/// of its variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RefIndex(pub u32);
+
+/// The data of the extension.
+struct IndexBytes(u32);
+
+impl Serialize for RefIndex {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &(EXTENSION, IndexBytes(self.0)))
+    }
+}
+
+impl Serialize for IndexBytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0.to_le_bytes())
+    }
+}
+
+struct IndexVisitor;
+
+impl<'de> Visitor<'de> for IndexVisitor {
+    type Value = u32;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a reference")
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<u32, D::Error> {
+        match Deserialize::deserialize(deserializer)? {
+            (EXTENSION, IndexBytes(index)) => Ok(index),
+            _ => Err(de::Error::invalid_type(de::Unexpected::Other("another extension"), &self)),
+        }
+    }
+
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u32, E> {
+        bytes.try_into().map(u32::from_le_bytes).map_err(|_| E::invalid_length(bytes.len(), &self))
+    }
+}
+
+impl<'de> Deserialize<'de> for RefIndex {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, IndexVisitor).map(Self)
+    }
+}
+
+impl<'de> Deserialize<'de> for IndexBytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_bytes(IndexVisitor).map(Self)
+    }
+}
