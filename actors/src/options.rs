@@ -6,7 +6,7 @@ pub use actinic_gcs::spec::{OverflowPolicy, SchedulingStrategy};
 use actinic_gcs::{
     resources::{CPU, GPU},
     spec::LabelSelector,
-    ResourceSet,
+    Quantity, ResourceSet,
 };
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +49,7 @@ impl TaskOptions {
     /// Whether the demand includes a whole CPU.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
-        self.demand.as_ref().is_none_or(|demand| demand.of(CPU) >= default_demand().of(CPU))
+        self.demand.as_ref().is_none_or(|demand| demand.of(CPU) >= Quantity::ONE)
     }
 
     /// Whether the demand includes a GPU or a part of one.
@@ -69,7 +69,7 @@ impl TaskOptions {
     pub fn is_plain(&self) -> bool {
         self.strategy == SchedulingStrategy::Default
             && self.labels.is_empty()
-            && self.demand.as_ref().is_none_or(|demand| *demand == default_demand())
+            && self.demand.as_ref().is_none_or(|demand| demand.iter().eq([(CPU, Quantity::ONE)]))
     }
 }
 

@@ -6,9 +6,9 @@
 //! Invariants: no quantity is negative; a quantity of zero is removed, so equal sets compare equal. An invalid number (negative,
 //! infinite, NaN) is stored as a marker above all quantities, so no node can satisfy it. [`ResourceSet::check`] reports it.
 
-use std::{collections::BTreeMap, fmt};
+use std::{borrow::Cow, collections::BTreeMap, fmt};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A quantity of one resource, in ten-thousandths of a unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -92,9 +92,22 @@ pub struct InvalidQuantity {
 }
 
 /// Quantities by resource name: `CPU`, `GPU`, `memory` (bytes) and custom ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ResourceSet(BTreeMap<String, Quantity>);
+// Sorted by name. Each task with options has a set, and a map would take over 400 bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ResourceSet(Vec<(Cow<'static, str>, Quantity)>);
+
+impl Serialize for ResourceSet {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for ResourceSet {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let sorted = BTreeMap::<String, Quantity>::deserialize(deserializer)?;
+        Ok(Self(sorted.into_iter().map(|(name, quantity)| (name.into(), quantity)).collect()))
+    }
+}
 
 /// The name of the CPU resource.
 pub const CPU: &str = "CPU";
@@ -122,28 +135,36 @@ impl ResourceSet {
     /// # Errors
     /// The first resource with a quantity that is negative, infinite or NaN.
     pub fn check(&self) -> Result<(), InvalidQuantity> {
-        let fault = self.0.iter().find_map(|(name, quantity)| Some((name.clone(), quantity.fault()?)));
-        fault.map_or(Ok(()), |(resource, fault)| Err(InvalidQuantity { resource, fault }))
+        let fault = self.0.iter().find_map(|(name, quantity)| Some((name, quantity.fault()?)));
+        fault.map_or(Ok(()), |(resource, fault)| Err(InvalidQuantity { resource: resource.to_string(), fault }))
     }
 
     /// Sets the quantity of `name`. Zero removes the entry.
     pub fn set(&mut self, name: &str, quantity: Quantity) {
-        if quantity.is_zero() {
-            self.0.remove(name);
-        } else {
-            self.0.insert(name.to_owned(), quantity);
+        match self.place_of(name) {
+            Ok(at) if quantity.is_zero() => drop(self.0.remove(at)),
+            Ok(at) => self.0[at].1 = quantity,
+            Err(_) if quantity.is_zero() => {}
+            Err(at) => {
+                let known = [CPU, GPU, MEMORY].into_iter().find(|known| *known == name);
+                self.0.insert(at, (known.map_or_else(|| name.to_owned().into(), Cow::Borrowed), quantity));
+            }
         }
+    }
+
+    fn place_of(&self, name: &str) -> Result<usize, usize> {
+        self.0.binary_search_by(|(other, _)| (**other).cmp(name))
     }
 
     /// The quantity of `name`. Zero if it is absent.
     #[must_use]
     pub fn of(&self, name: &str) -> Quantity {
-        self.0.get(name).copied().unwrap_or_default()
+        self.place_of(name).map(|at| self.0[at].1).unwrap_or_default()
     }
 
     /// All quantities, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Quantity)> {
-        self.0.iter().map(|(name, quantity)| (name.as_str(), *quantity))
+        self.0.iter().map(|(name, quantity)| (&**name, *quantity))
     }
 
     /// Whether all quantities are zero.
@@ -163,8 +184,8 @@ impl ResourceSet {
     /// # Errors
     /// The name of the first resource that does not suffice. The set is unchanged then.
     pub fn take(&mut self, demand: &Self) -> Result<(), String> {
-        if let Some((name, _)) = demand.0.iter().find(|(name, quantity)| self.of(name) < **quantity) {
-            return Err(name.clone());
+        if let Some((name, _)) = demand.0.iter().find(|(name, quantity)| self.of(name) < *quantity) {
+            return Err(name.to_string());
         }
         for (name, quantity) in &demand.0 {
             self.set(name, Quantity(self.of(name).0 - quantity.0));
@@ -174,7 +195,7 @@ impl ResourceSet {
 
     /// Lowers each quantity to that of `other`, if `other` has less.
     pub fn min_with(&mut self, other: &Self) {
-        self.0.retain(|name, quantity| {
+        self.0.retain_mut(|(name, quantity)| {
             *quantity = other.of(name).min(*quantity);
             !quantity.is_zero()
         });
