@@ -29,11 +29,13 @@ pub struct RegisteredError {
 
 inventory::collect!(RegisteredError);
 
+/// Encodes an error. Returns `None` for a value of another type.
+type EncodeError = fn(&(dyn Error + 'static)) -> Option<Result<Vec<u8>, codec::CodecError>>;
+
 /// Encodes and decodes an error type.
 pub struct ErrorCodec {
     type_name: &'static str,
-    /// `None` for a value of another type.
-    encode: fn(&(dyn Error + 'static)) -> Option<Result<Vec<u8>, codec::CodecError>>,
+    encode: EncodeError,
     decode: fn(&[u8]) -> Option<Box<AnyError>>,
     warning: Once,
 }

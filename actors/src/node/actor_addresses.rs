@@ -70,8 +70,10 @@ impl ActorAddresses {
     }
 
     pub(super) fn takeover(&self, event: TakeoverEvent) {
-        // The thread ends only with the node.
-        let _ = self.takeover.get().map(|takeover| takeover.send(event));
+        if let Some(takeover) = self.takeover.get() {
+            // The thread ends only with the node.
+            let _ = takeover.send(event);
+        }
     }
 
     pub(super) fn local(&self, event: LocalSchedulerEvent) {
