@@ -274,7 +274,7 @@ pub struct ActorParts<A> {
     pub dependencies: Vec<Arc<dyn Object>>,
     /// Functions that save and load the state, if checkpoints are enabled.
     pub checkpoints: Option<CheckpointFns<A>>,
-    /// Whether the class has `async` methods.
+    /// Whether the class has `async` methods on `&self`.
     pub has_async_readers: bool,
 }
 
