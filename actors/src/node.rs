@@ -341,7 +341,6 @@ async fn serve(
     let store = objects.store();
     shared.addresses.set_objects(ObjectManager::start_in_arbiter(&bulk.handle(), |_| objects));
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
-    shared.addresses.set_takeover(takeover::start(&shared)?);
     // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.
     local_listener::open(shared.clone())?;
     callers.open(&shared, Arbiter::current());

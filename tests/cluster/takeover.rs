@@ -68,8 +68,8 @@ fn kill_during_deposits(cluster: &mut Cluster, node: usize, account: &AccountHan
     assert_eq!(balances, (before + 1..=before + 400).collect::<Vec<u64>>());
 }
 
-/// Kills the head and then two actors that it has managed. Returns the process ids of their workers.
-fn continue_and_kill_actors() -> (Cluster, Runtime, [u32; 2]) {
+#[test]
+fn a_detached_actor_continues_after_the_loss_of_the_head() {
     let (mut cluster, rt) = cluster(false);
     let plain = Account::options().name("plain").lifetime(Lifetime::Detached).resource("seat", 1.0).remote(0);
     let account = durable("durable", 0);
@@ -87,18 +87,6 @@ fn continue_and_kill_actors() -> (Cluster, Runtime, [u32; 2]) {
     [plain, account].iter().for_each(|actor| actor.kill());
     death.recv_timeout(PATIENCE).unwrap();
     drop(entered);
-    (cluster, rt, workers)
-}
-
-#[test]
-fn a_detached_actor_continues_after_the_loss_of_the_head() {
-    let (_cluster, _rt, _workers) = continue_and_kill_actors();
-}
-
-#[test]
-#[ignore = "known fault: sometimes one worker does not end"]
-fn killing_an_actor_after_its_takeover_ends_its_worker() {
-    let (_cluster, rt, workers) = continue_and_kill_actors();
     wait_until("their workers end", || workers.iter().all(|worker| has_ended(*worker)));
     wait_until("their leases end", || rt.available_resources() == rt.cluster_resources());
 }

@@ -34,7 +34,7 @@ mod port;
 mod recover;
 mod retention;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod values;
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The Actix addresses of the node's components. Events that arrive before a component has started are dropped.
 
 use std::{
-    sync::{mpsc, Arc, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ use super::{
     global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
     local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Waiting},
     object_manager::{BulkCaller, Figures, ObjectEvent, ObjectManager},
-    takeover::TakeoverEvent,
+    takeover::{Takeover, TakeoverEvent},
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
 };
@@ -26,7 +26,7 @@ pub(super) struct ActorAddresses {
     pool: OnceLock<Addr<WorkerPool>>,
     objects: OnceLock<Addr<ObjectManager>>,
     actors: OnceLock<Addr<ActorManager>>,
-    takeover: OnceLock<mpsc::Sender<TakeoverEvent>>,
+    takeover: OnceLock<Addr<Takeover>>,
 }
 
 fn send<A, E>(to: &OnceLock<Addr<A>>, event: E)
@@ -45,7 +45,7 @@ impl ActorAddresses {
         let _ = self.objects.set(objects);
     }
 
-    /// Starts the other actors: the worker pool on the arbiter `processes`, and those that schedule on `scheduling`. The pool ends
+    /// Starts the other actors: those that schedule on the arbiter `scheduling`, and the rest on `processes`. The pool ends
     /// workers that are idle for `idle_max`.
     pub(super) fn start(
         &self,
@@ -62,18 +62,12 @@ impl ActorAddresses {
         let manager = actors.clone();
         shared.router.set_manager(move |frame| manager.do_send(ActorManagerEvent::Received(Box::new(frame))));
         let _ = (self.local.set(local), self.global.set(global), self.pool.set(pool), self.actors.set(actors));
-    }
-
-    /// The takeover thread has started.
-    pub(super) fn set_takeover(&self, takeover: mpsc::Sender<TakeoverEvent>) {
-        let _ = self.takeover.set(takeover);
+        let takeover = Takeover::new(shared.clone());
+        let _ = self.takeover.set(Takeover::start_in_arbiter(processes, |_| takeover));
     }
 
     pub(super) fn takeover(&self, event: TakeoverEvent) {
-        if let Some(takeover) = self.takeover.get() {
-            // The thread ends only with the node.
-            let _ = takeover.send(event);
-        }
+        send(&self.takeover, event);
     }
 
     pub(super) fn local(&self, event: LocalSchedulerEvent) {

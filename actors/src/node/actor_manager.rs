@@ -7,10 +7,7 @@
 pub mod core;
 mod record_writer;
 
-use std::{
-    sync::{mpsc, Arc},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{
     spec::{ActorInfo, Lifetime},
@@ -21,7 +18,7 @@ use actix::prelude::*;
 
 use self::{
     core::{ActorManagerCore, ActorManagerEffect, LoadedActor},
-    record_writer::RecordWork,
+    record_writer::{RecordWork, RecordWriter},
 };
 use super::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent, NodeShared};
 use crate::protocol::{ActorRequest, ActorStatus, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId};
@@ -59,7 +56,7 @@ pub struct ActorManager {
     effects: Vec<ActorManagerEffect>,
     pass_due: bool,
     /// Started for the first detached actor.
-    record_writer: Option<mpsc::Sender<RecordWork>>,
+    record_writer: Option<Addr<RecordWriter>>,
 }
 
 impl ActorManager {
@@ -114,7 +111,8 @@ impl ActorManager {
 
     fn carry_out(&mut self) {
         let shared = &self.shared.clone();
-        for effect in std::mem::take(&mut self.effects) {
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
             match effect {
                 ActorManagerEffect::Demand(code, demand) => {
                     let me = ProcessId::manager(shared.spec.id);
@@ -153,18 +151,11 @@ impl ActorManager {
                 }
             }
         }
+        self.effects = effects;
     }
 
     fn write(&mut self, work: RecordWork) {
-        let writer = self.record_writer.take().map_or_else(|| record_writer::start(&self.shared), Ok);
-        match (writer, work) {
-            // The thread ends only with the node.
-            (Ok(writer), work) => drop(self.record_writer.insert(writer).send(work)),
-            (Err(error), RecordWork::Save(actor, _)) => {
-                self.shared.actors(ActorManagerEvent::NotSaved(actor, error.to_string()));
-            }
-            (Err(_), RecordWork::Announce) => {}
-        }
+        self.record_writer.get_or_insert_with(|| RecordWriter::new(self.shared.clone()).start()).do_send(work);
     }
 
     fn pass(&mut self) {

@@ -4,30 +4,25 @@
 //!    actors continue to run. Answers that wait for a checkpoint are held.
 //! 2. The node is declared dead. One node takes over each actor in the control store, and reads its record ([`core`] decides
 //!    which). An actor with a living host continues there; the others restart from their last checkpoint.
-//! 3. Handles still name the former managing node. The thread of this module finds the present one for their requests.
+//! 3. Handles still name the former managing node. The [`Takeover`] actor finds the present one for their requests.
 //!
 //! If the managing node lives, it restarts the actor elsewhere. The record then names no orphan any more, and this node ends it.
 
 mod core;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{mpsc, Arc, Weak},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorInfo, ActorState},
     tables::{ActorStep, ActorWrite},
     ActorId, NodeId,
 };
+use actix::prelude::*;
 
-use self::core::{ListedActor, TakeoverCore, TakeoverEffect};
+use self::core::{ListedActor, Pass, TakeoverCore, TakeoverEffect};
 use super::{
     actor_manager::{
-        core::{LoadedActor, Root, UNKNOWN_MS_MAX},
+        core::{LoadedActor, Root},
         ActorManagerEvent,
     },
     local_scheduler::LocalSchedulerEvent,
@@ -37,13 +32,11 @@ use super::{
 use crate::{
     gcs::client::GcsError,
     net::frame::decode,
-    protocol::{ActorRequest, ActorStatus, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId},
-    supervision::Exit,
+    protocol::{ActorRequest, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId},
 };
 
-/// Interval between two passes while anything is unsettled.
-const PASS_INTERVAL: Duration = Duration::from_millis(200);
-
+#[derive(Message)]
+#[rtype(result = "()")]
 pub(super) enum TakeoverEvent {
     /// The list of living nodes has changed.
     NodesChanged,
@@ -55,25 +48,96 @@ pub(super) enum TakeoverEvent {
     Request(ProcessId, ActorId, ActorRequest),
 }
 
-/// The requests for one actor. Of each process, one `Watch` and one `End` are kept.
-struct WaitingRequests {
-    since: Instant,
-    requests: BTreeMap<(ProcessId, bool), ActorRequest>,
+/// The answers of the control store in one pass. A pass ends at its first error.
+#[derive(Default)]
+struct PassAnswers {
+    /// Actors that this node or another one has taken over.
+    settled: Vec<ActorId>,
+    listed: Option<Vec<ListedActor>>,
+    rows: Vec<(ActorId, Option<ActorInfo>)>,
 }
 
-struct Takeover {
+pub(super) struct Takeover {
+    shared: Arc<NodeShared>,
     core: TakeoverCore,
-    waiting: BTreeMap<ActorId, WaitingRequests>,
-    is_list_due: bool,
+    timer: Option<SpawnHandle>,
 }
 
-/// Starts the thread. It ends when the sender is dropped.
-pub(super) fn start(shared: &Arc<NodeShared>) -> io::Result<mpsc::Sender<TakeoverEvent>> {
-    let (sender, events) = mpsc::channel();
-    let takeover = Takeover { core: TakeoverCore::new(shared.spec.id), waiting: BTreeMap::new(), is_list_due: false };
-    let shared = Arc::downgrade(shared);
-    thread::Builder::new().name("actinic-takeover".to_owned()).spawn(move || takeover.run(&shared, &events))?;
-    Ok(sender)
+impl Takeover {
+    pub(super) fn new(shared: Arc<NodeShared>) -> Self {
+        Self { core: TakeoverCore::new(shared.spec.id), shared, timer: None }
+    }
+
+    /// Starts a pass if one is due, or sets the timer for the next one.
+    fn advance(&mut self, ctx: &mut Context<Self>) {
+        if let Some(timer) = self.timer.take() {
+            ctx.cancel_future(timer);
+        }
+        let now = self.shared.now();
+        if let Some(pass) = self.core.begin_pass(now) {
+            let shared = self.shared.clone();
+            // Requests to the control store block their thread.
+            let answers = actix_rt::task::spawn_blocking(move || run_pass(&shared, &pass));
+            ctx.spawn(answers.into_actor(self).map(|answers, this, ctx| {
+                this.on_answers(answers.unwrap_or_default());
+                this.advance(ctx);
+            }));
+        } else if let Some(deadline) = self.core.deadline() {
+            let wait = Duration::from_millis(deadline.0.saturating_sub(now.0).max(1));
+            self.timer = Some(ctx.run_later(wait, Self::advance));
+        }
+    }
+
+    fn on_answers(&mut self, answers: PassAnswers) {
+        let (shared, mut effects) = (&*self.shared, Vec::new());
+        answers.settled.into_iter().for_each(|actor| self.core.on_settled(actor));
+        if let Some(listed) = answers.listed {
+            self.core.on_list(&listed, &alive(shared), &mut effects);
+        }
+        for (actor, row) in answers.rows {
+            self.core.on_row(shared.now(), actor, row.as_ref(), |node| shared.router.has_node(node), &mut effects);
+        }
+        self.core.end_pass(shared.now());
+        effects.into_iter().for_each(|effect| carry_out(shared, effect));
+    }
+}
+
+impl Actor for Takeover {
+    type Context = Context<Self>;
+}
+
+impl Handler<TakeoverEvent> for Takeover {
+    type Result = ();
+
+    fn handle(&mut self, event: TakeoverEvent, ctx: &mut Context<Self>) {
+        match event {
+            TakeoverEvent::NodesChanged => self.core.on_nodes_changed(),
+            TakeoverEvent::ActorsChanged => self.core.on_actors_changed(&alive(&self.shared)),
+            TakeoverEvent::Orphaned(lease, worker) => self.core.on_orphaned(lease, worker),
+            TakeoverEvent::Request(from, actor, request) => {
+                self.core.on_request(self.shared.now(), from, actor, request);
+            }
+        }
+        self.advance(ctx);
+    }
+}
+
+fn carry_out(shared: &NodeShared, effect: TakeoverEffect) {
+    match effect {
+        TakeoverEffect::Abandon(worker, lease) => {
+            shared.router.to_process(worker, NodeToWorker::AbandonActor(lease));
+            shared.local(LocalSchedulerEvent::Return(lease, LeaseEnd::Idle));
+        }
+        TakeoverEffect::Keep(code) => shared.pool(WorkerPoolEvent::Keep(code)),
+        TakeoverEffect::Release(exe) => shared.pool(WorkerPoolEvent::Release(exe)),
+        TakeoverEffect::Forward { to, from, request } if to == shared.spec.id => {
+            shared.actors(ActorManagerEvent::Request(from, None, request));
+        }
+        TakeoverEffect::Forward { to, from, request } => {
+            shared.router.to_node(to, &NodeToNode::Actor { from, code: None, request });
+        }
+        TakeoverEffect::Tell(to, actor, place) => shared.router.to_process(to, NodeToWorker::Actor { actor, place }),
+    }
 }
 
 /// The living nodes, the oldest first.
@@ -83,124 +147,45 @@ fn alive(shared: &NodeShared) -> Vec<NodeId> {
     nodes.into_iter().map(|(_, node)| node).collect()
 }
 
-impl Takeover {
-    fn run(mut self, shared: &Weak<NodeShared>, events: &mpsc::Receiver<TakeoverEvent>) -> Option<()> {
-        loop {
-            let first = if self.is_list_due || !self.waiting.is_empty() { None } else { Some(events.recv().ok()?) };
-            let shared = shared.upgrade()?;
-            first.into_iter().chain(events.try_iter()).for_each(|event| self.on_event(&shared, event));
-            match self.pass(&shared) {
-                Ok(()) => {}
-                Err(GcsError::Closed) => return None,
-                Err(error) => tracing::warn!(%error, "cannot check the detached actors; trying again"),
-            }
-            drop(shared);
-            if self.is_list_due || !self.waiting.is_empty() {
-                thread::sleep(PASS_INTERVAL);
-            }
+fn run_pass(shared: &NodeShared, pass: &Pass) -> PassAnswers {
+    let mut answers = PassAnswers::default();
+    match request_all(shared, pass, &mut answers) {
+        Ok(()) | Err(GcsError::Closed) => {}
+        Err(error) => tracing::warn!(%error, "cannot check the detached actors; trying again"),
+    }
+    answers
+}
+
+fn request_all(shared: &NodeShared, pass: &Pass, answers: &mut PassAnswers) -> Result<(), GcsError> {
+    for (actor, from) in &pass.takeovers {
+        match take_over(shared, *actor, *from) {
+            // A refusal means that another node was faster, or that the actor is dead.
+            Ok(()) | Err(GcsError::Refused(_)) => answers.settled.push(*actor),
+            Err(error) => return Err(error),
         }
     }
-
-    fn on_event(&mut self, shared: &NodeShared, event: TakeoverEvent) {
-        match event {
-            TakeoverEvent::NodesChanged => self.is_list_due = true,
-            TakeoverEvent::ActorsChanged => self.is_list_due |= self.core.is_keeper(&alive(shared)),
-            TakeoverEvent::Orphaned(lease, worker) => {
-                self.core.on_orphaned(lease, worker);
-                self.is_list_due = true;
-            }
-            TakeoverEvent::Request(from, actor, request) => {
-                let new = || WaitingRequests { since: Instant::now(), requests: BTreeMap::new() };
-                let key = (from, matches!(request, ActorRequest::End { .. }));
-                self.waiting.entry(actor).or_insert_with(new).requests.insert(key, request);
-            }
-        }
+    if pass.lists {
+        answers.listed = Some(list(shared)?);
     }
-
-    fn pass(&mut self, shared: &NodeShared) -> Result<(), GcsError> {
-        if self.is_list_due {
-            self.is_list_due = self.list(shared)?;
-        }
-        for actor in self.waiting.keys().copied().collect::<Vec<_>>() {
-            self.forward(shared, actor, shared.gcs.actor(actor)?);
-        }
-        Ok(())
+    for actor in &pass.rows {
+        answers.rows.push((*actor, shared.gcs.actor(*actor)?));
     }
+    Ok(())
+}
 
-    /// Lists the detached actors, and carries out what follows. Returns whether they must be listed again.
-    fn list(&mut self, shared: &NodeShared) -> Result<bool, GcsError> {
-        let mut listed = Vec::new();
-        for actor in shared.gcs.detached_actors()? {
-            let (Some(owner), Ok(root)) = (actor.info.spec.owner, decode::<Root>(&actor.root)) else {
-                bury_damaged(shared, &actor.info);
-                continue;
-            };
-            listed.push(ListedActor { id: actor.info.spec.id, manager: owner.node, host: root.host, code: root.code });
-        }
-        let mut effects = Vec::new();
-        let again = self.core.on_list(&listed, &alive(shared), &mut effects);
-        for effect in effects {
-            match effect {
-                TakeoverEffect::TakeOver(at) => take_over(shared, listed[at].id, listed[at].manager),
-                TakeoverEffect::Abandon(worker, lease) => {
-                    shared.router.to_process(worker, NodeToWorker::AbandonActor(lease));
-                    shared.local(LocalSchedulerEvent::Return(lease, LeaseEnd::Idle));
-                }
-                TakeoverEffect::Keep(code) => shared.pool(WorkerPoolEvent::Keep(code)),
-                TakeoverEffect::Release(exe) => shared.pool(WorkerPoolEvent::Release(exe)),
-            }
-        }
-        Ok(again)
-    }
-
-    /// Sends the requests for an actor to its present managing node, if that is connected.
-    fn forward(&mut self, shared: &NodeShared, actor: ActorId, info: Option<ActorInfo>) {
-        let is_overdue = |waiting: &WaitingRequests| waiting.since.elapsed() > Duration::from_millis(UNKNOWN_MS_MAX);
-        let manager = match &info {
-            Some(info) if info.state == ActorState::Dead => None,
-            Some(info) => match info.spec.owner.map(|owner| owner.node) {
-                Some(node) if node != shared.spec.id && !shared.router.has_node(node) => return,
-                manager => manager,
-            },
-            None if self.waiting.get(&actor).is_some_and(is_overdue) => None,
-            None => return,
+fn list(shared: &NodeShared) -> Result<Vec<ListedActor>, GcsError> {
+    let mut listed = Vec::new();
+    for actor in shared.gcs.detached_actors()? {
+        let (Some(owner), Ok(root)) = (actor.info.spec.owner, decode::<Root>(&actor.root)) else {
+            bury_damaged(shared, &actor.info);
+            continue;
         };
-        for ((from, _), request) in self.waiting.remove(&actor).into_iter().flat_map(|waiting| waiting.requests) {
-            match manager {
-                Some(node) if node == shared.spec.id => shared.actors(ActorManagerEvent::Request(from, None, request)),
-                Some(node) => shared.router.to_node(node, &NodeToNode::Actor { from, code: None, request }),
-                None => {
-                    let place = dead(info.as_ref().and_then(|info| info.death.as_ref()));
-                    shared.router.to_process(from, NodeToWorker::Actor { actor, place });
-                }
-            }
-        }
+        listed.push(ListedActor { id: actor.info.spec.id, manager: owner.node, host: root.host, code: root.code });
     }
+    Ok(listed)
 }
 
-fn dead(death: Option<&ActorDeath>) -> ActorStatus {
-    let reason = match death {
-        Some(ActorDeath::Killed) => "it was killed",
-        Some(ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message }) => message,
-        Some(ActorDeath::OwnerDied) => "its managing node was lost during its creation",
-        _ => "it ended long ago, or was never created",
-    };
-    let exit = if death == Some(&ActorDeath::Killed) { Exit::Killed } else { Exit::Failed(reason.to_owned()) };
-    ActorStatus::Dead { reason: reason.to_owned(), exit, host_answers: false }
-}
-
-/// Takes over an actor, unless another node was faster. Once the write may be applied, no other node does so: errors are retried.
-fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) {
-    loop {
-        match try_take_over(shared, actor, from) {
-            Ok(()) | Err(GcsError::Refused(_) | GcsError::Closed) => return,
-            Err(error) => tracing::warn!(%actor, %error, "cannot take over a detached actor; trying again"),
-        }
-        thread::sleep(PASS_INTERVAL);
-    }
-}
-
-fn try_take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), GcsError> {
+fn take_over(shared: &NodeShared, actor: ActorId, from: NodeId) -> Result<(), GcsError> {
     shared.gcs.write(ActorWrite::TakeOver { actor, from, to: shared.spec.id })?;
     // Read afterwards, since a write of the dead node may have been applied after the list.
     let (root, parts) = shared.gcs.detached_record(actor)?;

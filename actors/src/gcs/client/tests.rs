@@ -78,7 +78,7 @@ impl Tables {
     }
 }
 
-pub(super) fn spec(number: u64, name: Option<&str>) -> ActorSpec {
+pub(crate) fn spec(number: u64, name: Option<&str>) -> ActorSpec {
     let creation_task = TaskId::driver(JobId(1)).child(number);
     ActorSpec {
         id: ActorId::of_creation(creation_task),

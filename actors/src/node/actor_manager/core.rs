@@ -203,6 +203,8 @@ pub struct ActorManagerCore {
     gone: DeadProcesses,
     /// Processes that watch actors which are not declared yet.
     unknown: BTreeMap<ActorId, (Millis, BTreeSet<ProcessId>)>,
+    /// The latest actors that were killed while this node did not manage them. A takeover may be under way.
+    killed_early: Recent<ActorId, String, DEAD_MAX>,
     next_class: u32,
     revision: u64,
 }
@@ -223,6 +225,7 @@ impl ActorManagerCore {
             dead: Recent::default(),
             gone: DeadProcesses::default(),
             unknown: BTreeMap::new(),
+            killed_early: Recent::default(),
             next_class: 0,
             revision: 0,
         }
@@ -247,6 +250,15 @@ impl ActorManagerCore {
         self.actors.insert(actor, record);
         if is_orphaned {
             self.on_end(actor, "its owner has ended", false, effects);
+        }
+        self.end_if_killed_early(actor, effects);
+    }
+
+    /// Ends a new actor if the request for its end has arrived before it.
+    fn end_if_killed_early(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        if let Some(reason) = self.killed_early.get(&actor).cloned() {
+            self.killed_early.remove(&actor);
+            self.on_end(actor, &reason, false, effects);
         }
     }
 
@@ -317,7 +329,12 @@ impl ActorManagerCore {
 
     /// An actor must end, after its pending calls if `drain` is set.
     pub fn on_end(&mut self, actor: ActorId, reason: &str, drain: bool, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(record) = self.actors.get_mut(&actor) else {
+            if !drain && !self.dead.contains(&actor) {
+                self.killed_early.insert(actor, reason.to_owned());
+            }
+            return;
+        };
         let HostingPhase::Held(held) = &record.phase else {
             // The actor has not started, and calls to it fail.
             let exit = if drain { Exit::Normal } else { Exit::Killed };

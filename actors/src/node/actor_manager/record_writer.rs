@@ -1,20 +1,16 @@
-//! The thread that writes the records of detached actors to the control store.
+//! The actor that writes the records of detached actors to the control store.
 //!
-//! It sends the saves of different actors together, so that they share a log entry.
+//! It sends the saves of different actors together, so that they share a log entry. A failed write is repeated. A node without a
+//! control store ends itself, which bounds these retries.
 
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{mpsc, Arc, Weak},
-    thread,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use actinic_gcs::{
     shard::Request,
     tables::{ActorWrite, RecordChange},
     ActorId,
 };
+use actix::prelude::*;
 
 use super::ActorManagerEvent;
 use crate::{gcs::client::GcsError, node::NodeShared, protocol::NodeToNode};
@@ -24,48 +20,83 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Limit of the writes that are sent together.
 const WRITES_MAX: usize = 64;
 
-/// Work for the thread. Each actor has at most one save under way, which bounds the queue.
+/// The remaining writes of one save.
+type Save = (ActorId, VecDeque<RecordChange>);
+
+/// Each actor has at most one save under way, which bounds the queue.
+#[derive(Message)]
+#[rtype(result = "()")]
 pub(super) enum RecordWork {
     Save(ActorId, VecDeque<RecordChange>),
     /// Notify the other nodes that the list of detached actors has changed.
     Announce,
 }
 
-/// Starts the thread. It ends when the sender is dropped.
-pub(super) fn start(shared: &Arc<NodeShared>) -> io::Result<mpsc::Sender<RecordWork>> {
-    let (sender, receiver) = mpsc::channel();
-    let shared = Arc::downgrade(shared);
-    thread::Builder::new().name("actinic-records".to_owned()).spawn(move || run(&shared, &receiver))?;
-    Ok(sender)
+pub(super) struct RecordWriter {
+    shared: Arc<NodeShared>,
+    saves: VecDeque<Save>,
+    announces: bool,
+    /// Whether a batch is under way, or the pause after a failed one.
+    is_busy: bool,
 }
 
-fn run(shared: &Weak<NodeShared>, receiver: &mpsc::Receiver<RecordWork>) -> Option<()> {
-    let mut saves = VecDeque::new();
-    loop {
-        let first = if saves.is_empty() { Some(receiver.recv().ok()?) } else { None };
-        let mut announces = false;
-        for work in first.into_iter().chain(receiver.try_iter()) {
-            match work {
-                RecordWork::Save(actor, writes) => saves.push_back((actor, writes)),
-                RecordWork::Announce => announces = true,
+impl RecordWriter {
+    pub(super) fn new(shared: Arc<NodeShared>) -> Self {
+        Self { shared, saves: VecDeque::new(), announces: false, is_busy: false }
+    }
+
+    fn start_batch(&mut self, ctx: &mut Context<Self>) {
+        self.is_busy = self.announces || !self.saves.is_empty();
+        if !self.is_busy {
+            return;
+        }
+        let batch: Vec<Save> = self.saves.drain(..self.saves.len().min(WRITES_MAX)).collect();
+        let (shared, announces) = (self.shared.clone(), std::mem::take(&mut self.announces));
+        // Requests to the control store block their thread.
+        let written = actix_rt::task::spawn_blocking(move || {
+            if announces && shared.gcs.flush().is_ok() {
+                shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
             }
-        }
-        let shared = shared.upgrade()?;
-        if announces && shared.gcs.flush().is_ok() {
-            shared.router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
-        }
-        write_next(&shared, &mut saves);
+            write_next(&shared, batch)
+        });
+        ctx.spawn(written.into_actor(self).map(|written, this, ctx| {
+            let (unfinished, has_failed) = written.unwrap_or_default();
+            this.saves.extend(unfinished);
+            if has_failed {
+                ctx.run_later(RETRY_PAUSE, Self::start_batch);
+            } else {
+                this.start_batch(ctx);
+            }
+        }));
     }
 }
 
-/// Sends the next write of the oldest saves, and waits for the answers.
-fn write_next(shared: &NodeShared, saves: &mut VecDeque<(ActorId, VecDeque<RecordChange>)>) {
-    let submit = |(actor, writes): (ActorId, VecDeque<RecordChange>)| {
+impl Actor for RecordWriter {
+    type Context = Context<Self>;
+}
+
+impl Handler<RecordWork> for RecordWriter {
+    type Result = ();
+
+    fn handle(&mut self, work: RecordWork, ctx: &mut Context<Self>) {
+        match work {
+            RecordWork::Save(actor, writes) => self.saves.push_back((actor, writes)),
+            RecordWork::Announce => self.announces = true,
+        }
+        if !self.is_busy {
+            self.start_batch(ctx);
+        }
+    }
+}
+
+/// Sends the next write of each save, and waits for the answers. Returns the unfinished saves, and whether a write has failed.
+fn write_next(shared: &NodeShared, batch: Vec<Save>) -> (Vec<Save>, bool) {
+    let submit = |(actor, writes): Save| {
         let write = ActorWrite::Save { actor, manager: shared.spec.id, change: writes.front()?.clone() };
         Some((actor, writes, shared.gcs.submit(Request::Write(write.into()))))
     };
-    let submitted: Vec<_> = saves.drain(..saves.len().min(WRITES_MAX)).filter_map(submit).collect();
-    let mut has_failed = false;
+    let submitted: Vec<_> = batch.into_iter().filter_map(submit).collect();
+    let (mut unfinished, mut has_failed) = (Vec::new(), false);
     for (actor, mut writes, pending) in submitted {
         match pending.wait() {
             Ok(_) => drop(writes.pop_front()),
@@ -82,10 +113,8 @@ fn write_next(shared: &NodeShared, saves: &mut VecDeque<(ActorId, VecDeque<Recor
         if writes.is_empty() {
             shared.actors(ActorManagerEvent::Saved(actor));
         } else {
-            saves.push_back((actor, writes));
+            unfinished.push((actor, writes));
         }
     }
-    if has_failed {
-        thread::sleep(RETRY_PAUSE);
-    }
+    (unfinished, has_failed)
 }

@@ -1,15 +1,36 @@
-//! Decides which detached actors this node takes over, which orphaned leases it ends, and which executables it keeps. A core.
+//! Decides which detached actors this node takes over, which orphaned leases it ends, which executables it keeps, and where
+//! requests go. A core.
 //!
-//! Every decision follows from a current list of the control store, so a missed event only delays it.
+//! The shell works in *passes*: [`TakeoverCore::begin_pass`] names the requests for the control store, the answers follow as events,
+//! and [`TakeoverCore::end_pass`] comes last. A request without an answer is part of the next pass. A node without a control store
+//! ends itself, which bounds these retries.
+//!
+//! Invariants:
+//!
+//! - At most one pass runs.
+//! - Every decision follows from a current answer of the control store, so a missed event only delays it.
+//! - A lease is abandoned only by a list that was requested after the lease became an orphan.
+//! - A takeover is repeated until it is settled. Once its write may be applied, no other node takes the actor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_gcs::{ActorId, NodeId};
+use actinic_gcs::{
+    spec::{ActorDeath, ActorInfo, ActorState},
+    ActorId, Millis, NodeId,
+};
 
-use crate::protocol::{ExecutableHash, JobCode, LeaseId, ProcessId};
+use crate::{
+    node::actor_manager::core::UNKNOWN_MS_MAX,
+    protocol::{ActorRequest, ActorStatus, ExecutableHash, JobCode, LeaseId, ProcessId},
+    supervision::Exit,
+};
 
 /// The number of nodes that keep the executables of all detached actors: the oldest ones.
 const KEEPERS: usize = 3;
+/// The minimum time between two passes.
+const PAUSE_MS: u64 = 200;
+/// After a long list, the pause has a millisecond for this number of actors. So lists take a bounded share of the time.
+const LISTED_PER_MS: u64 = 10;
 
 /// A detached actor, as the control store lists it.
 pub(super) struct ListedActor {
@@ -19,65 +40,182 @@ pub(super) struct ListedActor {
     pub(super) code: JobCode,
 }
 
+/// The requests of one pass to the control store, in their order.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Pass {
+    /// Actors to take over, with their dead managing nodes.
+    pub(super) takeovers: Vec<(ActorId, NodeId)>,
+    /// Whether to list the detached actors.
+    pub(super) lists: bool,
+    /// Actors with waiting requests. Their rows name the present managing nodes.
+    pub(super) rows: Vec<ActorId>,
+}
+
 #[derive(Debug, PartialEq)]
 pub(super) enum TakeoverEffect {
-    /// Take over the actor with this index in the list.
-    TakeOver(usize),
     /// End the actor that runs under this lease, and return the lease.
     Abandon(ProcessId, LeaseId),
     Keep(Box<JobCode>),
     Release(ExecutableHash),
+    /// Send the request of a process to the actor manager of a node, possibly this one.
+    Forward {
+        to: NodeId,
+        from: ProcessId,
+        request: ActorRequest,
+    },
+    /// Send the status of an actor to a process.
+    Tell(ProcessId, ActorId, ActorStatus),
+}
+
+/// The requests for one actor. Of each process, one `Watch` and one `End` are kept.
+struct WaitingRequests {
+    since: Millis,
+    requests: BTreeMap<(ProcessId, bool), ActorRequest>,
 }
 
 pub(super) struct TakeoverCore {
     me: NodeId,
     /// Leases of detached actors on this node without a session to their managing node, with their workers.
     orphans: BTreeMap<LeaseId, ProcessId>,
+    /// Orphans since the start of the last pass.
+    new_orphans: BTreeMap<LeaseId, ProcessId>,
     kept: BTreeSet<ExecutableHash>,
+    /// Takeovers that are not settled, with the dead managing nodes.
+    taking: BTreeMap<ActorId, NodeId>,
+    waiting: BTreeMap<ActorId, WaitingRequests>,
+    is_list_due: bool,
+    /// Whether the running pass has requested a list that has not arrived.
+    is_listing: bool,
+    /// The pause after the running pass.
+    pause_ms: u64,
+    /// The earliest time of the next pass. `None` during a pass.
+    next_pass: Option<Millis>,
 }
 
 impl TakeoverCore {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, orphans: BTreeMap::new(), kept: BTreeSet::new() }
+        Self {
+            me,
+            orphans: BTreeMap::new(),
+            new_orphans: BTreeMap::new(),
+            kept: BTreeSet::new(),
+            taking: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            is_list_due: false,
+            is_listing: false,
+            pause_ms: PAUSE_MS,
+            next_pass: Some(Millis(0)),
+        }
+    }
+
+    // --- events --------------------------------------------------------------------------------------------------------
+
+    pub(super) fn on_nodes_changed(&mut self) {
+        self.is_list_due = true;
+    }
+
+    /// `alive` lists the living nodes, the oldest first.
+    pub(super) fn on_actors_changed(&mut self, alive: &[NodeId]) {
+        self.is_list_due |= self.is_keeper(alive);
     }
 
     pub(super) fn on_orphaned(&mut self, lease: LeaseId, worker: ProcessId) {
-        self.orphans.insert(lease, worker);
+        self.new_orphans.insert(lease, worker);
+        self.is_list_due = true;
     }
 
-    /// Whether this node keeps the executables. `alive` lists the living nodes, the oldest first.
-    pub(super) fn is_keeper(&self, alive: &[NodeId]) -> bool {
-        alive.iter().take(KEEPERS).any(|node| *node == self.me)
+    pub(super) fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
+        let new = || WaitingRequests { since: now, requests: BTreeMap::new() };
+        let key = (from, matches!(request, ActorRequest::End { .. }));
+        self.waiting.entry(actor).or_insert_with(new).requests.insert(key, request);
     }
 
-    /// The detached actors were listed. Returns whether they must be listed again soon.
-    pub(super) fn on_list(
-        &mut self,
-        actors: &[ListedActor],
-        alive: &[NodeId],
-        effects: &mut Vec<TakeoverEffect>,
-    ) -> bool {
+    // --- passes --------------------------------------------------------------------------------------------------------
+
+    /// The time of the next pass. `None` during a pass, and if nothing is unsettled.
+    pub(super) fn deadline(&self) -> Option<Millis> {
+        self.next_pass.filter(|_| self.is_list_due || !self.taking.is_empty() || !self.waiting.is_empty())
+    }
+
+    /// Starts a pass, if one is due.
+    pub(super) fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
+        self.deadline().filter(|deadline| *deadline <= now)?;
+        (self.next_pass, self.pause_ms) = (None, PAUSE_MS);
+        self.orphans.append(&mut self.new_orphans);
+        self.is_listing = std::mem::take(&mut self.is_list_due);
+        let takeovers = self.taking.iter().map(|(actor, from)| (*actor, *from)).collect();
+        Some(Pass { takeovers, lists: self.is_listing, rows: self.waiting.keys().copied().collect() })
+    }
+
+    /// This node has taken over the actor, or the control store has refused that.
+    pub(super) fn on_settled(&mut self, actor: ActorId) {
+        self.taking.remove(&actor);
+    }
+
+    /// The detached actors were listed. `alive` lists the living nodes, the oldest first.
+    pub(super) fn on_list(&mut self, actors: &[ListedActor], alive: &[NodeId], effects: &mut Vec<TakeoverEffect>) {
+        (self.is_listing, self.pause_ms) = (false, PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS));
         let living: BTreeSet<NodeId> = alive.iter().copied().collect();
-        let (mut is_settled, mut orphans) = (true, BTreeMap::new());
-        for (at, actor) in actors.iter().enumerate() {
+        let mut orphans = BTreeMap::new();
+        for actor in actors {
             let orphan = actor.host.and_then(|(_, lease)| self.orphans.remove_entry(&lease));
             orphans.extend(orphan.filter(|_| actor.manager != self.me));
             if living.contains(&actor.manager) {
                 continue;
             }
-            is_settled = false;
+            self.is_list_due = true;
             // The node of the host continues the actor. Other actors are spread over all nodes.
             let of_host = actor.host.map(|(host, _)| host.node).filter(|node| living.contains(node));
             let by_id = || alive.get(actor.id.0.checked_rem(alive.len() as u128)? as usize).copied();
-            if of_host.or_else(by_id) == Some(self.me) {
-                effects.push(TakeoverEffect::TakeOver(at));
+            if of_host.or_else(by_id) == Some(self.me) && self.taking.insert(actor.id, actor.manager).is_none() {
+                self.pause_ms = 0;
             }
         }
         // No record names the remaining leases: their actors have ended, or restart elsewhere.
         let outdated = std::mem::replace(&mut self.orphans, orphans);
         effects.extend(outdated.into_iter().map(|(lease, worker)| TakeoverEffect::Abandon(worker, lease)));
         self.keep_executables(if self.is_keeper(alive) { actors } else { &[] }, effects);
-        !is_settled || !self.orphans.is_empty()
+        if !self.orphans.is_empty() {
+            // An orphan must end soon after its actor restarts elsewhere.
+            (self.is_list_due, self.pause_ms) = (true, self.pause_ms.min(PAUSE_MS));
+        }
+    }
+
+    /// The row of an actor was read. Its requests go to its managing node, once that is connected.
+    pub(super) fn on_row(
+        &mut self,
+        now: Millis,
+        actor: ActorId,
+        row: Option<&ActorInfo>,
+        is_connected: impl Fn(NodeId) -> bool,
+        effects: &mut Vec<TakeoverEffect>,
+    ) {
+        let Some(waiting) = self.waiting.get(&actor) else { return };
+        let manager = row.and_then(|row| row.spec.owner).map(|owner| owner.node);
+        let manager = manager.filter(|node| *node == self.me || is_connected(*node));
+        let is_dead = row.map_or(now.0 > waiting.since.0 + UNKNOWN_MS_MAX, |row| row.state == ActorState::Dead);
+        if manager.is_none() && !is_dead {
+            return;
+        }
+        for ((from, is_end), request) in self.waiting.remove(&actor).into_iter().flat_map(|waiting| waiting.requests) {
+            // A process that kills an actor writes its death itself, to free the name. The actor still runs then.
+            if let Some(to) = manager.filter(|_| is_end || !is_dead) {
+                effects.push(TakeoverEffect::Forward { to, from, request });
+            }
+            if is_dead {
+                effects.push(TakeoverEffect::Tell(from, actor, dead(row.and_then(|row| row.death.as_ref()))));
+            }
+        }
+    }
+
+    pub(super) fn end_pass(&mut self, now: Millis) {
+        self.is_list_due |= std::mem::take(&mut self.is_listing);
+        self.next_pass = Some(now.after(self.pause_ms));
+    }
+
+    /// Whether this node keeps the executables.
+    fn is_keeper(&self, alive: &[NodeId]) -> bool {
+        alive.iter().take(KEEPERS).any(|node| *node == self.me)
     }
 
     fn keep_executables(&mut self, actors: &[ListedActor], effects: &mut Vec<TakeoverEffect>) {
@@ -91,58 +229,16 @@ impl TakeoverCore {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use actinic_gcs::{JobId, WorkerId};
-
-    use super::*;
-
-    const EXE: ExecutableHash = ExecutableHash([0; 32]);
-
-    fn host(node: u128) -> (ProcessId, LeaseId) {
-        (ProcessId { node: NodeId(node), worker: WorkerId(1) }, LeaseId { node: NodeId(node), number: 1 })
-    }
-
-    fn actor(manager: u128, host_node: u128) -> ListedActor {
-        let (namespace, cwd, env, driver) = (String::new(), String::new(), Vec::new(), host(1).0);
-        let code = JobCode { job: JobId(1), exe: EXE, exe_bytes: 1, namespace, driver, cwd, env, functions: 0 };
-        ListedActor { id: ActorId(7), manager: NodeId(manager), host: Some(host(host_node)), code }
-    }
-
-    /// Returns the effects, and whether the list is needed again.
-    fn list(core: &mut TakeoverCore, actors: &[ListedActor], alive: &[u128]) -> (Vec<TakeoverEffect>, bool) {
-        let (alive, mut effects): (Vec<_>, _) = (alive.iter().copied().map(NodeId).collect(), Vec::new());
-        let again = core.on_list(actors, &alive, &mut effects);
-        (effects, again)
-    }
-
-    #[test]
-    fn exactly_one_node_takes_over_and_prefers_the_host() {
-        let successors = |host_node| -> Vec<u128> {
-            let takes = |node: &u128| {
-                let effects = list(&mut TakeoverCore::new(NodeId(*node)), &[actor(1, host_node)], &[2, 3, 4]).0;
-                effects.contains(&TakeoverEffect::TakeOver(0))
-            };
-            (2..=4).filter(takes).collect()
-        };
-        assert_eq!((successors(2), successors(4), successors(1).len()), (vec![2], vec![4], 1));
-    }
-
-    #[test]
-    fn an_orphaned_lease_ends_when_its_record_names_another() {
-        let (mut core, alive, (worker, lease)) = (TakeoverCore::new(NodeId(4)), [1, 2, 3, 4], host(4));
-        core.on_orphaned(lease, worker);
-        assert_eq!(list(&mut core, &[actor(1, 4)], &alive), (vec![], true));
-        assert_eq!(list(&mut core, &[actor(1, 2)], &alive), (vec![TakeoverEffect::Abandon(worker, lease)], false));
-        core.on_orphaned(lease, worker);
-        assert_eq!(list(&mut core, &[actor(4, 4)], &alive), (vec![], false), "this node has taken it over");
-    }
-
-    #[test]
-    fn the_oldest_nodes_keep_each_executable_once() {
-        let (mut core, actors) = (TakeoverCore::new(NodeId(2)), [actor(1, 1), actor(1, 2)]);
-        assert!(matches!(list(&mut core, &actors, &[1, 2]).0[..], [TakeoverEffect::Keep(_)]));
-        assert_eq!(list(&mut core, &actors[..1], &[1, 2]).0, []);
-        assert_eq!(list(&mut core, &[], &[1, 2]).0, [TakeoverEffect::Release(EXE)]);
-    }
+fn dead(death: Option<&ActorDeath>) -> ActorStatus {
+    let reason = match death {
+        Some(ActorDeath::Killed) => "it was killed",
+        Some(ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message }) => message,
+        Some(ActorDeath::OwnerDied) => "its managing node was lost during its creation",
+        _ => "it ended long ago, or was never created",
+    };
+    let exit = if death == Some(&ActorDeath::Killed) { Exit::Killed } else { Exit::Failed(reason.to_owned()) };
+    ActorStatus::Dead { reason: reason.to_owned(), exit, host_answers: false }
 }
+
+#[cfg(test)]
+mod tests;

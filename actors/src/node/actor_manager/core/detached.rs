@@ -90,6 +90,7 @@ impl ActorManagerCore {
         }
         notify_all_watchers(actor, &record, effects);
         self.actors.insert(actor, record);
+        self.end_if_killed_early(actor, effects);
         if host.is_none() && is_alive {
             self.host_lost(now, actor, "its node was lost", effects);
         }

@@ -50,12 +50,15 @@ impl Stored {
     /// The managing node is lost, and `node` takes over.
     fn take_over(&mut self, node: NodeId) -> World {
         self.pending.clear();
-        let (spec, state) = (new(1, None).spec, ActorState::Alive);
-        let info = ActorInfo { spec, state, incarnation: 0, location: None, death: None, since: Millis(0) };
         let mut world = World { core: ActorManagerCore::new(node), ..World::new() };
-        world.core.on_taken_over(Millis(0), &info, self.load(), &mut world.effects);
+        world.core.on_taken_over(Millis(0), &alive_row(), self.load(), &mut world.effects);
         world
     }
+}
+
+fn alive_row() -> ActorInfo {
+    let (spec, state) = (new(1, None).spec, ActorState::Alive);
+    ActorInfo { spec, state, incarnation: 0, location: None, death: None, since: Millis(0) }
 }
 
 /// A detached actor that is up in a worker of [`HERE`].
@@ -87,6 +90,15 @@ fn another_node_restarts_the_actor_within_its_limit() {
     let restarts = ActorManagerEffect::Step(ACTOR, 0, ActorStep::Restarting);
     assert!(started(Some(1)).1.take_over(THERE).take().contains(&restarts));
     assert!(started(Some(0)).1.take_over(THERE).core.is_empty());
+}
+
+#[test]
+fn a_kill_that_arrives_during_a_takeover_ends_the_actor() {
+    let (_, stored, lease) = started(None);
+    let mut world = World::new();
+    world.core.on_end(ACTOR, "it was killed", false, &mut world.effects);
+    world.core.on_taken_over(Millis(0), &alive_row(), stored.load(), &mut world.effects);
+    assert!(world.take().contains(&ActorManagerEffect::Return(lease)) && world.core.is_empty());
 }
 
 proptest! {
