@@ -20,6 +20,8 @@
 //! - On CPUs that blocked leases lend, leases that need another process are granted slower the more there are ([`LENT_PAUSE_MS`]).
 //!   On a busy machine even short waits take long, and without a pause the processes would multiply. The pause is longest while
 //!   blocked tasks continue by themselves, so that none of them needs a task without a worker, and while the machine is busy.
+//! - A demand has at most [`AWAITED_MAX`] leases without a worker for each CPU. Leases get workers in their order, and resources do
+//!   not limit a demand without CPUs. So thousands of its leases would delay all others, even after its tasks have ended.
 //! - If a demand has no lease after [`RECALL_AFTER_MS`], the node recalls one from the demand with the most leases. An owner returns a
 //!   lease when its task has ended, which can take hours. So the node recalls another one every [`RECALL_AGAIN_MS`], and each lease
 //!   once.
@@ -96,6 +98,9 @@ pub const MOVING_PAUSE_MS_MAX: u64 = 1_000;
 /// Leases that lend their CPUs at the same time. Each is a worker process that waits for others.
 pub const LENT_MAX: usize = 1_024;
 
+/// Leases of one demand that wait for a worker, for each CPU of the node. As many workers start at the same time.
+pub const AWAITED_MAX: u64 = super::super::worker_pool::core::STARTING_MAX as u64;
+
 /// Effects for the shell.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LocalSchedulerEffect {
@@ -154,6 +159,8 @@ struct ClassDemand {
     work: Workload,
     revision: u64,
     held: u32,
+    /// Those of the held leases that have no worker yet.
+    awaited: u32,
     ticket: u64,
     /// `None` while the demand is met.
     unmet_since: Option<Millis>,
@@ -321,6 +328,7 @@ impl LocalSchedulerCore {
             work: Workload::default(),
             revision: 0,
             held: 0,
+            awaited: 0,
             ticket,
             unmet_since: None,
             spilled: SpillRecord::new(now),

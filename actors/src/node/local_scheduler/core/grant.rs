@@ -13,8 +13,8 @@ use std::{
 use actinic_gcs::{resources::CPU, Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{
-    bundles::group_of, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AFTER_MS,
-    SHORT_AGAIN_MS,
+    bundles::group_of, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, AWAITED_MAX,
+    RECALL_AFTER_MS, SHORT_AGAIN_MS,
 };
 use crate::{
     options::SchedulingStrategy,
@@ -67,8 +67,10 @@ impl LocalSchedulerCore {
 
     /// Grants free resources: first to the unmet demand with the fewest leases; of several, to the oldest.
     pub(super) fn grant_in_turn(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+        let awaited_max = AWAITED_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);
+        let needs_more = |wanted: &ClassDemand| wanted.unmet() > 0 && u64::from(wanted.awaited) < awaited_max;
         let unmet =
-            self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && self.is_for_here(now, key, wanted));
+            self.wanted.active().filter(|(key, wanted)| needs_more(wanted) && self.is_for_here(now, key, wanted));
         let mut turns: BinaryHeap<Reverse<(u32, u64, DemandKey)>> =
             unmet.map(|(key, wanted)| Reverse((wanted.held, wanted.ticket, *key))).collect();
         // If a demand does not fit, an equal one does not fit either.
@@ -84,9 +86,13 @@ impl LocalSchedulerCore {
                 too_large.push((group, wanted.spec.demand.clone()));
                 continue;
             }
-            let left = self.wanted.get(&key).filter(|wanted| wanted.unmet() > 0);
+            let left = self.wanted.get(&key).filter(|wanted| needs_more(wanted));
             left.into_iter().for_each(|wanted| turns.push(Reverse((wanted.held, ticket, key))));
         }
+    }
+
+    fn total_cpus(&self) -> Quantity {
+        self.placement.node(self.node).map_or(Quantity::ONE, |node| node.total().of(CPU))
     }
 
     pub(super) fn grant(&mut self, now: Millis, key: DemandKey, effects: &mut Vec<LocalSchedulerEffect>) -> bool {
@@ -116,11 +122,11 @@ impl LocalSchedulerCore {
         let Some(rest) = take(&rest) else { return false };
         let cpus = if cpu_demand.is_empty() { None } else { take(&cpu_demand) };
         if is_on_loan {
-            let total = self.placement.node(self.node).map_or(Quantity::ONE, |node| node.total().of(CPU));
-            self.loans.on_grant(now, job, total);
+            self.loans.on_grant(now, job, self.total_cpus());
         }
         let Some(wanted) = self.wanted.change(&key) else { return false };
         wanted.held += 1;
+        wanted.awaited += 1;
         let code = Box::new(wanted.code.clone());
         let purpose = match (key.owner.is_manager(), demand.is_empty()) {
             (false, _) => LeaseFor::Tasks,
@@ -167,9 +173,11 @@ impl LocalSchedulerCore {
         true
     }
 
-    /// A lease for tasks has got its worker, or has ended before that.
+    /// A lease has got its worker, or has ended before that.
     pub(super) fn on_served(&mut self, key: &DemandKey, worker: Option<ProcessId>) {
-        if let Some(wanted) = self.wanted.get(key).filter(|_| !key.owner.is_manager()) {
+        let Some(wanted) = self.wanted.change(key) else { return };
+        wanted.awaited -= 1;
+        if !key.owner.is_manager() {
             self.loans.spare.on_served(wanted.code.job, worker);
         }
     }

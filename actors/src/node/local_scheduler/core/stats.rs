@@ -85,6 +85,8 @@ impl LocalSchedulerCore {
         for (key, wanted) in self.wanted.iter() {
             let held = self.leases.values().filter(|granted| granted.key == *key).count();
             assert_eq!(held, wanted.held as usize, "a demand counts its leases");
+            let awaited = self.leases.values().filter(|granted| granted.key == *key && granted.worker.is_none());
+            assert_eq!(awaited.count(), wanted.awaited as usize, "a demand counts its leases without a worker");
         }
         for granted in self.leases.values() {
             assert!(!granted.lends || granted.cpus.is_none(), "a lease does not hold CPUs that it lends");

@@ -385,3 +385,13 @@ fn demand_changes_are_sent_periodically_and_the_end_at_once() {
     assert_eq!(told, 1 + 99 / TELL_EVERY_MS as usize);
     assert_eq!(spills(&kit.demand(SPILL_AFTER_MS + 101, 1, 1.0, 1)), 1);
 }
+
+#[test]
+fn a_demand_without_cpus_has_few_leases_without_a_worker() {
+    let mut kit = kit(2.0);
+    let first = needed(&kit.demand(0, 1, 0.0, 10_000));
+    assert_eq!(first.len() as u64, 2 * AWAITED_MAX);
+    assert_eq!(needed(&kit.demand(0, 2, 0.0, 1)).len(), 1, "an equal demand does not wait for it");
+    kit.core.on_worker(lease(first[0]), process(1, 50), &mut kit.effects);
+    assert_eq!(needed(&kit.pass(0)).len(), 1);
+}
