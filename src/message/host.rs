@@ -41,8 +41,8 @@ pub(super) struct Hosting<A> {
     restarts: AtomicU32,
     /// Whether the current life has crashed.
     crashed: AtomicBool,
-    /// Whether the current life has handled a message.
-    handled: AtomicBool,
+    /// The number of messages that the current life has taken.
+    handled: AtomicU32,
     /// Whether the current life has answered a message.
     answered: AtomicBool,
     /// The last life that crashed, and its panic.
@@ -60,7 +60,7 @@ impl<A> Hosting<A> {
 
     /// The current life handles a message. Returns its number.
     pub(super) fn on_message(&self) -> u32 {
-        self.handled.store(true, Ordering::Relaxed);
+        self.handled.store(self.handled.load(Ordering::Relaxed).saturating_add(1), Ordering::Relaxed);
         self.restarts()
     }
 
@@ -124,7 +124,7 @@ where
         factory,
         restarts: AtomicU32::new(0),
         crashed: AtomicBool::new(false),
-        handled: AtomicBool::new(false),
+        handled: AtomicU32::new(0),
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         host: AtomicWaker::new(),
@@ -228,8 +228,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         let reason = self.hosting.crash_of(self.hosting.restarts()).unwrap_or_default();
         let now = self.began.elapsed();
         // Without an address, messages may still be waiting. Each life that handles one makes progress.
-        let is_needed = self.mailbox.borrow().connected() || self.hosting.handled.swap(false, Ordering::Relaxed);
-        if self.hosting.answered.swap(false, Ordering::Relaxed) {
+        let handled = self.hosting.handled.swap(0, Ordering::Relaxed);
+        let is_needed = self.mailbox.borrow().connected() || handled > 0;
+        // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
+        if self.hosting.answered.swap(false, Ordering::Relaxed) || handled > 1 {
             self.counter.on_served();
         }
         let Some(due) = self.counter.on_crash(now).filter(|_| is_needed) else {

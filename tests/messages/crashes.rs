@@ -195,3 +195,26 @@ fn an_actor_that_always_fails_at_its_start_is_slowed() {
     // No call can reach it, so it does not restart.
     drop(actor);
 }
+
+/// Answers with a future. The handler panics for `true`.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct Deferred(bool);
+
+#[remote_message]
+impl Handler<Deferred> for Frail {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, Deferred(panics): Deferred, _ctx: &mut Context<Self>) -> ResponseFuture<()> {
+        assert!(!panics, "as requested");
+        Box::pin(async {})
+    }
+}
+
+#[test]
+fn a_backlog_with_bad_messages_does_not_raise_the_back_off() {
+    let _rt = Runtime::builder().num_cpus(1).init().unwrap();
+    let (actor, _gate) = frail(SpawnOptions::new());
+    (0..400).for_each(|number| actor.do_send(Deferred(number % 10 == 7)));
+    eventually("all bad messages are handled", || actor.restarts() == 40);
+}
