@@ -307,3 +307,37 @@ fn a_reference_in_an_untagged_enum_stays_a_reference() {
         assert_eq!(rt.get(describe.remote(rt.put(settings).unwrap())).unwrap()[..3], ["fixed 0", "computed 5", "pair"]);
     });
 }
+
+#[remote]
+struct Reaper;
+
+#[remote]
+impl Reaper {
+    fn new() -> Self {
+        Self
+    }
+
+    async fn outlive(&self, other: ReaperHandle) -> bool {
+        let end = other.watch();
+        drop(other);
+        end.await.is_ok()
+    }
+}
+
+#[test]
+fn a_method_can_await_the_end_of_its_argument_s_actor() {
+    on_both(|rt, _| {
+        let reaper = Reaper::remote();
+        assert!(rt.get_timeout(reaper.outlive(Reaper::remote()), PATIENCE).unwrap());
+    });
+}
+
+#[test]
+fn tasks_without_cpus_do_not_delay_a_task_with_one() {
+    on_both(|rt, _| {
+        let light: Vec<_> = (0..10_000).map(|_| work.options().num_cpus(0).remote(0)).collect();
+        rt.get_timeout(work.options().num_cpus(0.5).remote(0), PATIENCE).unwrap();
+        let workers: BTreeSet<u32> = rt.get(&light).unwrap().into_iter().collect();
+        assert!(workers.len() < 60, "{} workers", workers.len());
+    });
+}

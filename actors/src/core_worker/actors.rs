@@ -378,10 +378,18 @@ impl CoreWorker {
     ) -> Result<usize, TaskError> {
         let run = self.export_task(to, task)?;
         let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
+        // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
+        let values = || run.args.iter().flat_map(WireArg::values);
+        let releases_args = actor.wire().max_task_retries == 0
+            && values().any(|value| !value.actors.is_empty())
+            && values().all(|value| value.remote.is_none());
         let frame = WorkerToWorker::Call(actor.id(), run);
         let sent = self.to_process_soon(to, &frame, at_once);
         sent.map_err(|error| super::serialize::not_sent(task.head().name(), error))?;
         self.repeat_cancel(to, task.head());
+        if releases_args {
+            task.release_args();
+        }
         Ok(if bytes >= RELAYED_BYTES_MIN && self.peers.is_relayed(to) { bytes } else { 0 })
     }
 
