@@ -172,9 +172,10 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
             // A cancelled task must not leave others behind.
             None if context::is_cancelled() => task.fail(task.head().cancelled_error()),
             None => {
-                thread.node.submit(&task, thread);
+                let child = (context::depth() > 0).then(|| task.clone());
+                thread.node.submit(task, thread);
                 // A cancellation may have listed the children just before this one was added.
-                if context::is_cancelled() {
+                if let Some(task) = child.filter(|_| context::is_cancelled()) {
                     actinic_actors::runtime::cancel::cancel(&task);
                 }
             }

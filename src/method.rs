@@ -99,9 +99,6 @@ impl<M: Method> Invoke for MethodCall<M> {
     fn pass_to_actor(cell: &Arc<TaskCell<Self>>) {
         // Large arguments may still be on their way to this node.
         let plain = cell.head.dependencies.is_none();
-        if plain {
-            let _ = cell.head.one_ready();
-        }
         cell.kind.actor.offer(cell.clone(), plain, None);
         if !plain {
             arm(cell);
@@ -226,11 +223,9 @@ fn call_here<M: Method>(actor: &Arc<ActorCell<M::Actor>>, args: M::Args) -> <M::
             method: PhantomData,
         });
         let refs = M::Out::refs(&cell);
-        let task: Arc<dyn Task> = cell.clone();
-        actor.node().register(&task, thread);
+        actor.node().register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
         thread.counters.add(Count::ActorCalls, 1);
         if cell.head.dependencies.is_none() {
-            let _ = cell.head.one_ready();
             actor.offer(cell, true, Some(thread));
         } else {
             // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
@@ -318,9 +313,6 @@ fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as 
         // The call gets its place in the order before its arguments are registered, so that an argument that becomes ready finds it
         // there.
         let plain = cell.head.dependencies.is_none();
-        if plain {
-            let _ = cell.head.one_ready();
-        }
         actor.call(task, cell.kind.caller, plain);
         if !plain {
             arm(&cell);

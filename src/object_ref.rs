@@ -147,8 +147,7 @@ impl<T: Data> ObjectRef<T> {
         if let Some(outcome) = self.cell().slot().outcome() {
             return read(outcome, deadline);
         }
-        let object = self.as_object();
-        blocking::wait_here(&object, deadline)?;
+        blocking::help_or_wait(|| self.as_object(), || self.cell().slot().outcome().is_some(), deadline)?;
         let outcome = self.cell().slot().outcome();
         outcome.map_or_else(|| Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()), |o| read(o, deadline))
     }

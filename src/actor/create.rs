@@ -245,8 +245,11 @@ fn register<A: ActorClass>(
     options: &ActorOptions,
     checkpoint_every: Option<u64>,
 ) -> Result<Option<A::Handle>> {
-    let namespace = options.namespace.clone().unwrap_or_default();
     let mut spec = spec_of::<A>(node, id, creation_task, options, checkpoint_every);
+    if spec.name.is_none() {
+        return node.gcs.register_actor(spec, IfExists::Fail).map(|_| None).map_err(Error::Gcs);
+    }
+    let namespace = options.namespace.clone().unwrap_or_default();
     // On a cluster, only this process can call the actor and report its death. So its name is known only here.
     let own_name = if node.config.cluster.is_some() { spec.name.take() } else { None };
     let patience = if own_name.is_some() { NAME_PATIENCE } else { DEATH_PATIENCE };

@@ -94,8 +94,8 @@ impl Drop for BorrowedPermit<'_> {
 type Examined = (Arc<dyn Task>, Option<Vec<Arc<dyn Object>>>);
 
 /// Runs the tasks that `object` depends on, as far as this thread may.
-fn help_toward(node: &Arc<Engine>, object: &Arc<dyn Object>) {
-    let Some(producer) = object.clone().producer() else { return };
+fn help_toward(node: &Arc<Engine>, object: Arc<dyn Object>) {
+    let Some(producer) = object.producer() else { return };
     if producer.head().state() == TaskState::Queued {
         // The usual case needs no allocation.
         producer.help(node);
@@ -131,6 +131,28 @@ fn help_toward(node: &Arc<Engine>, object: &Arc<dyn Object>) {
     }
 }
 
+/// As [`wait_here`], with fewer changes of reference counts if this thread runs the task. `object` creates a reference.
+///
+/// # Errors
+/// As [`wait_here`].
+#[inline]
+pub fn help_or_wait(
+    object: impl Fn() -> Arc<dyn Object>,
+    is_ready: impl Fn() -> bool,
+    deadline: Option<Instant>,
+) -> Result<(), TaskError> {
+    let waited = context::with_thread(|thread| {
+        if deadline.is_none() {
+            help_toward(&thread.node, object());
+        }
+        if is_ready() {
+            return Ok(());
+        }
+        block_on_object(&thread.node, &object(), deadline)
+    });
+    waited.unwrap_or_else(|_| wait_here(&object(), deadline))
+}
+
 /// As [`wait_ready`], on a thread that may have no runtime.
 ///
 /// # Errors
@@ -153,11 +175,16 @@ pub fn wait_ready(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option
         return Ok(());
     }
     if deadline.is_none() {
-        help_toward(node, object);
+        help_toward(node, object.clone());
         if object.is_ready() {
             return Ok(());
         }
     }
+    block_on_object(node, object, deadline)
+}
+
+/// Sleeps until `object` is ready.
+fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
     let began = Instant::now();
     let signal = Latch::after(1);
     let Some(key) = object.register(Waiter::Latch(signal.clone())) else { return Ok(()) };

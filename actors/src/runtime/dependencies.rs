@@ -41,14 +41,15 @@ impl Dependent for Edge {
 #[must_use]
 pub fn arm(node: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
     let head = task.head();
-    if head.dependencies.is_some() {
-        let edge: Arc<dyn Dependent> = Arc::new(Edge { task: task.clone(), node: node.clone() });
-        task.each_dependency(&mut |object| {
-            head.add_missing();
-            if object.register(Waiter::Dependent(edge.clone())).is_none() {
-                let _ = head.one_ready();
-            }
-        });
+    if head.dependencies.is_none() {
+        return true;
     }
+    let edge: Arc<dyn Dependent> = Arc::new(Edge { task: task.clone(), node: node.clone() });
+    task.each_dependency(&mut |object| {
+        head.add_missing();
+        if object.register(Waiter::Dependent(edge.clone())).is_none() {
+            let _ = head.one_ready();
+        }
+    });
     head.one_ready()
 }

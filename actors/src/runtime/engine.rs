@@ -6,7 +6,7 @@
 
 use std::sync::{
     atomic::{AtomicU32, Ordering},
-    Arc,
+    Arc, Weak,
 };
 
 use actinic_gcs::{ActorId, JobId, NodeId, ResourceSet};
@@ -183,14 +183,14 @@ impl Engine {
     }
 
     /// Submits a task after its edges are set. It is queued once its arguments are ready.
-    pub fn submit(self: &Arc<Self>, task: &Arc<dyn Task>, thread: &context::ThreadState) {
-        self.register(task, thread);
+    pub fn submit(self: &Arc<Self>, task: Arc<dyn Task>, thread: &context::ThreadState) {
+        self.register(&task, thread);
         if self.is_down() {
             // `shut_down` fails all tasks in the registry, but may have read it before this task was entered.
             return task.fail(shutdown::not_run());
         }
-        if crate::runtime::dependencies::arm(self, task) {
-            self.ready(task.clone(), Some(thread));
+        if crate::runtime::dependencies::arm(self, &task) {
+            self.ready(task, Some(thread));
         }
     }
 
@@ -210,10 +210,16 @@ impl Engine {
 
     /// Enters a task into the registry, and into the record of the run if it is enabled.
     pub fn register(&self, task: &Arc<dyn Task>, thread: &context::ThreadState) {
-        task_registry::enter(self.tag, task);
-        context::add_child(task.head());
+        self.register_weak(task.head(), Arc::downgrade(task), thread);
+    }
+
+    /// As [`Engine::register`], for a caller with a typed reference. It needs no second strong one.
+    #[inline]
+    pub fn register_weak(&self, head: &TaskHead, task: Weak<dyn Task>, thread: &context::ThreadState) {
+        task_registry::enter(self.tag, head.live(), task);
+        context::add_child(head);
         thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
-        self.statistics.record(task.head());
+        self.statistics.record(head);
     }
 
     /// The arguments of a task are ready: queues it, or requests its resources.

@@ -532,7 +532,7 @@ pub trait Task: Send + Sync {
     /// Passes a received call to its actor.
     fn pass_to_actor(self: Arc<Self>) {}
 
-    /// Drops the arguments of a task that has ended.
+    /// Drops the arguments of a task that needs them no longer.
     fn release_args(&self) {}
 
     /// Passes each object reference among the arguments to `visit`, if the task has not started.

@@ -131,13 +131,13 @@ fn unpack(place: u64) -> (usize, usize) {
     ((place >> 48) as usize, (place & ((1 << 48) - 1)) as usize)
 }
 
-/// Registers `task`, which belongs to the engine with the number `node`.
-pub fn enter(node: u32, task: &Arc<dyn Task>) {
+/// Registers `task`, which belongs to the engine with the number `node`. `live` is its key.
+pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
     let made = MADE.get();
     MADE.set(made.wrapping_add(1));
     let shard = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
-    let key = LIVE[shard].lock().insert(Entry { node, task: Arc::downgrade(task) });
-    task.head().live().0.store(((shard as u64) << 48) | key as u64, Ordering::Relaxed);
+    let key = LIVE[shard].lock().insert(Entry { node, task });
+    live.0.store(((shard as u64) << 48) | key as u64, Ordering::Relaxed);
 }
 
 /// All living tasks of the engine with the number `node`.

@@ -36,7 +36,7 @@ impl Recomputation {
         let again: Arc<dyn Task> = Arc::new(Self { head, core: Arc::downgrade(core), recipe, inputs, first_attempt });
         if let Some(engine) = core.engine() {
             // A shutdown fails the tasks in the registry.
-            task_registry::enter(engine.tag, &again);
+            task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
         core.submit(again);
     }

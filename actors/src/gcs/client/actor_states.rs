@@ -48,8 +48,9 @@ struct Entry {
     incarnation: u32,
     /// The state and incarnation in the tables.
     written: (ActorState, u32),
-    death: Option<ActorDeath>,
-    checkpoint: Option<Bytes>,
+    // Boxed, since few entries have them.
+    death: Option<Box<ActorDeath>>,
+    checkpoint: Option<Box<Bytes>>,
     calls: u64,
     has_history: bool,
     due: bool,
@@ -121,14 +122,16 @@ impl PendingActorStates {
             ActorTransition::Dead(_) => ActorState::Dead,
         };
         match happening {
-            ActorTransition::Checkpoint(calls, state) => (entry.calls, entry.checkpoint) = (calls, Some(state)),
+            ActorTransition::Checkpoint(calls, state) => {
+                (entry.calls, entry.checkpoint) = (calls, Some(Box::new(state)))
+            }
             ActorTransition::Pending if entry.state != ActorState::DependenciesUnready => return,
             ActorTransition::Restarting if !entry.max_restarts.allows(entry.incarnation) => {
                 tracing::warn!(?actor, restarts = entry.incarnation, "a restart beyond `max_restarts` is not recorded");
                 return;
             }
             ActorTransition::Restarting => entry.incarnation += 1,
-            ActorTransition::Dead(cause) => (entry.death, entry.checkpoint) = (Some(cause), None),
+            ActorTransition::Dead(cause) => (entry.death, entry.checkpoint) = (Some(Box::new(cause)), None),
             ActorTransition::Pending | ActorTransition::Alive => {}
         }
         entry.state = to;
@@ -214,11 +217,11 @@ impl PendingActorStates {
         if entry.state == ActorState::Alive && written != ActorState::Alive {
             step(incarnation, ActorStep::Alive(ActorLocation { node, worker: WorkerId(0) }));
         }
-        if let (ActorState::Dead, Some(cause)) = (entry.state, entry.death.take()) {
+        if let (ActorState::Dead, Some(cause)) = (entry.state, entry.death.take().map(|cause| *cause)) {
             step(incarnation, ActorStep::Dead(cause));
         }
         entry.written = (entry.state, incarnation);
-        if let Some(state) = entry.checkpoint.take() {
+        if let Some(state) = entry.checkpoint.take().map(|state| *state) {
             // Calls are not logged within a node, so the checkpoint precedes an empty log.
             let state = CheckpointState::Inline(state);
             out.push(HistoryWrite::Checkpoint { actor, incarnation, through: 0, state }.into());

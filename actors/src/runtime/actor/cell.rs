@@ -10,9 +10,12 @@ mod life;
 mod running;
 mod turn;
 
-use std::sync::{
-    atomic::{AtomicBool, Ordering},
-    Arc, OnceLock,
+use std::{
+    cell::Cell,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock, Weak,
+    },
 };
 
 use actinic_gcs::{ActorId, TaskId};
@@ -152,7 +155,7 @@ pub trait AnyActor: Send + Sync {
 /// How the methods of an actor use its state, and in which order they run.
 struct MethodRules {
     /// The names of the concurrency groups.
-    groups: Vec<String>,
+    groups: Box<[String]>,
     /// Whether synchronous `&self` methods run one at a time.
     one_reader: bool,
     /// Whether those without a group run one at a time, beside other calls.
@@ -229,15 +232,16 @@ struct Inner<A> {
     core: MailboxCore<Arc<dyn Call<A>>>,
     died_of: Option<String>,
     /// How often the constructor has failed since the last success, and the last reason.
-    constructor_failures: Option<(u32, String)>,
+    constructor_failures: Option<Box<(u32, String)>>,
     /// Called when the state of the dead actor is dropped.
     on_gone: Option<OnGone>,
 }
 
 impl<A> Inner<A> {
     fn on_constructed(&mut self, failure: Option<&str>) {
-        let before = self.constructor_failures.take().map_or(0, |(times, _)| times);
-        let kept = |reason: &str| (before.saturating_add(1), reason.chars().take(FAILURE_CHARS_MAX).collect());
+        let before = self.constructor_failures.take().map_or(0, |failures| failures.0);
+        let kept =
+            |reason: &str| Box::new((before.saturating_add(1), reason.chars().take(FAILURE_CHARS_MAX).collect()));
         self.constructor_failures = failure.map(kept);
     }
 }
@@ -247,7 +251,7 @@ pub struct ActorCell<A> {
     id: ActorId,
     label: String,
     head: TaskHead,
-    options: ActorOptions,
+    options: Arc<ActorOptions>,
     rules: MethodRules,
     node: Arc<Engine>,
     inner: Mutex<Inner<A>>,
@@ -256,9 +260,10 @@ pub struct ActorCell<A> {
     signals: TurnSignals,
     state: StateLock<A>,
     constructor: Constructor<A>,
-    checkpoints: Checkpoints<A>,
+    /// `None` if the state is not saved.
+    checkpoints: Option<Box<Checkpoints<A>>>,
     timers: Arc<Timers>,
-    myself: OnceLock<std::sync::Weak<Self>>,
+    myself: OnceLock<Weak<Self>>,
 }
 
 /// The parts of a new actor.
@@ -276,6 +281,17 @@ pub struct ActorParts<A> {
     pub checkpoints: Option<CheckpointFns<A>>,
     /// Whether the class has `async` methods on `&self`.
     pub has_async_readers: bool,
+}
+
+/// The options of a new actor. They are large, so consecutive actors of a thread share equal ones.
+fn shared(options: ActorOptions) -> Arc<ActorOptions> {
+    thread_local! {
+        static LATEST: Cell<Weak<ActorOptions>> = const { Cell::new(Weak::new()) };
+    }
+    let latest = LATEST.try_with(Cell::take).ok().and_then(|latest| latest.upgrade());
+    let options = latest.filter(|latest| **latest == options).unwrap_or_else(|| Arc::new(options));
+    let _ = LATEST.try_with(|latest| latest.set(Arc::downgrade(&options)));
+    options
 }
 
 impl<A: Send + Sync + 'static> ActorCell<A> {
@@ -305,10 +321,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 has_begun: AtomicBool::new(false),
                 timers: Mutex::default(),
             },
-            checkpoints: Checkpoints::new(checkpoints),
+            checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions))),
             timers: Arc::default(),
             myself: OnceLock::new(),
-            options,
+            options: shared(options),
         });
         let _ = cell.myself.set(Arc::downgrade(&cell));
         cell
@@ -328,7 +344,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Sets a saved state that replaces the first call of the constructor.
     pub fn begin_with(&self, saved: Vec<u8>) {
-        self.checkpoints.begin_with(saved);
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.begin_with(saved);
+        }
     }
 
     /// Adds a call to the mailbox. `ready` tells whether all its arguments are.

@@ -223,7 +223,8 @@ impl<C> MailboxCore<C> {
                 limit: (*limit).max(1),
                 running: 0,
                 runs_serial: false,
-                queue: VecDeque::new(),
+                // Many actors never have more than one waiting call.
+                queue: VecDeque::with_capacity(1),
             })
             .collect();
         Self {
@@ -436,6 +437,7 @@ impl<C> MailboxCore<C> {
         }
     }
 
+    #[inline]
     fn startable(&self) -> Option<usize> {
         if self.exclusive || self.holders.killed {
             return None;
@@ -446,8 +448,13 @@ impl<C> MailboxCore<C> {
             (!group.runs_serial || call.access != Access::Serial).then_some((call.sequence, call.access))
         };
         // The oldest call is next, so that none waits for ever. An exclusive call lets the shared ones that run end.
-        let fronts = self.groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
-        let ((_, access), group) = fronts.min_by_key(|((sequence, _), _)| *sequence)?;
+        let ((_, access), group) = match &self.groups[..] {
+            [only] => (first(only)?, 0),
+            groups => {
+                let fronts = groups.iter().enumerate().filter_map(|(at, group)| Some((first(group)?, at)));
+                fronts.min_by_key(|((sequence, _), _)| *sequence)?
+            }
+        };
         (self.shared == 0 || !access.is_exclusive()).then_some(group)
     }
 

@@ -8,20 +8,15 @@ use super::CheckpointFns;
 use crate::panics;
 
 pub(super) struct Checkpoints<A> {
-    /// `None` if the state is not saved.
-    functions: Option<CheckpointFns<A>>,
+    functions: CheckpointFns<A>,
     /// The latest checkpoint, with the number of calls that had ended.
     saved: Mutex<(u64, Option<Vec<u8>>)>,
     calls_done: AtomicU64,
 }
 
 impl<A> Checkpoints<A> {
-    pub(super) fn new(functions: Option<CheckpointFns<A>>) -> Self {
+    pub(super) fn new(functions: CheckpointFns<A>) -> Self {
         Self { functions, saved: Mutex::default(), calls_done: AtomicU64::new(0) }
-    }
-
-    pub(super) fn are_enabled(&self) -> bool {
-        self.functions.is_some()
     }
 
     /// Sets the first state, which replaces the constructor.
@@ -56,27 +51,24 @@ impl<A> Checkpoints<A> {
 
     /// Whether the next life begins with a saved state.
     pub(super) fn has_saved(&self) -> bool {
-        self.functions.is_some() && self.saved.lock().1.is_some()
+        self.saved.lock().1.is_some()
     }
 
     /// Loads the saved state, if there is one. Runs user code.
     pub(super) fn load(&self) -> Option<Result<A, String>> {
-        let functions = self.functions.as_ref()?;
         let saved = self.saved.lock().1.clone()?;
-        Some((functions.load)(&saved))
+        Some((self.functions.load)(&saved))
     }
 
-    /// A call has ended. Returns the number of calls so far, and whether a checkpoint is due. `None` if there are no checkpoints.
-    pub(super) fn on_call(&self) -> Option<(u64, bool)> {
-        let functions = self.functions.as_ref()?;
+    /// A call has ended. Returns the number of calls so far, and whether a checkpoint is due.
+    pub(super) fn on_call(&self) -> (u64, bool) {
         let done = self.calls_done.fetch_add(1, Ordering::Relaxed) + 1;
-        Some((done, functions.every > 0 && done.is_multiple_of(functions.every)))
+        (done, self.functions.every > 0 && done.is_multiple_of(self.functions.every))
     }
 
     /// Encodes the state. Runs user code.
     pub(super) fn save(&self, state: &A) -> Result<Vec<u8>, String> {
-        let functions = self.functions.as_ref().ok_or("its state is not saved")?;
-        panics::catch(|| (functions.save)(state)).unwrap_or_else(|panic| Err(panic.message))
+        panics::catch(|| (self.functions.save)(state)).unwrap_or_else(|panic| Err(panic.message))
     }
 }
 
@@ -86,7 +78,7 @@ mod tests {
 
     #[test]
     fn an_earlier_checkpoint_does_not_replace_a_later_one() {
-        let checkpoints = Checkpoints::<u8>::new(None);
+        let checkpoints = Checkpoints::new(CheckpointFns { every: 1, save: |_| Ok(Vec::new()), load: |_| Ok(0_u8) });
         let mut recorded = Vec::new();
         checkpoints.begin_with(vec![0]);
         for done in [2, 1, 3] {

@@ -50,7 +50,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.head.mark_queued();
         let _ = self.head.claim();
         self.node.wait_for_predecessor(&self.options);
-        let has_checkpoint = self.checkpoints.has_saved();
+        let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
         let failure = self.build().err();
         self.head.finish();
         let counts = {
@@ -85,7 +85,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // Calls wait for the constructor, which may wait for them.
         self.running.set_only(self.head.id);
         let built = self.framed(task, || {
-            panics::catch(|| match self.checkpoints.load() {
+            panics::catch(|| match self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.load()) {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: std::any::type_name::<A>().to_owned(), message }.into()
                 }),
@@ -127,7 +127,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             inner.on_gone.take()
         };
         self.node.task_done(&self.head);
-        self.checkpoints.clear();
+        self.checkpoints.iter().for_each(|checkpoints| checkpoints.clear());
         // This may be the supervisor's thread, and the `Drop` of an argument is user code.
         if let Some(constructor) = self.constructor.take().map(Contained::new) {
             self.node.call_back("the drop of a constructor", move |_| drop(constructor));
@@ -346,7 +346,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn constructor_failure(&self) -> Option<String> {
         let inner = self.inner.lock();
-        inner.constructor_failures.as_ref().map(|(times, reason)| format!("{reason} (failure {times} in a row)"))
+        inner.constructor_failures.as_deref().map(|(times, reason)| format!("{reason} (failure {times} in a row)"))
     }
 
     fn rebuild(self: Arc<Self>) {

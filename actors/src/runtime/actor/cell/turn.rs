@@ -204,7 +204,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             return Ran::Done;
         };
         let ran = self.framed(call.clone(), || call.clone().run(state));
-        if matches!(ran, Ran::Done) && self.checkpoints.are_enabled() {
+        if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(call.head().id, Some(state));
         }
         ran
@@ -328,7 +328,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// A call has ended. Saves the state if that is due; there is none if another call changes it.
     pub(super) fn count_and_checkpoint(&self, call: TaskId, state: Option<&A>) {
-        let Some((done, is_due)) = self.checkpoints.on_call() else { return };
+        let Some(checkpoints) = &self.checkpoints else { return };
+        let (done, is_due) = checkpoints.on_call();
         let state = state.filter(|_| is_due);
         let cluster = self.node.managing_worker(self.id);
         if let Some(cluster) = cluster {
@@ -342,7 +343,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 Ok(())
             }
         };
-        let saved = self.checkpoints.save(state).and_then(|bytes| self.checkpoints.set(done, bytes, record));
+        let saved = checkpoints.save(state).and_then(|bytes| checkpoints.set(done, bytes, record));
         if let Err(error) = saved {
             self.no_checkpoint(&error);
             if let Some(cluster) = cluster {
