@@ -13,6 +13,7 @@ pub use actinic_actors::{
         address::{own_address, Misadvertised},
         credentials::NodeTls,
         error::NodeError,
+        restart::{has_saved_node, MAJORITY_WAIT_MAX},
         settings::{check_name, check_resource, check_text, NodeSettings},
     },
     protocol::{

@@ -12,6 +12,7 @@
 //! | `members` | the node's lease in the control store, and the list of nodes |
 //! | `takeover` | continues detached actors after the loss of their managing node |
 //! | `gcs_membership` | the node's replica of the control store |
+//! | [`restart`] | the folder from which a node starts again |
 //!
 //! The first five are Actix actors with a deterministic core each. All share a [`NodeShared`].
 //!
@@ -45,6 +46,7 @@ mod memory_monitor;
 pub mod object_manager;
 pub mod placement_groups;
 mod process_table;
+pub mod restart;
 pub mod router;
 mod sessions;
 pub mod settings;
@@ -59,10 +61,22 @@ use tokio::signal::unix::{signal, SignalKind};
 
 pub use self::object_manager::{ObjectEvent, ObjectManager};
 use self::{
-    actor_addresses::ActorAddresses, actor_manager::ActorManagerEvent, cluster_view::ClusterState, dispatch::Callers,
-    executables::ExecutableStore, gcs_membership::LocalReplicas, global_scheduler::GlobalSchedulerEvent,
-    input_monitor::InputMonitor, lifecycle::Lifecycle, local_scheduler::LocalSchedulerEvent,
-    object_manager::store_config, process_table::ProcessTable, router::Router, sessions::NodeSessions,
+    actor_addresses::ActorAddresses,
+    actor_manager::ActorManagerEvent,
+    cluster_view::ClusterState,
+    credentials::Trusted,
+    dispatch::Callers,
+    executables::ExecutableStore,
+    gcs_membership::LocalReplicas,
+    global_scheduler::GlobalSchedulerEvent,
+    input_monitor::InputMonitor,
+    lifecycle::Lifecycle,
+    local_scheduler::LocalSchedulerEvent,
+    object_manager::store_config,
+    process_table::ProcessTable,
+    restart::{NodeFolder, SavedNode, MAJORITY_WAIT_MAX},
+    router::Router,
+    sessions::NodeSessions,
     worker_pool::WorkerPoolEvent,
 };
 pub use self::{
@@ -76,7 +90,7 @@ pub use self::{
 };
 use crate::{
     gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
-    net::{tls::TlsFiles, Membership, NetLimits},
+    net::{tls::TlsFiles, Membership, NetError, NetLimits},
     protocol::{
         placement_groups::PlacementGroupMessage,
         run_dir::{NodeCard, NodeRunDir},
@@ -253,42 +267,88 @@ pub fn run_in_session(
     ended
 }
 
-/// Checks the settings before anything of the node exists.
+/// Checks the settings against the machine.
 fn check(settings: &NodeSettings) -> Result<(), NodeError> {
-    settings.check().map_err(NodeError::Refused)?;
     address::check(settings)?;
-    detect::check_resources(settings)?;
-    settings.check_gcs_folder()
+    Ok(detect::check_resources(settings)?)
 }
 
-/// Everything that must exist before the first actor. Errors here are errors of the start.
-fn assemble(settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
-    check(&settings)?;
-    let id = fresh_id();
+/// A node that has reached the control store of its cluster.
+struct Connected {
+    id: NodeId,
+    address: String,
+    folder: NodeRunDir,
+    trusted: Trusted,
+    server: Arc<GcsServer>,
+    gcs: RemoteGcs,
+    replicas: LocalReplicas,
+}
+
+/// Founds, joins or continues a cluster. For a restart, this changes the settings to those of the predecessor.
+fn connect(settings: &mut NodeSettings, callers: &Callers) -> Result<Connected, NodeError> {
+    let (kept, predecessor) = settings.gcs_folder.as_deref().map(NodeFolder::open).transpose()?.unzip();
+    let predecessor = predecessor.flatten();
+    let restart = kept.as_ref().zip(predecessor.as_ref());
+    if let Some((kept, predecessor)) = restart {
+        predecessor.apply(settings).map_err(|why| kept.unusable(why))?;
+    }
+    check(settings)?;
+    let id = restart.map_or_else(fresh_id, |(kept, predecessor)| kept.successor_id(predecessor));
     let listen = settings.listen;
     let listener = TcpListener::bind(listen).map_err(|source| NodeError::Listen { address: listen, source })?;
     let bound = listener.local_addr()?;
-    let address = address::advertised(&settings, bound)?;
-    let is_head = settings.join.is_none();
-    let head = settings.join.clone().unwrap_or_else(|| address.clone());
+    let address = address::advertised(settings, bound)?;
     let folder = NodeRunDir::make(id)?;
-    let (membership, token, given) = match &settings.join {
-        None => credentials::found(&settings, id.0, (bound, &address), folder.path())?,
-        Some(nodes) => credentials::join(&settings, nodes)?,
+    let trusted = match (restart, &settings.join) {
+        (Some((kept, before)), _) if before.address != address => return Err(kept.unusable(before.moved())),
+        (Some((_, before)), _) => {
+            let own = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
+            (own.0, own.1, vec![before.contacts(settings)])
+        }
+        (None, None) => credentials::found(settings, id.0, (bound, &address), folder.path())?,
+        (None, Some(nodes)) => credentials::join(settings, nodes)?,
     };
-    address::check_reach(&settings, given.iter().flatten().map(String::as_str))?;
-    let cluster = membership.cluster;
+    let (membership, token, given) = &trusted;
+    address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
+    let (cluster, is_head) = (membership.cluster, settings.join.is_none());
+    let is_founder = is_head && restart.is_none();
     let gcs_folder = settings.gcs_folder.clone().unwrap_or_else(|| folder.path().join("gcs"));
-    let first = is_head.then(|| gcs_membership::first(&settings, cluster, id, &address, folder.path().join("gcs")));
-    let shards = first.into_iter().collect();
-    let limits = NetLimits::default();
-    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits };
-    let callers = Callers::default();
+    let shards = gcs_membership::at_start(&gcs_folder, cluster, id, is_founder.then_some(&address));
+    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: NetLimits::default() };
     let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
-    let gcs = RemoteGcs::connect(&membership, given.clone())?;
-    if is_head {
+    let gcs = match restart {
+        Some(_) => reconnect(membership, given.clone())?,
+        None => RemoteGcs::connect(membership, given.clone())?,
+    };
+    if is_founder {
         members::found(&gcs, settings.gcs_replicas)?;
     }
+    if let Some(kept) = &kept {
+        let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
+        let replicas = given.concat();
+        kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
+    }
+    let replicas = LocalReplicas::new(&server, gcs_folder, kept, predecessor.map(|before| NodeId(before.node)));
+    Ok(Connected { id, address, folder, trusted, server, gcs, replicas })
+}
+
+/// Connects a restarted node to the control store, which needs the return of other nodes, too.
+fn reconnect(membership: &Membership, shards: Vec<Vec<String>>) -> Result<RemoteGcs, NodeError> {
+    tracing::info!(replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
+    RemoteGcs::connect_within(membership, shards, MAJORITY_WAIT_MAX).map_err(|error| match error {
+        NetError::NoLeader { .. } => NodeError::NoMajority { source: error },
+        error => error.into(),
+    })
+}
+
+/// Everything that must exist before the first actor. Errors here are errors of the start.
+fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
+    settings.check().map_err(NodeError::Refused)?;
+    let callers = Callers::default();
+    let Connected { id, address, folder, trusted, server, gcs, replicas } = connect(&mut settings, &callers)?;
+    let (membership, token, given) = trusted;
+    let (cluster, is_head) = (membership.cluster, settings.join.is_none());
+    let head = settings.join.clone().unwrap_or_else(|| address.clone());
     let spec = detect::spec(&settings, id, &address);
     let card = NodeCard {
         node: spec.id.to_string(),
@@ -301,7 +361,10 @@ fn assemble(settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, 
         nodes: Vec::new(),
         attached: settings.attached,
     };
-    let exes = ExecutableStore::open(&folder.path().join("exe"))?;
+    let exes = match replicas.kept() {
+        Some(kept) => ExecutableStore::open_durable(&kept.path().join("exe"))?,
+        None => ExecutableStore::open(&folder.path().join("exe"))?,
+    };
     // Other machines reach an advertised address that is not the node's own only at the node's port, not at its workers.
     let host = card.address.rsplit_once(':').filter(|_| settings.advertise.is_none());
     let host = host.map(|(host, _)| address::bare(host).to_owned());
@@ -310,7 +373,7 @@ fn assemble(settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, 
         processes: ProcessTable::new(spec.id, settings.apart, host),
         cluster: ClusterState::new(given),
         sessions: NodeSessions::default(),
-        replicas: LocalReplicas::new(&server, gcs_folder),
+        replicas,
         lifecycle: Lifecycle::begin(),
         router: Router::new(spec.id),
         spec,

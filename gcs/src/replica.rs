@@ -93,8 +93,8 @@ use crate::{
     Millis,
 };
 
-/// An id is never zero and never used again: a removed replica returns under a new one. Only a learner that has never answered may
-/// return under its id, since no vote and no acknowledged entry depends on it.
+/// An id is never zero, and belongs to one store: a replica without its store returns under a new one. The exception is a learner
+/// that has never answered, since no vote and no acknowledged entry depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReplicaId(pub u64);
@@ -139,6 +139,9 @@ pub struct ReplicaConfig {
     pub waiting_max: usize,
     /// The maximum size of the rows in one chunk of a snapshot.
     pub chunk_bytes_max: usize,
+    /// Whether the replica keeps running after its removal, so that the group can add it again. With its log and votes, this is
+    /// as safe as the end of a partition. Otherwise the core reports [`ReplicaEffect::Removed`].
+    pub may_return: bool,
     /// A deliberate mistake, for tests that check whether the simulation finds it.
     #[cfg(any(test, feature = "suite"))]
     pub fault: Option<Fault>,
@@ -159,6 +162,7 @@ impl ReplicaConfig {
             write_bytes_max: 16 << 20,
             waiting_max: 65_536,
             chunk_bytes_max: 1 << 20,
+            may_return: false,
             #[cfg(any(test, feature = "suite"))]
             fault: None,
         }

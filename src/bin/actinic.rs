@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, io::Write as _, net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use actinic::cluster::{
-    ask, check_name, check_resource, check_text, find, node_of, run_folder, run_node, spawn_node, Caller, Found,
-    NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT,
+    ask, check_name, check_resource, check_text, find, has_saved_node, node_of, run_folder, run_node, spawn_node,
+    Caller, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
 };
 use actinic_actors::{
     error::sentence,
@@ -63,7 +63,8 @@ struct Which {
 }
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("cluster").required(true).args(["head", "join"])))]
+#[command(group(ArgGroup::new("cluster").args(["head", "join"])))]
+#[command(group(ArgGroup::new("origin").required(true).multiple(true).args(["head", "join", "gcs_folder"])))]
 struct Start {
     /// Creates a new cluster with this node as its head.
     #[arg(long)]
@@ -98,7 +99,7 @@ struct Start {
     #[arg(long, visible_alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     label: Vec<(String, String)>,
     /// The folder for this node's replicas of the control store. By default they are in the run directory, and are removed with
-    /// the node.
+    /// the node. If a node has run with this folder, the new one returns to its cluster, and needs neither `--head` nor `--join`.
     #[arg(long, value_name = "FOLDER")]
     gcs_folder: Option<PathBuf>,
     /// The number of nodes with a replica of the control store, once there are that many nodes. Three replicas survive the loss of
@@ -191,6 +192,13 @@ fn main() -> ExitCode {
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 fn begin(start: Start) -> Outcome {
+    let is_restart = start.gcs_folder.as_deref().is_some_and(has_saved_node);
+    if is_restart {
+        let seconds = MAJORITY_WAIT_MAX.as_secs();
+        eprintln!("restarting from the folder; this waits up to {seconds} s until most nodes with a replica run again");
+    } else if !start.head && start.join.is_none() {
+        return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
+    }
     let mut resources: BTreeMap<String, f64> = start.resource.into_iter().collect();
     let given = [("CPU", start.num_cpus), ("GPU", start.num_gpus)];
     resources.extend(given.into_iter().filter_map(|(name, units)| Some((name.to_owned(), units?))));

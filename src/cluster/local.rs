@@ -9,19 +9,25 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use actinic_actors::{
     node::{
         self,
         log_file::path_of,
+        restart::has_saved_node,
         settings::IDLE_WORKER_TIMEOUT,
         worker_pool::{Role, ROLE},
         NodeError, NodeSettings, NodeTls,
     },
     protocol::run_dir::NodeCard,
 };
+
+use super::{ask, node_of, Caller};
+
+/// After this time, a new cluster is returned although it lacks replicas. Its nodes log the reason.
+const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The default memory threshold, as in Ray.
 pub const MEMORY_THRESHOLD: f64 = 0.95;
@@ -48,6 +54,7 @@ pub struct LocalNode {
     /// The log file. `None` if the log goes to standard error.
     pub log: Option<PathBuf>,
     child: Child,
+    settings: Box<NodeSettings>,
 }
 
 impl LocalNode {
@@ -60,6 +67,18 @@ impl LocalNode {
         self.child.wait().map(drop)
     }
 
+    /// Ends the node normally, and waits for that. It is killed after six seconds.
+    pub fn stop(&mut self) {
+        drop(self.child.stdin.take());
+        for _ in 0..600 {
+            if !matches!(self.child.try_wait(), Ok(None)) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let _ = self.kill();
+    }
+
     /// The process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
@@ -69,19 +88,13 @@ impl LocalNode {
 
 impl Drop for LocalNode {
     fn drop(&mut self) {
-        // Closes the node's input, so that it ends normally. It is killed if that takes too long.
-        drop(self.child.stdin.take());
-        for _ in 0..600 {
-            if !matches!(self.child.try_wait(), Ok(None)) {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(10));
-        }
-        let _ = self.kill();
+        self.stop();
     }
 }
 
 /// A cluster of processes on this machine. They end when it is dropped.
+///
+/// With the feature `cli`, the nodes print warnings to standard error. `ACTINIC_LOG=info` or `debug` shows more.
 ///
 /// ```no_run
 /// use actinic::{cluster::Cluster, prelude::*};
@@ -112,6 +125,7 @@ pub struct Cluster {
 #[derive(Clone, Debug)]
 pub struct ClusterBuilder {
     gcs_replicas: u32,
+    gcs_folder: Option<PathBuf>,
     memory_threshold: f64,
     idle_worker_timeout: Duration,
     tls: NodeTls,
@@ -122,6 +136,16 @@ impl ClusterBuilder {
     #[must_use]
     pub fn gcs_replicas(mut self, replicas: u32) -> Self {
         self.gcs_replicas = replicas;
+        self
+    }
+
+    /// Keeps the control store in this folder, with a subfolder for each node. This needs the feature `rocksdb`.
+    ///
+    /// If a cluster has run with the folder, [`start`](Self::start) continues it, with its key-values, jobs and detached actors.
+    /// Give it as many nodes as that cluster has had.
+    #[must_use]
+    pub fn gcs_folder(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.gcs_folder = Some(folder.into());
         self
     }
 
@@ -147,16 +171,26 @@ impl ClusterBuilder {
     }
 
     /// Starts the head and further nodes, each with the given resources. Resources that are not given are detected. There is always
-    /// a head.
+    /// a head. With three replicas or more, this waits until they vote, so that the loss of a node is survived.
     ///
     /// # Errors
     /// [`ClusterError`].
     pub fn start(self, nodes: &[&[(&str, f64)]]) -> Result<Cluster, ClusterError> {
         let mut cluster = Cluster { nodes: Vec::new(), settings: self };
         let head: &[&[(&str, f64)]] = &[&[]];
-        for resources in if nodes.is_empty() { head } else { nodes } {
+        let nodes = if nodes.is_empty() { head } else { nodes };
+        let settings = nodes.iter().enumerate().map(|(at, resources)| cluster.settings_of(at, resources));
+        let saved = settings.take_while(|settings| settings.gcs_folder.as_deref().is_some_and(has_saved_node));
+        // All at once, since each waits for a majority.
+        let restarted: Vec<_> = std::thread::scope(|scope| {
+            let starts: Vec<_> = saved.map(|settings| scope.spawn(|| spawn_node(settings, None))).collect();
+            starts.into_iter().filter_map(|start| start.join().ok()).collect()
+        });
+        cluster.nodes = restarted.into_iter().collect::<Result<_, _>>()?;
+        for resources in &nodes[cluster.nodes.len()..] {
             cluster.add_node(resources)?;
         }
+        cluster.wait_for_replicas();
         Ok(cluster)
     }
 }
@@ -167,6 +201,7 @@ impl Cluster {
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
             gcs_replicas: 1,
+            gcs_folder: None,
             memory_threshold: MEMORY_THRESHOLD,
             idle_worker_timeout: IDLE_WORKER_TIMEOUT,
             tls: NodeTls::default(),
@@ -205,10 +240,43 @@ impl Cluster {
         self.add(resources, true)
     }
 
+    /// Stops a node if it runs, and starts it again from its [folder](ClusterBuilder::gcs_folder). This waits until most nodes with
+    /// a replica run.
+    ///
+    /// # Errors
+    /// [`ClusterError`], also if there is no such node, or the cluster has no folder.
+    pub fn restart_node(&mut self, index: usize) -> Result<&mut LocalNode, ClusterError> {
+        let Some(node) = self.nodes.get_mut(index).filter(|node| node.settings.gcs_folder.is_some()) else {
+            return Err(ClusterError::Node(format!("there is no node {index} with a folder; see `gcs_folder`")));
+        };
+        node.stop();
+        *node = spawn_node((*node.settings).clone(), None)?;
+        Ok(node)
+    }
+
     fn add(&mut self, resources: &[(&str, f64)], apart: bool) -> Result<&mut LocalNode, ClusterError> {
+        let last = self.nodes.len();
+        self.nodes.push(spawn_node(NodeSettings { apart, ..self.settings_of(last, resources) }, None)?);
+        Ok(&mut self.nodes[last])
+    }
+
+    fn wait_for_replicas(&self) {
+        let most = self.nodes.len().min(self.settings.gcs_replicas as usize);
+        let wanted = most - usize::from(most.is_multiple_of(2) && most > 0);
+        let has_voters = || {
+            let status = node_of(self.address()).and_then(|found| ask(&found, Caller::Status));
+            status.is_ok_and(|status| status.gcs.shards.iter().any(|voters| voters.len() >= wanted))
+        };
+        let until = Instant::now() + REPLICAS_WAIT_MAX;
+        while wanted > 1 && !has_voters() && Instant::now() < until {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn settings_of(&self, index: usize, resources: &[(&str, f64)]) -> NodeSettings {
         let head = self.nodes.first().map(|head| head.card.clone());
         let addresses: Vec<&str> = self.nodes.iter().map(|node| node.card.address.as_str()).collect();
-        let settings = NodeSettings {
+        NodeSettings {
             join: head.as_ref().map(|_| addresses.join(",")),
             token: head.map(|head| head.token),
             tls: self.settings.tls.clone(),
@@ -216,17 +284,13 @@ impl Cluster {
             advertise: None,
             resources: resources.iter().map(|(name, units)| ((*name).to_owned(), *units)).collect(),
             labels: std::collections::BTreeMap::new(),
-            gcs_folder: None,
+            gcs_folder: self.settings.gcs_folder.as_ref().map(|folder| folder.join(format!("node-{index}"))),
             gcs_replicas: self.settings.gcs_replicas,
             memory_threshold: self.settings.memory_threshold,
             idle_worker_timeout: self.settings.idle_worker_timeout,
             attached: true,
-            apart,
-        };
-        let node = spawn_node(settings, None)?;
-        self.nodes.push(node);
-        let last = self.nodes.len() - 1;
-        Ok(&mut self.nodes[last])
+            apart: false,
+        }
     }
 
     /// The address for [`RuntimeBuilder::address`](crate::RuntimeBuilder::address).
@@ -275,12 +339,12 @@ pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result
 pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNode, ClusterError> {
     let attached = settings.attached;
     settings.check().map_err(ClusterError::Node)?;
-    let log = log.map(Path::to_owned);
+    let (log, settings) = (log.map(Path::to_owned), Box::new(settings));
     let name = match &settings.join {
         Some(join) => format!("actinic-node --join {join}"),
         None => "actinic-node --head".to_owned(),
     };
-    let role = Role::Node { settings: Box::new(settings), log: log.clone() };
+    let role = Role::Node { settings: settings.clone(), log: log.clone() };
     let role = serde_json::to_string(&role).map_err(io::Error::other)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.env(ROLE, role).env_remove("ACTINIC_ADDRESS").stdout(Stdio::piped());
@@ -293,7 +357,7 @@ pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNod
         BufReader::new(out).read_line(&mut line)?;
     }
     match serde_json::from_str::<NodeCard>(&line) {
-        Ok(card) => Ok(LocalNode { card, log, child }),
+        Ok(card) => Ok(LocalNode { card, log, child, settings }),
         Err(_) => {
             let said = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
             let why = said.get("error").and_then(|why| why.as_str()).map(str::to_owned);

@@ -6,7 +6,7 @@
 
 mod foreground;
 mod hosts;
-mod machine;
+pub(crate) mod machine;
 mod refusals;
 mod security;
 

@@ -134,6 +134,9 @@ impl NodeShared {
             let shards = self.gcs_addresses().into_iter().enumerate();
             shards.for_each(|(shard, addresses)| server.set_known(shard, addresses));
         }
+        if let Some(Err(error)) = self.replicas.kept().map(|kept| kept.save_replicas(self.gcs_addresses().concat())) {
+            tracing::warn!(%error, "cannot save the addresses of the replicas; a restart may need `--join`");
+        }
         if let Err(error) = self.folder.publish(|| self.card_now()) {
             tracing::warn!(%error, "cannot update the node descriptor in the run directory");
         }

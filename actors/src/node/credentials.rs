@@ -37,7 +37,7 @@ fn refused(error: impl Into<TokenError>) -> NodeError {
 /// shards.
 pub(super) type Trusted = (Membership, String, Vec<Vec<String>>);
 
-/// Credentials of a new cluster's head, which listens on `bound` and advertises `address`.
+/// Credentials of a new cluster's head or of a restarted node, which listens on `bound` and advertises `address`.
 pub(super) fn found(
     settings: &NodeSettings,
     cluster: u128,
@@ -92,7 +92,11 @@ pub(super) fn join(settings: &NodeSettings, nodes: &str) -> Result<Trusted, Node
     let (cluster, shards) = members::discover(nodes, &credentials)?;
     let mut membership = Membership { cluster, ..credentials };
     if membership.tls.is_on() && !membership.tls.can_answer() {
-        membership.tls = Tls::of_identity(identity_of(nodes, &membership)?).map_err(refused)?;
+        let identity = identity_of(nodes, &membership)?;
+        if let Some(folder) = &settings.gcs_folder {
+            identity.keep(&beside(folder))?;
+        }
+        membership.tls = Tls::of_identity(identity).map_err(refused)?;
     }
     Ok((membership, token.unwrap_or_default(), shards))
 }

@@ -201,7 +201,11 @@ impl FrameHandler for RemoteNodeHandler {
     fn closed(&mut self, reason: &str) {
         let node = self.spec.id;
         let reason = self.shared.sessions.on_ended(node).unwrap_or_else(|| reason.to_owned());
-        tracing::warn!(%node, reason, "the session with a node has ended");
+        if reason == sessions::LEFT {
+            tracing::info!(%node, reason, "the session with a node has ended");
+        } else {
+            tracing::warn!(%node, reason, "the session with a node has ended");
+        }
         self.shared.router.remove_node(node);
         self.shared.cluster.on_closed(node);
         self.shared.local(LocalSchedulerEvent::NodeDied(node));

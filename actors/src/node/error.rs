@@ -59,15 +59,22 @@ pub enum NodeError {
     /// The node's folder cannot be used.
     #[error("the node's folder cannot be used: {0}")]
     Folder(#[from] io::Error),
-    /// The folder for the replica of a joining node contains files, usually of an earlier node.
-    #[error(
-        "{} is not empty, and a node cannot continue with the replica of an earlier one; empty the folder, or pass another \
-         `--gcs-folder`",
-        folder.display()
-    )]
-    UsedGcsFolder {
+    /// The node cannot start with this `--gcs-folder`.
+    #[error("the `--gcs-folder` {} cannot be used: {why}", folder.display())]
+    GcsFolder {
         /// The folder.
         folder: PathBuf,
+        /// The reason, and what to do.
+        why: String,
+    },
+    /// A restarted node has found no leader of the control store.
+    #[error(
+        "the cluster cannot restart: {source}; start the other nodes with their folders at the same time, or name a running \
+         node in `--join`"
+    )]
+    NoMajority {
+        /// The last error of the search.
+        source: NetError,
     },
     /// The object store cannot be created.
     #[error(transparent)]

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fs::{self, File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -34,6 +34,8 @@ type FileState = (u64, u64, u64, i64, i64);
 /// The executables of a node.
 pub struct ExecutableStore {
     folder: PathBuf,
+    /// Whether the files must survive a crash of the machine.
+    is_durable: bool,
     known: Mutex<BTreeMap<FileState, ExecutableHash>>,
     /// Held while an executable is copied.
     adopting: Mutex<()>,
@@ -55,6 +57,12 @@ fn hash_of(hasher: Context) -> ExecutableHash {
     ExecutableHash(hasher.finish().as_ref().try_into().expect("invariant: a SHA-256 hash has 32 bytes"))
 }
 
+/// The hash in the name of a complete file.
+fn hash_named(name: &str) -> Option<ExecutableHash> {
+    let bytes: Option<Vec<u8>> = (0..32).map(|at| u8::from_str_radix(name.get(2 * at..2 * at + 2)?, 16).ok()).collect();
+    Some(ExecutableHash(bytes?.try_into().ok()?)).filter(|exe| exe.to_string() == name)
+}
+
 impl ExecutableStore {
     /// Opens a store in `folder`, which is created if necessary.
     ///
@@ -64,10 +72,35 @@ impl ExecutableStore {
         fs::create_dir_all(folder)?;
         Ok(Self {
             folder: folder.to_owned(),
+            is_durable: false,
             known: Mutex::default(),
             adopting: Mutex::default(),
             unused: Mutex::default(),
         })
+    }
+
+    /// Opens a store that outlives its node. The executables of earlier nodes count as unused; incomplete files are deleted.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn open_durable(folder: &Path) -> io::Result<Self> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let mut store = Self { is_durable: true, ..Self::open(folder)? };
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            match entry.file_name().to_str().and_then(hash_named) {
+                Some(exe) => store.unused.get_mut().push_back(exe),
+                None => fs::remove_file(entry.path())?,
+            }
+        }
+        Ok(store)
+    }
+
+    fn sync(&self, file: &File) -> io::Result<()> {
+        if self.is_durable {
+            file.sync_all()?;
+        }
+        Ok(())
     }
 
     /// The path of an executable, whether or not it exists.
@@ -144,6 +177,7 @@ impl ExecutableStore {
             copy.write_all(&part[..read]).map_err(|error| self.not_written(&error))?;
         }
         let exe = hash_of(hasher);
+        self.sync(&copy)?;
         drop(copy);
         let _ = self.take_up(exe);
         fs::rename(draft, self.path(exe))?;
@@ -199,6 +233,7 @@ impl ExecutableStore {
                 )));
             }
             arriving.file.flush()?;
+            self.sync(&arriving.file)?;
             let _ = self.take_up(arriving.exe);
             fs::rename(&arriving.path, self.path(arriving.exe))?;
             return Ok(true);

@@ -12,7 +12,7 @@ pub(crate) mod core;
 
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{mpsc, Arc, Weak},
     thread,
     time::{Duration, Instant},
@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::core::{replica_of, GcsMembershipCore, MembershipStep};
-use super::{NodeSettings, NodeShared};
+use super::{restart::NodeFolder, NodeShared};
 use crate::{
     error::sentence,
     gcs::{client::GcsError, GcsServer, RemoteGcs, ShardSpec, ShardStore},
@@ -80,12 +80,26 @@ impl GcsMembers {
     }
 }
 
-/// The first replica of a new cluster.
-pub(super) fn first(settings: &NodeSettings, cluster: u128, node: NodeId, address: &str, folder: PathBuf) -> ShardSpec {
+pub(super) fn shard_folder(folder: &Path, shard: usize) -> PathBuf {
+    folder.join(format!("shard-{shard}"))
+}
+
+/// The replicas with which a node starts: the first one of a new cluster at `founder`, or those of its predecessor.
+pub(super) fn at_start(folder: &Path, cluster: u128, node: NodeId, founder: Option<&String>) -> Vec<ShardSpec> {
+    let Some(address) = founder else {
+        let kept = (0..).take_while(|shard| shard_folder(folder, *shard).exists());
+        return kept.map(|shard| shard_spec(folder, cluster, node, shard)).collect();
+    };
+    let bootstrap = Bootstrap::Found(Addresses::from([(replica_of(node), address.clone())]));
+    vec![ShardSpec { bootstrap, ..shard_spec(folder, cluster, node, 0) }]
+}
+
+fn shard_spec(folder: &Path, cluster: u128, node: NodeId, shard: usize) -> ShardSpec {
     let id = replica_of(node);
-    let path = settings.gcs_folder.clone().unwrap_or(folder);
-    let bootstrap = Bootstrap::Found(Addresses::from([(id, address.to_owned())]));
-    ShardSpec { index: 0, replica: ReplicaConfig::new(id, id.0), bootstrap, store: store(path, cluster, 0, id) }
+    // The group removes the replica while its node is down, and may add it again after a restart.
+    let replica = ReplicaConfig { may_return: true, ..ReplicaConfig::new(id, (node.0 >> 64) as u64 ^ shard as u64) };
+    let store = store(shard_folder(folder, shard), cluster, shard, id);
+    ShardSpec { index: shard, replica, bootstrap: Bootstrap::Join, store }
 }
 
 #[cfg(feature = "rocksdb")]
@@ -105,6 +119,10 @@ pub(super) struct LocalReplicas {
     server: Weak<GcsServer>,
     /// Holds a folder for each replica.
     folder: PathBuf,
+    /// The same folder, if it outlives the node.
+    kept: Option<NodeFolder>,
+    /// The node that has had this folder before.
+    predecessor: Option<NodeId>,
     /// Held while a replica is being started.
     opening: Mutex<()>,
     /// The leader repeats its request several times a second.
@@ -112,9 +130,22 @@ pub(super) struct LocalReplicas {
 }
 
 impl LocalReplicas {
-    pub(super) fn new(server: &Arc<GcsServer>, folder: PathBuf) -> Self {
+    pub(super) fn new(
+        server: &Arc<GcsServer>,
+        folder: PathBuf,
+        kept: Option<NodeFolder>,
+        predecessor: Option<NodeId>,
+    ) -> Self {
         let failures = LogRateLimit::new(1, Duration::from_secs(60));
-        Self { server: Arc::downgrade(server), folder, opening: Mutex::new(()), failures }
+        Self { server: Arc::downgrade(server), folder, kept, predecessor, opening: Mutex::new(()), failures }
+    }
+
+    pub(super) fn kept(&self) -> Option<&NodeFolder> {
+        self.kept.as_ref()
+    }
+
+    pub(super) fn predecessor(&self) -> Option<NodeId> {
+        self.predecessor
     }
 
     /// The server of the replicas. `None` while the node ends.
@@ -128,9 +159,7 @@ impl LocalReplicas {
         if server.shard(shard).is_some() {
             return;
         }
-        let replica = ReplicaConfig::new(replica_of(node), replica_of(node).0 ^ shard as u64);
-        let store = store(self.folder.join(format!("shard-{shard}")), cluster, shard, replica.id);
-        match server.open(ShardSpec { index: shard, replica, bootstrap: Bootstrap::Join, store }) {
+        match server.open(shard_spec(&self.folder, cluster, node, shard)) {
             Ok(()) => tracing::info!(shard, "started a replica of the control store"),
             Err(error) if self.failures.on_event(Instant::now()).is_some() => {
                 tracing::error!(shard, error = sentence(&error), "cannot start a replica of the control store");

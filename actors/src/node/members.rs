@@ -22,7 +22,7 @@ use std::{
 
 use actinic_gcs::{
     shard::Filter,
-    spec::{NodeDeath, NodeInfo},
+    spec::{NodeDeath, NodeInfo, NodeState},
     tables::{NodeRead, NodeWrite, PageRequest, Reply, Table, TableError, Update},
     NodeId,
 };
@@ -136,6 +136,10 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
     let register = NodeWrite::Register { node: Box::new(shared.spec.clone()), lease_ms: LEASE_MS };
     shared.gcs.write(register).map_err(|error| NodeError::Refused(error.to_string()))?;
     shared.lifecycle.on_renewed(sent);
+    if let Some(node) = shared.replicas.predecessor() {
+        // Only now, so that the replica always belongs to a living node. After an error, the predecessor's lease expires.
+        let _ = shared.gcs.write(NodeWrite::MarkDead { node, cause: NodeDeath::ConnectionLost, lease_until: None });
+    }
     let (wake, woken) = mpsc::channel();
     let (mut node_list, news) = (NodeList::default(), ClusterUpdate::of(&shared, &wake));
     if let Err(error) = learn(&shared, &mut node_list, &news) {
@@ -205,6 +209,9 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
     let is_due = node_list.is_list_due(now, missed);
     let mut changed = is_due && node_list.on_list(now, missed, nodes(shared)?);
     for info in std::mem::take(&mut *news.nodes.lock()) {
+        if matches!(info.state, NodeState::Dead { cause: NodeDeath::Left, .. }) {
+            shared.sessions.on_left(info.spec.id);
+        }
         changed |= node_list.on_node(info);
     }
     if changed {

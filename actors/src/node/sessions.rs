@@ -44,6 +44,8 @@ use crate::{
     protocol::NodeToWorker,
 };
 
+/// The reason why the session with a node has ended that was stopped.
+pub(super) const LEFT: &str = "it has left the cluster";
 /// Time limit for connecting to another node.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Pause after the first attempt to resume a session. It doubles after each further one.
@@ -100,8 +102,13 @@ impl NodeSessions {
         let mut table = self.0.lock();
         for node in nodes {
             table.core.on_declared_dead(*node);
-            table.send(*node, SessionStep::End("it has left the cluster or was declared dead".to_owned()));
+            table.send(*node, SessionStep::End("it was declared dead".to_owned()));
         }
+    }
+
+    /// A node has ended in order. [`NodeSessions::on_declared_dead`] follows.
+    pub(super) fn on_left(&self, node: NodeId) {
+        self.0.lock().send(node, SessionStep::End(LEFT.to_owned()));
     }
 
     /// All messages of a session are handled. Returns why it has ended, unless a message was the cause.

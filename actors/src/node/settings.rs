@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeError, NodeTls};
+use super::NodeTls;
 
 /// The settings of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,7 +25,8 @@ pub struct NodeSettings {
     pub resources: BTreeMap<String, f64>,
     /// Labels, in addition to the detected ones.
     pub labels: BTreeMap<String, String>,
-    /// The folder for this node's replicas of the control store; `None` for a temporary folder.
+    /// The folder for this node's replicas of the control store; `None` for a temporary folder. If a node has run with it, this one
+    /// returns to that node's cluster, with its address and token.
     pub gcs_folder: Option<PathBuf>,
     /// Intended number of replicas of a new cluster's control store, once there are enough nodes; an odd number.
     pub gcs_replicas: u32,
@@ -101,48 +102,11 @@ impl NodeSettings {
         }
         Ok(())
     }
-
-    /// Checks that the folder for the replica of a joining node is new or empty: a replica of an earlier node cannot be used.
-    pub(super) fn check_gcs_folder(&self) -> Result<(), NodeError> {
-        let Some(folder) = self.gcs_folder.as_ref().filter(|_| self.join.is_some()) else { return Ok(()) };
-        match std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
-            true => Err(NodeError::UsedGcsFolder { folder: folder.clone() }),
-            false => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_joining_node_needs_a_new_or_empty_gcs_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let settings = |join: Option<&str>, folder: std::path::PathBuf| NodeSettings {
-            join: join.map(str::to_owned),
-            token: None,
-            tls: NodeTls::default(),
-            listen: "127.0.0.1:0".parse().unwrap(),
-            advertise: None,
-            resources: BTreeMap::new(),
-            labels: BTreeMap::new(),
-            gcs_folder: Some(folder),
-            gcs_replicas: 3,
-            memory_threshold: 1.0,
-            idle_worker_timeout: IDLE_WORKER_TIMEOUT,
-            attached: true,
-            apart: false,
-        };
-        let joins = |folder: std::path::PathBuf| settings(Some("127.0.0.1:1"), folder).check_gcs_folder();
-        assert!(joins(folder.path().join("new")).is_ok());
-        assert!(joins(folder.path().to_owned()).is_ok());
-        std::fs::create_dir(folder.path().join("shard-0")).unwrap();
-        let refused = joins(folder.path().to_owned()).unwrap_err().to_string();
-        assert!(refused.contains("is not empty") && refused.contains("--gcs-folder"), "{refused}");
-        // The store itself refuses the folder of another cluster's head.
-        assert!(settings(None, folder.path().to_owned()).check_gcs_folder().is_ok());
-    }
 
     #[test]
     fn resources_without_a_name_or_a_valid_quantity_are_refused() {

@@ -1,11 +1,11 @@
-//! Jobs. Each job id is assigned once.
+//! Jobs. Each job id is assigned once. A job ends with the node of its driver at the latest.
 
 use serde::{Deserialize, Serialize};
 
-use super::{keys, limits, Applied, Bound, Page, PageRequest, Reply, Table, TableError, Txn};
+use super::{keys, limits, Applied, ApplyError, Bound, Page, PageRequest, Reply, Table, TableError, Txn};
 use crate::{
     record,
-    spec::{JobInfo, JobOutcome, JobSpec, JobState},
+    spec::{JobInfo, JobOutcome, JobSpec, JobState, NodeInfo, NodeState},
     store::Column,
     JobId, Millis,
 };
@@ -75,13 +75,28 @@ impl JobWrite {
     }
 }
 
+/// The current state of a job: finished if the node of its driver is dead, even if the row has another state.
+fn current(mut info: JobInfo, txn: &Txn<'_>) -> Result<JobInfo, ApplyError> {
+    if info.state == JobState::Running {
+        let node = txn.record::<NodeInfo>(Column::Nodes, &keys::wide(info.spec.driver_node.0))?;
+        if let Some(NodeState::Dead { at, .. }) = node.map(|node| node.state) {
+            info.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
+        }
+    }
+    Ok(info)
+}
+
 impl JobRead {
     pub(super) fn answer(&self, txn: &Txn<'_>) -> Applied {
         match self {
-            Self::Get(job) => Ok(Reply::Job(txn.record(Column::Jobs, &keys::job(*job))?)),
+            Self::Get(job) => {
+                let info = txn.record(Column::Jobs, &keys::job(*job))?;
+                Ok(Reply::Job(info.map(|info| current(info, txn)).transpose()?.map(Box::new)))
+            }
             Self::List(page) => {
                 let (rows, next) = txn.page(Column::Jobs, b"", page)?;
-                let items = rows.iter().map(|(_, value)| record::decode(value)).collect::<Result<_, _>>()?;
+                let items =
+                    rows.iter().map(|(_, value)| current(record::decode(value)?, txn)).collect::<Result<_, _>>()?;
                 Ok(Reply::Jobs(Page { items, next }))
             }
         }

@@ -94,9 +94,7 @@ impl<S: Store> PreviousRun<S> {
             let (node, cause) = (node.spec.id, NodeDeath::ConnectionLost);
             NodeWrite::MarkDead { node, cause, lease_until: None }.into()
         };
-        self.ask_all(nodes.iter().filter(|node| node.is_alive()).map(died).collect())?;
-        self.close_actors()?;
-        self.close_groups()?;
+        // Before the nodes: afterwards, their jobs are listed as finished although the rows are not.
         let jobs = self.all(
             |page| JobRead::List(page).into(),
             |reply| match reply {
@@ -106,7 +104,9 @@ impl<S: Store> PreviousRun<S> {
         )?;
         let finish = |job: &JobInfo| JobWrite::Finish { job: job.spec.id, outcome: JobOutcome::DriverLost }.into();
         self.ask_all(jobs.iter().filter(|job| job.state == JobState::Running).map(finish).collect())?;
-        Ok(())
+        self.ask_all(nodes.iter().filter(|node| node.is_alive()).map(died).collect())?;
+        self.close_actors()?;
+        self.close_groups()
     }
 
     fn close_actors(&mut self) -> Result<(), FolderError> {

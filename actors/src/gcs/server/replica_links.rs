@@ -190,6 +190,10 @@ impl PeerConnector {
             return;
         }
         match error {
+            // The node of a new member starts its replica at the same time.
+            NetError::Refused { refusal: crate::net::frame::Refusal::Shard(_), .. } => {
+                tracing::debug!(%error, "a replica of the control store has not started yet");
+            }
             NetError::Refused { .. }
             | NetError::Garbled { .. }
             | NetError::Tls { .. }

@@ -153,7 +153,8 @@ impl Identity {
         }
     }
 
-    fn keep(&self, path: &Path) -> io::Result<()> {
+    /// Writes the identity to a file that only this user can read.
+    pub(crate) fn keep(&self, path: &Path) -> io::Result<()> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
         }

@@ -29,9 +29,9 @@ const BEHIND_MAX: u64 = 64;
 /// snapshot, either.
 const SILENT_ROUNDS_MAX: u32 = 150;
 
-/// The replica id of a node, the same for all shards. Node ids are never reused, and neither are these.
+/// The replica id of a node, the same for all shards. A restarted node has that of its predecessor, with its replica.
 pub(crate) fn replica_of(node: NodeId) -> ReplicaId {
-    ReplicaId(((node.0 >> 64) as u64).max(1))
+    ReplicaId((node.0 as u64).max(1))
 }
 
 /// A step towards the intended group.

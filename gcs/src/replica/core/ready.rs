@@ -284,7 +284,8 @@ impl ReplicaCore {
     fn members_changed(&mut self, effects: &mut Vec<ReplicaEffect>) {
         effects.push(ReplicaEffect::Members(self.position.addresses.clone()));
         let (me, members) = (self.config.id.0, &self.position.members);
-        if !self.removed && !members.voters.contains(&me) && !members.learners.contains(&me) {
+        let is_member = members.voters.contains(&me) || members.learners.contains(&me);
+        if !self.removed && !is_member && !self.config.may_return {
             self.removed = true;
             effects.push(ReplicaEffect::Removed);
         }

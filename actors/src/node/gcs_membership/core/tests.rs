@@ -5,7 +5,7 @@ use actinic_gcs::replica::ReplicaWork;
 use super::*;
 
 fn node(number: u64) -> NodeId {
-    NodeId(u128::from(number) << 64)
+    NodeId(u128::from(number))
 }
 
 fn nodes(numbers: &[u64]) -> Vec<(NodeId, String)> {
