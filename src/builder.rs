@@ -41,6 +41,8 @@ pub struct RuntimeBuilder {
     seed: u64,
     gcs: GcsStorage,
     cluster: ClusterSettings,
+    #[cfg(feature = "chaos")]
+    chaos: Option<crate::chaos::Chaos>,
 }
 
 /// Settings that have an effect on a cluster only.
@@ -74,6 +76,8 @@ impl Default for RuntimeBuilder {
             seed: 0,
             gcs: GcsStorage::default(),
             cluster: ClusterSettings::default(),
+            #[cfg(feature = "chaos")]
+            chaos: None,
         }
     }
 }
@@ -226,6 +230,13 @@ impl RuntimeBuilder {
         self
     }
 
+    /// Injects the faults of this plan into the calls of the program, in all its processes. For tests; see [`chaos`](crate::chaos).
+    #[cfg(feature = "chaos")]
+    pub fn chaos(mut self, plan: &crate::chaos::Chaos) -> Self {
+        self.chaos = Some(plan.clone());
+        self.env_var(crate::chaos::inject::VARIABLE, serde_json::to_string(plan).unwrap_or_default())
+    }
+
     /// Starts the runtime: connected to a cluster if there is an address, otherwise embedded in this process.
     ///
     /// In a worker that a cluster has started from this executable, this function does not return: the process serves the cluster
@@ -239,7 +250,17 @@ impl RuntimeBuilder {
             let address = actinic_actors::environment::variable("ACTINIC_ADDRESS")?;
             Some(address.to_string_lossy().into_owned())
         });
-        let Some(address) = address.filter(|address| !address.is_empty()) else {
+        let address = address.filter(|address| !address.is_empty());
+        #[cfg(feature = "chaos")]
+        if let Some(plan) = self.chaos.clone() {
+            plan.check(address.is_some())?;
+            return self.start(address).inspect(|rt| crate::chaos::inject::start_in_driver(&rt.node, plan));
+        }
+        self.start(address)
+    }
+
+    fn start(self, address: Option<String>) -> Result<Runtime> {
+        let Some(address) = address else {
             return Ok(Runtime::own(RunningEngine::start(self.config()?)?));
         };
         self.check_for_cluster()?;

@@ -90,6 +90,8 @@ pub mod arg;
 mod as_completed;
 mod borrowed;
 mod builder;
+#[cfg(feature = "chaos")]
+pub mod chaos;
 pub mod cluster;
 pub mod data;
 pub mod error;

@@ -134,7 +134,7 @@ where
         let Self { message, hosting } = self;
         let life = hosting.on_message();
         let handled = panics::catch(|| {
-            let mut response = Some(<A as Handler<M>>::handle(actor, message, ctx));
+            let mut response = Some(run_handler(actor, message, ctx)?);
             // Futures are polled by this module, so that their panics are caught with their text.
             let any: &mut dyn Any = &mut response;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
@@ -154,6 +154,31 @@ where
         };
         GuardedReply { reply, hosting, life }
     }
+}
+
+/// Runs the handler of a message. `None` if its answer is lost.
+#[cfg(not(feature = "chaos"))]
+fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A::Context) -> Option<A::Result> {
+    Some(actor.handle(message, ctx))
+}
+
+/// Runs the handler of a message with its injected faults. `None` if its answer is lost.
+#[cfg(feature = "chaos")]
+fn run_handler<A: Handler<M>, M: Message>(actor: &mut A, message: M, ctx: &mut A::Context) -> Option<A::Result> {
+    use crate::chaos::{inject::CallFaults, Fault};
+    let faults = CallFaults::of(std::any::type_name::<M>(), true);
+    faults.before();
+    if faults.contains(Fault::DropMessage) {
+        return None;
+    }
+    let response = actor.handle(message, ctx);
+    faults.after();
+    if faults.contains(Fault::DropAnswer) {
+        // A response future runs, too.
+        response.handle(ctx, None);
+        return None;
+    }
+    Some(response)
 }
 
 enum Reply<A: Actor, M: Message> {

@@ -172,7 +172,12 @@ impl<M: Method> Call<M::Actor> for TaskCell<MethodCall<M>> {
     fn start(self: Arc<Self>, state: StateLock<M::Actor>) -> BoxFuture<'static, ()> {
         let node = self.kind.actor.node().clone();
         match self.params() {
-            Some(Ok(params)) => Box::pin(self.settle_later(node, M::start(state, params))),
+            Some(Ok(params)) => {
+                let future = M::start(state, params);
+                #[cfg(feature = "chaos")]
+                let future = crate::chaos::inject::around_future(self.head.name, future);
+                Box::pin(self.settle_later(node, future))
+            }
             // The call keeps its future until it ends, so it may end only once it has one.
             Some(Err(error)) => Box::pin(async move { self.end(&node, Err(error)) }),
             None => Box::pin(async move { self.let_go_of_future() }),

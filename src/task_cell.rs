@@ -229,6 +229,8 @@ impl<K: Invoke> TaskCell<K> {
         node: &Arc<Engine>,
         body: impl FnOnce() -> Body<<K::Out as Output>::Value>,
     ) -> Ran<<K::Out as Output>::Value> {
+        #[cfg(feature = "chaos")]
+        let body = || crate::chaos::inject::around_body(self.head.name, K::IS_ASYNC, body);
         let filled = panics::catch(|| match body() {
             Body::Now(given) => Ok(self.fill(node, given)),
             Body::Later(future) => Err(future),

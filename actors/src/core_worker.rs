@@ -267,6 +267,11 @@ impl ClusterPort for CoreWorker {
 }
 
 impl CoreWorker {
+    /// Injects a fault: closes the connections to processes of other machines. Their sessions continue.
+    pub fn break_connections(&self) {
+        self.peers.poller().break_connections();
+    }
+
     /// The core worker of an engine that takes part in a cluster.
     #[must_use]
     pub fn of(engine: &Engine) -> Option<Arc<Self>> {
@@ -526,7 +531,8 @@ impl CoreWorker {
             }
             _ => {
                 let (name, node) = (head.name().to_owned(), worker.to_string());
-                task.fail(TaskErrorKind::WorkerLost { task: name, node, reason: reason.to_owned() }.into());
+                let reason = format!("{reason}; no retry is left of `max_retries({retries})`");
+                task.fail(TaskErrorKind::WorkerLost { task: name, node, reason }.into());
             }
         }
     }

@@ -31,6 +31,10 @@ const FAILED: i32 = 3;
 /// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
 pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
 
+/// The environment variable with the log level of nodes that write to standard error.
+#[cfg(feature = "cli")]
+const LOG_VARIABLE: &str = "ACTINIC_LOG";
+
 /// All remote functions of this executable.
 pub(crate) fn functions() -> BTreeMap<FunctionId, Importer> {
     inventory::iter::<RegisteredFunction>.into_iter().map(|function| ((function.id)(), function.import)).collect()
@@ -77,6 +81,8 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
         );
         return FAILED;
     }
+    #[cfg(feature = "chaos")]
+    crate::chaos::inject::start_in_worker();
     let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
     let lineage_bytes = environment::variable(LINEAGE_VARIABLE).and_then(|bytes| bytes.to_str()?.parse().ok());
     lineage_bytes.into_iter().for_each(|bytes| core.limit_lineage(bytes));
@@ -111,7 +117,12 @@ fn run_node(settings: node::NodeSettings, log: Option<PathBuf>) -> i32 {
         #[cfg(feature = "cli")]
         Ok(Some(file)) => tracing_subscriber::fmt().with_writer(Mutex::new(file)).with_ansi(false).init(),
         #[cfg(feature = "cli")]
-        Ok(None) => tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init(),
+        Ok(None) => {
+            // The lines appear between those of the program that has started the node.
+            let level = environment::variable(LOG_VARIABLE).and_then(|level| level.to_str()?.parse().ok());
+            let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(tracing::Level::WARN));
+            log.with_writer(std::io::stderr).with_ansi(false).init();
+        }
         #[cfg(not(feature = "cli"))]
         Ok(_) => {}
         Err(error) => {

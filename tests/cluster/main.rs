@@ -17,6 +17,8 @@ use actinic::{
 mod actors;
 #[path = "../support/cancels.rs"]
 mod cancels;
+#[cfg(feature = "chaos")]
+mod chaos;
 #[cfg(feature = "cli")]
 mod cli;
 mod control;
@@ -44,6 +46,8 @@ mod parity;
 mod processes;
 mod references;
 mod repetitions;
+#[cfg(feature = "rocksdb")]
+mod restart;
 mod scheduling;
 mod takeover;
 mod tls;

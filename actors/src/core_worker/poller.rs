@@ -452,6 +452,12 @@ impl Poller {
         all.iter().for_each(|peer| peer.shut_channel());
     }
 
+    /// Closes the connections of all sessions, which continue.
+    pub(super) fn break_connections(&self) {
+        let all: Vec<Arc<PeerConnection>> = self.connections.lock().iter().map(|(_, peer)| peer.clone()).collect();
+        all.iter().filter_map(|peer| peer.session()).for_each(|session| session.break_connection());
+    }
+
     /// Called by the monitor at each tick.
     pub fn tick(&self) -> PollerState {
         self.flush();

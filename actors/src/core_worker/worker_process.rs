@@ -1,8 +1,8 @@
-//! What a worker does to its own process: it gives up its standard input, and ends its process group.
+//! What a worker does to its own process: it gives up its standard input, ends its process group, and injects faults.
 
 use std::{io, os::fd::AsFd};
 
-use rustix::process::{getpgrp, getpid, kill_process, Pid, Signal};
+use rustix::process::{getpgrp, getpid, getppid, kill_process, Pid, Signal};
 
 /// Takes a worker's standard input, which signals the end of its node, and replaces it by `/dev/null` for the tasks.
 ///
@@ -24,6 +24,30 @@ pub fn end_own_group() {
     let pids = entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
     for pid in pids.filter(|pid| *pid != me && group_of(*pid) == Some(group)) {
         let _ = kill_process(pid, Signal::KILL);
+    }
+}
+
+/// Ends this process as `kill -9` does.
+pub fn kill_self() -> ! {
+    let _ = kill_process(getpid(), Signal::KILL);
+    std::process::abort()
+}
+
+/// The process of a worker's node.
+pub struct ParentNode(Option<Pid>);
+
+impl ParentNode {
+    /// Call it while the worker is connected to its node.
+    #[must_use]
+    pub fn current() -> Self {
+        Self(getppid())
+    }
+
+    /// Kills the node, unless it has ended and this process has another parent.
+    pub fn kill(&self) {
+        if let Some(node) = self.0.filter(|node| getppid() == Some(*node)) {
+            let _ = kill_process(node, Signal::KILL);
+        }
     }
 }
 

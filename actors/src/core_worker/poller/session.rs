@@ -101,6 +101,15 @@ impl PeerSession {
         }
     }
 
+    /// Closes the connection. The session continues.
+    pub(super) fn break_connection(&self) {
+        let state = &mut *self.state.lock();
+        if state.direct.is_some() {
+            self.change_path(state, None);
+            self.send(state);
+        }
+    }
+
     pub(super) fn on_relayed(&self, segment: &[u8]) {
         let state = &mut *self.state.lock();
         if !state.has_ended && state.core.on_received(&mut segment.into()).is_err() {

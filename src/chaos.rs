@@ -1,0 +1,221 @@
+//! Fault injection for the tests of an application. This module needs the feature `chaos`.
+//!
+//! A [`Chaos`] plan names calls, and the [`Fault`] that each of them meets. The application itself does not change.
+//!
+//! ```no_run
+//! use actinic::{chaos::{Chaos, Fault}, cluster::Cluster, prelude::*};
+//!
+//! #[remote]
+//! fn square(n: u64) -> u64 { n * n }
+//!
+//! let plan = Chaos::with_seed(7).at_call("square", 3, Fault::LoseWorker);
+//! let cluster = Cluster::local(2)?;
+//! let rt = Runtime::builder().address(cluster.address()).chaos(&plan).init()?;
+//! let squares: Vec<_> = (0..10).map(|n| square.remote(n)).collect();
+//! assert_eq!(rt.get(&squares)?.iter().sum::<u64>(), 285);
+//! assert_eq!(plan.injected(&rt)?.len(), 1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Names
+//!
+//! | call | name |
+//! |---|---|
+//! | a task | the function: `square` |
+//! | a method of an actor | class and method: `Account.deposit` |
+//! | a message of a message-style actor | the type of the message: `Ping` |
+//!
+//! A name may start with modules (`shapes::square`), and may end in `*` (`Account.*`). `*` alone matches every call.
+//!
+//! # Numbers
+//!
+//! Each rule numbers its calls from 1, across all processes of the job. A retry has a new number. The numbers are in the control
+//! store, so each matching call costs two requests. The seed decides which numbers meet a fault. Which call has a number depends
+//! on timing, unless the calls run one after another.
+
+pub(crate) mod inject;
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Error, Result},
+    runtime::Runtime,
+};
+
+/// What happens to a call.
+///
+/// The four faults that start with `Lose` need a cluster. They skip calls that run in the driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The call panics before its code runs.
+    Panic,
+    /// The call waits for this time before its code runs. It blocks its thread meanwhile, unless it is `async`.
+    Delay(Duration),
+    /// The worker process is killed before the code runs.
+    LoseWorker,
+    /// The worker process is killed after the code has run, before the result leaves. For a message: when its handler returns.
+    LoseResult,
+    /// The worker's node is killed before the code runs, with all its workers. This can be the node of the driver, too.
+    LoseNode,
+    /// The worker's connections to processes of other machines break. Their sessions continue on new connections.
+    LoseConnections,
+    /// For messages only: the handler does not run, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    DropMessage,
+    /// For messages only: the handler runs, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    DropAnswer,
+}
+
+impl Fault {
+    fn needs_worker(self) -> bool {
+        matches!(self, Self::LoseWorker | Self::LoseResult | Self::LoseNode | Self::LoseConnections)
+    }
+
+    fn needs_message(self) -> bool {
+        matches!(self, Self::DropMessage | Self::DropAnswer)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Trigger {
+    At(u64),
+    Every(u64),
+    Probability(f64),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Rule {
+    name: String,
+    trigger: Trigger,
+    fault: Fault,
+}
+
+impl Rule {
+    fn matches(&self, call: &str) -> bool {
+        let mut tails = std::iter::successors(Some(call), |call| Some(call.split_once("::")?.1));
+        match self.name.strip_suffix('*') {
+            Some(start) => tails.any(|tail| tail.starts_with(start)),
+            None => tails.any(|tail| tail == self.name),
+        }
+    }
+}
+
+/// A plan of faults, for [`RuntimeBuilder::chaos`](crate::RuntimeBuilder::chaos).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[must_use = "a plan has no effect before RuntimeBuilder::chaos"]
+pub struct Chaos {
+    /// Keeps the numbers of different plans apart.
+    id: u64,
+    seed: u64,
+    rules: Vec<Rule>,
+}
+
+/// A fault that a call has met.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Injection {
+    /// The full name of the call.
+    pub call: String,
+    /// Its number among the calls of the rule.
+    pub number: u64,
+    /// The fault.
+    pub fault: Fault,
+}
+
+impl Chaos {
+    /// A plan without faults. The seed decides for [`Chaos::with_probability`].
+    pub fn with_seed(seed: u64) -> Self {
+        Self { id: RandomState::new().hash_one(std::process::id()), seed, rules: Vec::new() }
+    }
+
+    /// The call with this name and number meets the fault. The first call has number 1.
+    pub fn at_call(self, name: &str, number: u64, fault: Fault) -> Self {
+        self.with(name, Trigger::At(number), fault)
+    }
+
+    /// The calls with this name meet the fault if their number is a multiple of `period`.
+    pub fn every(self, name: &str, period: u64, fault: Fault) -> Self {
+        self.with(name, Trigger::Every(period), fault)
+    }
+
+    /// Each call with this name meets the fault with this probability, from 0 to 1.
+    pub fn with_probability(self, name: &str, probability: f64, fault: Fault) -> Self {
+        self.with(name, Trigger::Probability(probability), fault)
+    }
+
+    fn with(mut self, name: &str, trigger: Trigger, fault: Fault) -> Self {
+        self.rules.push(Rule { name: name.to_owned(), trigger, fault });
+        self
+    }
+
+    /// The faults so far, ordered by rule and number. Check them: a rule with a misspelt name injects nothing.
+    ///
+    /// # Errors
+    /// If the control store cannot be reached.
+    pub fn injected(&self, rt: &Runtime) -> Result<Vec<Injection>> {
+        inject::injected(self, &rt.node)
+    }
+
+    /// Whether the call with this number meets the fault of the rule with this index.
+    fn fires(&self, rule: usize, number: u64) -> bool {
+        match self.rules[rule].trigger {
+            Trigger::At(at) => number == at,
+            Trigger::Every(period) => number.is_multiple_of(period),
+            Trigger::Probability(probability) => {
+                let drawn = [rule as u64, number].into_iter().fold(mix(self.seed), |state, part| mix(state ^ part));
+                ((drawn >> 11) as f64) < probability * (1_u64 << 53) as f64
+            }
+        }
+    }
+
+    /// Refuses rules that cannot take effect.
+    pub(crate) fn check(&self, has_cluster: bool) -> Result<()> {
+        for Rule { name, trigger, fault } in &self.rules {
+            let hint = match trigger {
+                Trigger::At(0) | Trigger::Every(0) => "the numbers of calls start at 1",
+                Trigger::Probability(part) if !(0.0..=1.0).contains(part) => "a probability is between 0 and 1",
+                _ if fault.needs_worker() && !has_cluster => "this fault needs a cluster; see `cluster::Cluster`",
+                _ => continue,
+            };
+            let value = format!("{fault:?} for `{name}`, {trigger:?}");
+            return Err(Error::Setting { name: "chaos", value, hint: hint.to_owned() });
+        }
+        Ok(())
+    }
+}
+
+/// One step of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014).
+fn mix(state: u64) -> u64 {
+    let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    state ^ (state >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_matches_whole_parts_of_a_path() {
+        let matches = |name: &str, call| Chaos::with_seed(0).at_call(name, 1, Fault::Panic).rules[0].matches(call);
+        assert!(matches("square", "app::shapes::square") && matches("shapes::square", "app::shapes::square"));
+        assert!(matches("Account.*", "Account.deposit") && matches("*", "app::square"));
+        assert!(!matches("square", "app::root_square") && !matches("Account", "Account.deposit"));
+    }
+
+    #[test]
+    fn the_seed_decides_which_numbers_meet_a_fault() {
+        let hit = |seed| -> Vec<u64> {
+            let plan = Chaos::with_seed(seed).with_probability("*", 0.1, Fault::Panic);
+            (1..=10_000).filter(|number| plan.fires(0, *number)).collect()
+        };
+        assert!(hit(1) == hit(1) && hit(1) != hit(2));
+        assert!((900..1_100).contains(&hit(1).len()));
+    }
+}

@@ -1,0 +1,203 @@
+//! Injects the faults of a plan where user code starts.
+//!
+//! Invariant: a fault is in the control store before it takes effect, so a killed process leaves its record.
+
+use std::sync::{
+    atomic::{AtomicBool, Ordering},
+    Arc, OnceLock, Weak,
+};
+
+use actinic_actors::{
+    core_worker::{
+        worker_process::{kill_self, ParentNode},
+        CoreWorker,
+    },
+    gcs::client::GcsError,
+    runtime::{blocking, context, engine::Engine},
+};
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+
+use super::{Chaos, Fault, Injection};
+use crate::{
+    error::Result,
+    task_cell::{Body, Given},
+};
+
+/// The environment variable of workers with the plan of their job.
+pub(crate) const VARIABLE: &str = "ACTINIC_CHAOS";
+/// The namespace of numbers and records in the control store.
+const NAMESPACE: &str = "_actinic_chaos";
+/// A call has no number, and meets no fault, after losing so many races for one.
+const RACES_MAX: usize = 10_000;
+
+/// Whether this process has had a plan. Other processes pay one load for each call.
+static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
+static OF_WORKER: OnceLock<(Arc<Chaos>, ParentNode)> = OnceLock::new();
+static OF_DRIVERS: RwLock<Vec<(Weak<Engine>, Arc<Chaos>)>> = RwLock::new(Vec::new());
+
+/// Takes the plan of a worker from its environment.
+pub(crate) fn start_in_worker() {
+    let text = actinic_actors::environment::variable(VARIABLE);
+    if let Some(plan) = text.and_then(|text| serde_json::from_str(text.to_str()?).ok()) {
+        let _ = OF_WORKER.set((Arc::new(plan), ParentNode::current()));
+        IS_ACTIVE.store(true, Ordering::Release);
+    }
+}
+
+pub(crate) fn start_in_driver(engine: &Arc<Engine>, plan: Chaos) {
+    let mut plans = OF_DRIVERS.write();
+    plans.retain(|(engine, _)| engine.strong_count() > 0);
+    plans.push((Arc::downgrade(engine), Arc::new(plan)));
+    IS_ACTIVE.store(true, Ordering::Release);
+}
+
+fn plan_of(engine: &Arc<Engine>) -> Option<Arc<Chaos>> {
+    let plans = OF_DRIVERS.read();
+    let of_driver = plans.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(engine)).map(|(_, plan)| plan);
+    of_driver.or_else(|| Some(&OF_WORKER.get()?.0)).cloned()
+}
+
+fn records_prefix(plan: &Chaos) -> String {
+    format!("{:016x}/faults/", plan.id)
+}
+
+pub(super) fn injected(plan: &Chaos, engine: &Arc<Engine>) -> Result<Vec<Injection>> {
+    blocking::briefly_blocked(engine, || {
+        let mut all = Vec::new();
+        for key in engine.gcs.kv_keys(NAMESPACE, records_prefix(plan).into_bytes())? {
+            let record = engine.gcs.kv_get(NAMESPACE, key)?;
+            all.extend(record.and_then(|record| serde_json::from_slice::<Injection>(&record).ok()));
+        }
+        Ok(all)
+    })
+}
+
+/// Gives a call the next number of a rule.
+fn next_number(engine: &Engine, plan: &Chaos, rule: usize) -> Result<Option<u64>, GcsError> {
+    let key = format!("{:016x}/calls/{rule}", plan.id);
+    for _ in 0..RACES_MAX {
+        let last = engine.gcs.kv_get(NAMESPACE, key.clone())?;
+        let next = last.as_deref().and_then(|last| last.try_into().ok()).map_or(0, u64::from_be_bytes) + 1;
+        let new = Some(next.to_be_bytes().to_vec().into());
+        if engine.gcs.kv_compare_and_swap(NAMESPACE, key.clone(), last, new)? {
+            return Ok(Some(next));
+        }
+    }
+    Ok(None)
+}
+
+fn record_faults(engine: &Engine, plan: &Chaos, call: &str, is_message: bool) -> Result<Vec<Fault>, GcsError> {
+    let can_meet =
+        |fault: Fault| (is_message || !fault.needs_message()) && (OF_WORKER.get().is_some() || !fault.needs_worker());
+    let mut faults = Vec::new();
+    for (at, rule) in plan.rules.iter().enumerate().filter(|(_, rule)| can_meet(rule.fault) && rule.matches(call)) {
+        let Some(number) = next_number(engine, plan, at)?.filter(|number| plan.fires(at, *number)) else { continue };
+        let record = serde_json::to_vec(&Injection { call: call.to_owned(), number, fault: rule.fault });
+        let key = format!("{}{at:08x}/{number:016x}", records_prefix(plan));
+        engine.gcs.kv_put(NAMESPACE, key, record.unwrap_or_default(), true)?;
+        faults.push(rule.fault);
+    }
+    Ok(faults)
+}
+
+/// The faults of one call.
+#[derive(Default)]
+pub(crate) struct CallFaults(Vec<Fault>);
+
+impl CallFaults {
+    #[inline]
+    pub(crate) fn of(call: &str, is_message: bool) -> Self {
+        if IS_ACTIVE.load(Ordering::Acquire) {
+            Self::by_plan(call, is_message).unwrap_or_default()
+        } else {
+            Self::default()
+        }
+    }
+
+    #[cold]
+    fn by_plan(call: &str, is_message: bool) -> Option<Self> {
+        let engine = context::with_thread(|thread| thread.node.clone()).ok()?;
+        let plan = plan_of(&engine)?;
+        let faults = record_faults(&engine, &plan, call, is_message);
+        faults.inspect_err(|error| tracing::warn!(call, %error, "cannot inject faults into a call")).map(Self).ok()
+    }
+
+    pub(crate) fn contains(&self, fault: Fault) -> bool {
+        self.0.contains(&fault)
+    }
+
+    fn delay(&self) -> std::time::Duration {
+        self.0.iter().filter_map(|fault| if let Fault::Delay(delay) = fault { Some(*delay) } else { None }).sum()
+    }
+
+    /// Injects the faults that precede the code, on this thread.
+    pub(crate) fn before(&self) {
+        if !self.0.is_empty() {
+            std::thread::sleep(self.delay());
+            self.after_delay();
+        }
+    }
+
+    fn after_delay(&self) {
+        if self.contains(Fault::LoseConnections) {
+            let _ = context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.break_connections()));
+        }
+        if let Some((_, node)) = OF_WORKER.get().filter(|_| self.contains(Fault::LoseNode)) {
+            node.kill();
+        }
+        if self.contains(Fault::LoseNode) || self.contains(Fault::LoseWorker) {
+            kill_self();
+        }
+        assert!(!self.contains(Fault::Panic), "a panic that actinic::chaos has injected");
+    }
+
+    /// Injects the faults that follow the code.
+    pub(crate) fn after(&self) {
+        if self.contains(Fault::LoseResult) {
+            kill_self();
+        }
+    }
+
+    fn around<V: 'static>(self, future: BoxFuture<'static, Given<V>>) -> BoxFuture<'static, Given<V>> {
+        if self.0.is_empty() {
+            return future;
+        }
+        Box::pin(async move {
+            tokio::time::sleep(self.delay()).await;
+            self.after_delay();
+            let given = future.await;
+            self.after();
+            given
+        })
+    }
+}
+
+/// Runs the code of a task or synchronous method with its faults. An `async` task meets them when it is polled.
+#[inline]
+pub(crate) fn around_body<V: 'static>(call: &str, is_async: bool, body: impl FnOnce() -> Body<V>) -> Body<V> {
+    let faults = CallFaults::of(call, false);
+    if faults.0.is_empty() {
+        return body();
+    }
+    if !is_async {
+        faults.before();
+    }
+    match body() {
+        Body::Later(future) if is_async => Body::Later(faults.around(future)),
+        // The items of an iterator follow later.
+        other => {
+            faults.after();
+            other
+        }
+    }
+}
+
+/// Adds its faults to an `async` method.
+#[inline]
+pub(crate) fn around_future<V: 'static>(
+    call: &str,
+    future: BoxFuture<'static, Given<V>>,
+) -> BoxFuture<'static, Given<V>> {
+    CallFaults::of(call, false).around(future)
+}
