@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo setup check test bench failover flushing peers soak model interleavings sim sim-scale chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -29,6 +29,9 @@ bench: setup ## The bench table; ONLY=pattern picks rows, ALLOCATOR=system leave
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
 	$(CARGO) run --release -p actinic-bench -- --failover
+
+recovery: setup ## What the loss of nodes costs chains of tasks and actors, beside Ray's paper; writes recovery.svg.
+	$(CARGO) run --release -p actinic-bench -- --recovery
 
 flushing: setup ## Memory and disk of the control store under 50 million tasks; TASKS=n, REPLICAS=n; writes flushing.svg.
 	$(CARGO) run --release -p actinic-bench -- --flushing --tasks $(or $(TASKS),50000000) --replicas $(or $(REPLICAS),1)

@@ -67,7 +67,7 @@ tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow --n
 # One build tests all, with Arrow record batches. The test programs themselves are not optimised, since that would take most of the
 # build; the libraries that they call are.
 tests "tests and doctests of the workspace" "$cargo" test --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
+    --features actinic/arrow,actinic/chaos,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -78,7 +78,7 @@ fi
 
 # Tests are there; what is run below is linked from the same pieces.
 step "examples and programs" "$cargo" build --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic-gcs/suite --bins --examples
+    --features actinic/arrow,actinic/chaos,actinic-gcs/suite --bins --examples
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 for file in examples/*.rs; do
     example=$(basename "$file" .rs)
@@ -102,6 +102,8 @@ short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" 
 step "every bench once, short" short_benches
 short_failover() { (cd "$results" && bounded 120 "$target/release/actinic-bench" --failover --quick); }
 step "failover of the control store, short" short_failover
+short_recovery() { (cd "$results" && bounded 180 "$target/release/actinic-bench" --recovery --quick); }
+step "recovery from lost nodes, short" short_recovery
 short_flushing() { (cd "$results" && bounded 120 "$target/release/actinic-bench" --flushing --quick); }
 step "the control store under endless load, short" short_flushing
 

@@ -16,6 +16,7 @@ actinic-bench: each row beside its floor or peer, measured in turns in the same 
   --json           the results as JSON on standard output, instead of the table and the file
   --list           the names, goals and references, nothing measured
   --failover       what a client waits while a replica of the control store is killed, paused or cut off; writes failover.svg
+  --recovery       what the loss of nodes costs chains of tasks and actors; writes recovery.svg
   --flushing       memory and disk under endless load on the control store; writes flushing.svg
     --tasks N      so many tasks (default 50000000)
     --replicas N   so many replicas (default 1)
@@ -39,6 +40,8 @@ pub(crate) enum Mode {
     One(String),
     /// Measure how long a client of the control store waits when the leader fails.
     Failover,
+    /// Measure what the loss of nodes costs.
+    Recovery,
     /// Measure memory and disk under endless load.
     Flushing {
         /// The number of recorded tasks.
@@ -132,6 +135,7 @@ impl Args {
                 }
                 "--flushing-series" => args.mode = Mode::Series(series(&mut words)?),
                 "--failover" => args.mode = Mode::Failover,
+                "--recovery" => args.mode = Mode::Recovery,
                 "--gcs-replica" => {
                     let mut next = || words.next().ok_or(ArgsError::NoValue("--gcs-replica"));
                     let id = next()?;

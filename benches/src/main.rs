@@ -10,6 +10,8 @@ mod flushing;
 mod gcs_group;
 mod json;
 mod machine;
+mod plot;
+mod recovery;
 mod row;
 mod rows;
 mod run;
@@ -64,6 +66,7 @@ fn start(args: &Args) -> Outcome<()> {
         }
         Mode::Failover => failover::run(args.quick)?,
         Mode::Flushing { tasks, replicas } => flushing::run(args.quick, *tasks, *replicas)?,
+        Mode::Recovery => recovery::run(args.quick)?,
         Mode::Series(series) => flushing::series(series)?,
         Mode::Alive => floors::process::alive()?,
         Mode::Driver(address, tasks) => rows::drive(address, *tasks)?,

@@ -1,0 +1,82 @@
+//! What the loss of nodes costs: Figures 11a and 11b of Ray's paper, and the lost node of *Ownership* (Wang et al., NSDI 2021).
+//!
+//! All nodes are processes of this machine, and are killed with SIGKILL. The head has the driver and no CPUs. Tasks sleep, so that
+//! the machine's cores do not limit them. Each execution appends a line to a file, from which the figures follow.
+
+mod actors;
+mod chains;
+mod overhead;
+
+use std::{
+    fs::{self, OpenOptions},
+    io::Write as _,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use actinic::{cluster::Cluster, prelude::*};
+
+use crate::row::Outcome;
+
+pub(crate) fn run(quick: bool) -> Outcome<()> {
+    chains::while_nodes_change(quick)?;
+    chains::one_job(quick)?;
+    actors::run(quick)?;
+    overhead::run(quick)
+}
+
+/// A head without CPUs, and this number of further nodes.
+fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)]])?;
+    for _ in 0..nodes {
+        add_node(&mut cluster, cpus)?;
+    }
+    let rt = Runtime::builder().address(cluster.address()).init()?;
+    Ok((cluster, rt))
+}
+
+/// Adds a node that shares no memory with the others.
+fn add_node(cluster: &mut Cluster, cpus: f64) -> Outcome<()> {
+    cluster.add_node_apart(&[("CPU", cpus), ("object_store_memory", 2e9)])?;
+    Ok(())
+}
+
+fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// One execution of a task or call.
+struct Execution {
+    id: u64,
+    /// The process id of its node.
+    node: u32,
+    ended: Duration,
+}
+
+/// Records the end of an execution in this worker.
+fn record(file: &Path, id: u64) -> std::io::Result<()> {
+    let line = format!("{id} {} {}\n", std::os::unix::process::parent_id(), since_epoch().as_micros());
+    OpenOptions::new().append(true).open(file)?.write_all(line.as_bytes())
+}
+
+/// The file of the executions.
+struct ExecutionLog(tempfile::NamedTempFile);
+
+impl ExecutionLog {
+    fn new() -> Outcome<Self> {
+        Ok(Self(tempfile::NamedTempFile::new()?))
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().to_owned()
+    }
+
+    fn read(&self) -> Outcome<Vec<Execution>> {
+        let parse = |line: &str| {
+            let mut numbers = line.split(' ').map(|number| number.parse::<u64>().ok());
+            let (id, node, ended_us) = (numbers.next()??, numbers.next()??, numbers.next()??);
+            Some(Execution { id, node: node.try_into().ok()?, ended: Duration::from_micros(ended_us) })
+        };
+        Ok(fs::read_to_string(self.0.path())?.lines().filter_map(parse).collect())
+    }
+}

@@ -1,0 +1,85 @@
+//! Actors that lose their nodes: Figure 11b of the paper.
+//!
+//! Ray replays the calls since the last checkpoint. Actinic has no such log, so these calls are missing from the restarted state.
+
+use std::{path::PathBuf, time::Instant};
+
+use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use super::{cluster_of, record, ExecutionLog};
+use crate::row::Outcome;
+
+/// The calls to each actor before the loss, and again after it.
+const CALLS: u64 = 25;
+const KILLED: usize = 2;
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Simulator {
+    log: PathBuf,
+    steps: u64,
+}
+
+#[remote]
+impl Simulator {
+    fn new(log: PathBuf) -> Self {
+        Self { log, steps: 0 }
+    }
+
+    fn step(&mut self) -> std::io::Result<u64> {
+        self.steps += 1;
+        record(&self.log, self.steps).map(|()| self.steps)
+    }
+
+    fn node(&self) -> u32 {
+        std::os::unix::process::parent_id()
+    }
+}
+
+pub(super) fn run(quick: bool) -> Outcome<()> {
+    let (actors, nodes) = if quick { (40, 4) } else { (2_000, 10) };
+    println!("Figure 11b: {actors} actors on {nodes} nodes, {KILLED} nodes killed after {CALLS} calls to each actor");
+    println!("  checkpoints      restarted  all answer after  calls run again  answered calls lost");
+    for (name, every) in [("after each call", Some(1)), ("every 10 calls", Some(10)), ("none", None)] {
+        let (restarted, took_s, again, lost) = lose_nodes(actors, nodes, every)?;
+        println!("  {name:15}  {restarted:9}  {took_s:14.2} s  {again:15}  {lost:19}");
+    }
+    println!("  the paper: 400 restarted; 500 calls replayed with checkpoints and 10,000 without; none lost\n");
+    Ok(())
+}
+
+/// Returns the restarted actors, the seconds until all have answered again, the repeated calls, and the lost ones.
+fn lose_nodes(count: u64, nodes: usize, every: Option<u64>) -> Outcome<(usize, f64, u64, u64)> {
+    let ((mut cluster, rt), log) = (cluster_of(nodes, 1.0)?, ExecutionLog::new()?);
+    let mut ids: Vec<_> =
+        rt.list_nodes()?.into_iter().filter(|node| !node.spec.head).map(|node| node.spec.id).collect();
+    ids.sort_unstable();
+    let create = |node| {
+        let options = Simulator::options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
+        let options = options.max_restarts(-1).max_task_retries(-1);
+        every.into_iter().fold(options, |options, calls| options.checkpoint_every(calls)).remote(log.path())
+    };
+    let actors: Vec<_> = ids.into_iter().cycle().take(count as usize).map(create).collect();
+    let round = || -> Vec<_> { actors.iter().map(|actor| actor.step()).collect() };
+    for _ in 1..CALLS {
+        rt.get(&round())?;
+    }
+    let hosts = rt.get(&actors.iter().map(|actor| actor.node()).collect::<Vec<_>>())?;
+    let killed = cluster.pids()[1..=KILLED].to_vec();
+    let (under_way, began) = (round(), Instant::now());
+    cluster.nodes()[1..=KILLED].iter_mut().try_for_each(|node| node.kill())?;
+    rt.get(&under_way)?;
+    let mut steps = rt.get(&round())?;
+    let took_s = began.elapsed().as_secs_f64();
+    for _ in 1..CALLS {
+        steps = rt.get(&round())?;
+    }
+    let made = 2 * CALLS * count;
+    let lost = made.checked_sub(steps.iter().sum()).ok_or("a call has changed a state twice")?;
+    if every == Some(1) && lost > 0 {
+        return Err(format!("{lost} answered calls are lost although each has a checkpoint").into());
+    }
+    let restarted = hosts.iter().filter(|host| killed.contains(host)).count();
+    Ok((restarted, took_s, log.read()?.len() as u64 - made, lost))
+}

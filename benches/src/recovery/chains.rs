@@ -1,0 +1,153 @@
+//! Chains of tasks that lose nodes: Figure 11a of the paper, and one job with and without a loss.
+
+use std::{
+    collections::BTreeSet,
+    error::Error,
+    path::PathBuf,
+    sync::atomic::{AtomicU64, Ordering},
+    thread,
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, prelude::*};
+
+use super::{add_node, cluster_of, record, since_epoch, ExecutionLog};
+use crate::{plot::Plot, row::Outcome};
+
+const PLOT: &str = "recovery.svg";
+const NODES: usize = 6;
+const CPUS: usize = 2;
+/// The tasks of a chain in Figure 11a.
+const LINKS: u64 = 10;
+/// Numbers of a result that stays on its node (1 MB), and of one that goes to its owner.
+const LARGE: usize = 125_000;
+const SMALL: usize = 1;
+
+#[remote(max_retries = 10)]
+fn link(
+    before: Tensor<u64>,
+    log: PathBuf,
+    id: u64,
+    duration_ms: u64,
+) -> Result<Tensor<u64>, Box<dyn Error + Send + Sync>> {
+    thread::sleep(Duration::from_millis(duration_ms));
+    record(&log, id)?;
+    let len = before.as_slice().len();
+    Ok(Tensor::from_vec([len], vec![before.as_slice()[0] + 1; len])?)
+}
+
+/// Runs a chain with the ids from `first` on, and checks its result.
+fn chain(log: &ExecutionLog, first: u64, links: u64, duration_ms: u64, len: usize) -> Outcome<()> {
+    let start = actinic::put(Tensor::from_vec([len], vec![0_u64; len])?)?;
+    let last = (first..first + links).fold(start, |before, id| link.remote(before, log.path(), id, duration_ms));
+    match last.get()?.as_slice()[0] {
+        counted if counted == links => Ok(()),
+        counted => Err(format!("a chain of {links} tasks has counted {counted}").into()),
+    }
+}
+
+/// Figure 11a in eight phases: nodes are killed after the first, second and fourth, and added after the sixth.
+pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
+    let phase = Duration::from_millis(if quick { 600 } else { 5_000 });
+    let ((mut cluster, _rt), log) = (cluster_of(NODES, CPUS as f64)?, ExecutionLog::new()?);
+    let (began, began_at, next) = (Instant::now(), since_epoch(), AtomicU64::new(0));
+    let submit = || -> Outcome<()> {
+        while began.elapsed() < 8 * phase {
+            chain(&log, next.fetch_add(LINKS, Ordering::Relaxed), LINKS, 100, LARGE)?;
+        }
+        Ok(())
+    };
+    let mut alive = vec![NODES];
+    thread::scope(|scope| -> Outcome<()> {
+        // More chains than CPUs, so that no CPU waits for the driver.
+        let chains: Vec<_> = (0..NODES * CPUS + 2).map(|_| scope.spawn(submit)).collect();
+        for ended in 1..8 {
+            thread::sleep((ended * phase).saturating_sub(began.elapsed()));
+            alive.push(change_nodes(&mut cluster, ended, alive[alive.len() - 1])?);
+        }
+        chains.into_iter().try_for_each(|chain| chain.join().map_err(|_| "a driver thread panicked")?)
+    })?;
+    report(&log, began_at, phase, &alive)
+}
+
+/// Returns the number of living nodes after this phase.
+fn change_nodes(cluster: &mut Cluster, phase: u32, alive: usize) -> Outcome<usize> {
+    match phase {
+        1 | 2 | 4 => Ok(cluster.nodes()[alive].kill().map(|()| alive - 1)?),
+        6 => (alive..NODES).try_for_each(|_| add_node(cluster, CPUS as f64)).map(|()| NODES),
+        _ => Ok(alive),
+    }
+}
+
+fn report(log: &ExecutionLog, began_at: Duration, phase: Duration, alive: &[usize]) -> Outcome<()> {
+    const SLICES: usize = 5;
+    let slice_s = phase.as_secs_f64() / SLICES as f64;
+    let (mut seen, mut counts) = (BTreeSet::new(), vec![[0.0; 2]; alive.len() * SLICES]);
+    for execution in log.read()? {
+        let is_repeated = !seen.insert(execution.id);
+        let slice = (execution.ended.saturating_sub(began_at).as_secs_f64() / slice_s) as usize;
+        counts.get_mut(slice).into_iter().for_each(|count| count[usize::from(is_repeated)] += 1.0);
+    }
+    println!(
+        "Figure 11a: chains of {LINKS} tasks of 100 ms with results of 1 MB; a node can run {} tasks/s",
+        10 * CPUS
+    );
+    println!("  from s  nodes  tasks/s  per node  run again");
+    for (at, (slices, nodes)) in counts.chunks(SLICES).zip(alive).enumerate() {
+        let [first, again] = [0, 1].map(|kind| slices.iter().map(|count| count[kind]).sum::<f64>());
+        let (from, rate) = (at as f64 * phase.as_secs_f64(), (first + again) / phase.as_secs_f64());
+        println!("  {from:6.1}  {nodes:5}  {rate:7.1}  {:8.1}  {again:9}", rate / *nodes as f64);
+    }
+    println!("  the paper: throughput per node stays stable, and the original throughput returns with the nodes\n");
+    let line =
+        |rate: &dyn Fn(usize) -> f64| (0..counts.len()).map(|at| ((at + 1) as f64 * slice_s, rate(at))).collect();
+    let plot = Plot {
+        title: "Chains of 100 ms tasks while nodes are killed and added",
+        x_label: "time",
+        x_tick: |seconds| format!("{seconds:.0} s"),
+        y_tick: |rate| format!("{rate:.0} /s"),
+        lines: vec![
+            ("tasks that run again", line(&|at| counts[at][1] / slice_s)),
+            ("original tasks", line(&|at| counts[at][0] / slice_s)),
+            ("capacity of the living nodes", line(&|at| (alive[at / SLICES] * CPUS * 10) as f64)),
+        ],
+    };
+    std::fs::write(PLOT, plot.svg())?;
+    eprintln!("written: {PLOT}");
+    Ok(())
+}
+
+/// One chain of 10 ms tasks. Its node is killed half-way.
+pub(super) fn one_job(quick: bool) -> Outcome<()> {
+    let links = if quick { 50 } else { 1_000 };
+    println!(
+        "A job of {links} tasks of 10 ms in a chain loses its node half-way (goal: under 1 s more; Ownership: 3 s)"
+    );
+    for (size, len) in [("8 B", SMALL), ("1 MB", LARGE)] {
+        let ((calm, _), (struck, again)) = (job(links, len, false)?, job(links, len, true)?);
+        let more = struck - calm;
+        println!(
+            "  results of {size:4}: {calm:5.2} s, with the loss {struck:5.2} s ({more:+.2} s); {again} tasks ran again"
+        );
+    }
+    println!();
+    Ok(())
+}
+
+/// Returns the duration in seconds, and the number of repeated executions.
+fn job(links: u64, len: usize, loses_node: bool) -> Outcome<(f64, u64)> {
+    let ((mut cluster, _rt), log) = (cluster_of(2, 1.0)?, ExecutionLog::new()?);
+    let began = Instant::now();
+    thread::scope(|scope| -> Outcome<()> {
+        let running = scope.spawn(|| chain(&log, 0, links, 10, len));
+        while loses_node && !running.is_finished() {
+            thread::sleep(Duration::from_millis(20));
+            if let Some(latest) = log.read()?.last().filter(|latest| latest.id >= links / 2) {
+                cluster.nodes().iter_mut().filter(|node| node.pid() == latest.node).try_for_each(|node| node.kill())?;
+                break;
+            }
+        }
+        running.join().map_err(|_| "the driver thread panicked")?
+    })?;
+    Ok((began.elapsed().as_secs_f64(), log.read()?.len() as u64 - links))
+}

@@ -1,0 +1,88 @@
+//! The cost of being ready for a loss while nothing fails: throughput with and without it, measured in turns.
+
+use std::time::Instant;
+
+use actinic::{cluster::Cluster, prelude::*};
+use serde::{Deserialize, Serialize};
+
+use crate::row::Outcome;
+
+#[remote]
+fn nothing() {}
+
+#[remote]
+fn zeros() -> Option<Tensor<u8>> {
+    Tensor::from_vec([200_000], vec![0; 200_000]).ok()
+}
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Counter(u64);
+
+#[remote]
+impl Counter {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn count(&mut self) {
+        self.0 += 1;
+    }
+}
+
+/// Runs a number of operations, with or without the means of recovery. For tasks, the runtimes differ: one keeps no lineage.
+type Load = fn(&Runtime, usize, bool) -> Outcome<()>;
+
+fn empty_tasks(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
+    Ok(rt.get(&(0..count).map(|_| nothing.remote()).collect::<Vec<_>>()).map(drop)?)
+}
+
+fn large_results(rt: &Runtime, count: usize, _recovers: bool) -> Outcome<()> {
+    for _ in 0..count.div_ceil(100) {
+        let results: Vec<_> = (0..100).map(|_| zeros.remote()).collect();
+        rt.wait(&results, results.len(), None)?;
+    }
+    Ok(())
+}
+
+fn calls<const CHECKPOINT_EVERY: u64>(rt: &Runtime, count: usize, recovers: bool) -> Outcome<()> {
+    let restarting = Counter::options().max_restarts(-1).max_task_retries(-1);
+    let counter = match (recovers, CHECKPOINT_EVERY) {
+        (false, _) => Counter::remote(),
+        (true, 0) => restarting.remote(),
+        (true, every) => restarting.checkpoint_every(every).remote(),
+    };
+    Ok(rt.get(&(0..count).map(|_| counter.count()).collect::<Vec<_>>()).map(drop)?)
+}
+
+pub(super) fn run(quick: bool) -> Outcome<()> {
+    let loads: [(&str, Load, usize); 5] = [
+        ("empty tasks, lineage", empty_tasks, 100_000),
+        ("results of 200 kB, lineage", large_results, 4_000),
+        ("calls, restarts and retries", calls::<0>, 100_000),
+        ("and a checkpoint every 1,000", calls::<1_000>, 100_000),
+        ("and a checkpoint after each", calls::<1>, 30_000),
+    ];
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
+    let builder = || Runtime::builder().address(cluster.address());
+    let runtimes = [builder().max_lineage_bytes(0).init()?, builder().init()?];
+    let runs = if quick { 1 } else { 9 };
+    println!("The cost when nothing fails, medians of {runs} runs in turns (goal: under 5 %)");
+    for (name, load, count) in loads {
+        let count = if quick { count / 40 } else { count };
+        let mut rates = [Vec::new(), Vec::new()];
+        // The first run starts the workers.
+        for turn in 0..2 * (runs + 1) {
+            let (rt, began) = (&runtimes[turn % 2], Instant::now());
+            let _entered = rt.enter();
+            load(rt, count, turn % 2 == 1)?;
+            rates[turn % 2].extend((turn >= 2).then(|| count as f64 / began.elapsed().as_secs_f64() / 1e3));
+        }
+        rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+        let [without, with] = rates.each_ref().map(|rates| rates[runs / 2]);
+        let spread = 100.0 * (rates[0][runs - 1] - rates[0][0]) / without;
+        let cost = 100.0 * (1.0 - with / without);
+        println!("  {name:29} {with:6.1} k/s, without {without:6.1} k/s: {cost:+3.0} % (spread {spread:.0} %)");
+    }
+    Ok(())
+}
