@@ -80,8 +80,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::kill`].
     ///
-    /// In a cluster the handle can be used only within the actor's process. It cannot be passed to tasks or actors in other
-    /// processes.
+    /// On a cluster, passing this handle to another process can take a request to the actor's creator.
     #[must_use]
     fn current() -> Option<Self> {
         ActorHandle::current().map(Self::from_raw)
@@ -222,6 +221,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 remote.wire().label
             ))),
         }
+    }
+
+    /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
+    pub(crate) fn has_ended_by_failure(&self) -> bool {
+        let Ok(Place::There(remote)) = self.place() else { return self.is_dead() };
+        let core = context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten();
+        remote.is_ended() || core.is_some_and(|core| core.confirms_end(remote))
     }
 
     /// Whether the actor is dead or will certainly end, as far as this process knows.
@@ -418,7 +424,11 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let inside: codec::AnyRef = match self.place() {
             Ok(Place::There(remote)) => remote.clone(),
-            Ok(Place::Here(_)) => Arc::new(self.clone()),
+            Ok(Place::Here(cell)) => match CoreWorker::of(cell.node()).and_then(|core| core.share_hosted(cell.id())) {
+                Some(Ok(remote)) => remote,
+                Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
+                None => Arc::new(self.clone()),
+            },
             Err(error) => return EncodedHandle::Err(error).serialize(serializer),
         };
         let index = codec::encode_ref(inside)

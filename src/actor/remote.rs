@@ -315,7 +315,8 @@ fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<Remot
 /// If the number of arguments is wrong.
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
     let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, .. } = host;
-    let NewActor { spec, parent, options, .. } = new;
+    let NewActor { spec, parent, options, owner } = new;
+    core.describe_hosted(wire_of::<A>(&spec), owner);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
     let args = A::Args::import(ReceivedArgs::new(core, ProcessId::manager(managing_node), args))?;

@@ -66,7 +66,7 @@ impl<H: Handle> ActorPool<H> {
     /// Calls an actor for each input and returns the results in the order of the inputs. There is at most one call for each actor
     /// at a time. If all actors have died, the remaining results are errors. `next` waits for an input while an actor is idle.
     ///
-    /// On a cluster, an actor that has just died can get another input before this process is notified of the death.
+    /// On a cluster, an actor that another process has just killed can get one more input, which fails.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,
@@ -147,7 +147,9 @@ where
                 // Either all inputs are processed, or no actor is left.
                 return self.inputs.next().map(|_| Err(no_actor()));
             };
-            self.pool.idle.push_back(actor);
+            if result.as_object().error().is_none() || !actor.raw().has_ended_by_failure() {
+                self.pool.idle.push_back(actor);
+            }
             // At once: the next input may be far away.
             if !self.is_ordered || number == self.returned {
                 self.returned += 1;

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use actinic::{cluster::Cluster, prelude::*};
 
-use crate::processes::{connect, has_ended, here, holds, report_here, wait_until};
+use crate::processes::{connect, has_ended, here, holds, let_go, report_here, wait_until};
 
 #[remote]
 fn pid() -> u32 {
@@ -84,4 +84,21 @@ fn a_killed_actor_that_submits_tasks_for_ever_ends() {
     assert!(rt.get(&call).is_err());
     let process = here(folder.path()).pop_first().unwrap();
     wait_until("its process ends", || has_ended(process));
+}
+
+#[test]
+fn the_loss_of_a_node_with_idle_workers_costs_one_retry() {
+    let six: &[(&str, f64)] = &[("CPU", 6.0)];
+    let mut cluster = Cluster::builder().start(&[&[("CPU", 0.0)], six]).unwrap();
+    let rt = connect(cluster.address());
+    let [long, short] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let held = |folder: &tempfile::TempDir| holds.options().max_retries(1).remote(folder.path().to_owned());
+    let (survivor, others) = (held(&long), [(); 5].map(|()| held(&short)).to_vec());
+    wait_until("all run", || here(long.path()).len() == 1 && here(short.path()).len() == 5);
+    let_go(short.path());
+    rt.get(&others).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    cluster.add_node(six).unwrap();
+    let_go(long.path());
+    rt.get(&survivor).unwrap();
 }

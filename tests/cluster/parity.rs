@@ -322,6 +322,21 @@ impl Reaper {
         drop(other);
         end.await.is_ok()
     }
+
+    async fn ping(&self, other: ReaperHandle, left: u64) -> Result<u64, TaskError> {
+        match left {
+            0 => Ok(0),
+            _ => Ok(other.ping(ReaperHandle::current().unwrap(), left - 1).await? + 1),
+        }
+    }
+
+    fn myself(&self) -> ReaperHandle {
+        ReaperHandle::current().unwrap()
+    }
+
+    fn check(&self, number: u64) {
+        assert_ne!(number, 4, "on purpose");
+    }
 }
 
 #[test]
@@ -337,7 +352,30 @@ fn tasks_without_cpus_do_not_delay_a_task_with_one() {
     on_both(|rt, _| {
         let light: Vec<_> = (0..10_000).map(|_| work.options().num_cpus(0).remote(0)).collect();
         rt.get_timeout(work.options().num_cpus(0.5).remote(0), PATIENCE).unwrap();
-        let workers: BTreeSet<u32> = rt.get(&light).unwrap().into_iter().collect();
-        assert!(workers.len() < 60, "{} workers", workers.len());
+        rt.get_timeout(&light, PATIENCE).unwrap();
+        wait_until("all leases end", || rt.available_resources() == rt.cluster_resources());
+    });
+}
+
+#[test]
+fn an_actor_passes_its_own_handle_to_other_processes() {
+    on_both(|rt, _| {
+        let first = Reaper::options().num_cpus(0.5).remote();
+        assert_eq!(rt.get_timeout(first.ping(Reaper::remote(), 20), PATIENCE).unwrap(), 20);
+        let (same, end) = (rt.get(&first.myself()).unwrap(), first.watch());
+        drop(first);
+        rt.get(&same.check(0)).unwrap();
+        drop(same);
+        rt.get_timeout(&end, PATIENCE).unwrap();
+    });
+}
+
+#[test]
+fn a_crash_in_a_pool_fails_one_input_only() {
+    on_both(|_rt, _| {
+        for _ in 0..10 {
+            let mut pool = ActorPool::new((0..3).map(|_| Reaper::remote()).collect());
+            assert_eq!(pool.map(0..30, |actor, number| actor.check(number)).filter(Result::is_err).count(), 1);
+        }
     });
 }

@@ -117,3 +117,12 @@ fn a_checkpoint_of_several_megabytes_outlives_the_head() {
     cluster.add_node(&[("CPU", 1.0), ("seat", 1.0)]).unwrap();
     assert_eq!((value(account.deposit()), value(account.padding_bytes())), (3, 3 << 20));
 }
+
+#[test]
+fn a_new_driver_creates_detached_actors_right_after_the_head_s_end() {
+    let (mut cluster, earlier) = cluster(false);
+    drop(earlier);
+    cluster.nodes()[0].kill().unwrap();
+    let _rt = connect(&cluster.nodes()[2].card.address);
+    assert_eq!(value(durable("late", 0).deposit()), 1);
+}

@@ -468,8 +468,17 @@ impl CoreWorker {
         let mut answered = SavedAnswers::default();
         host.answers.iter().cloned().for_each(|answer| answered.add(answer));
         let (is_detached, unsaved) = (host.new.owner.is_manager(), None);
-        let hosted =
-            Hosted { managing_node, lease, is_detached, checkpoint_bytes_max, held, is_repeating, answered, unsaved };
+        let hosted = Hosted {
+            managing_node,
+            lease,
+            is_detached,
+            checkpoint_bytes_max,
+            held,
+            is_repeating,
+            answered,
+            unsaved,
+            description: None,
+        };
         self.hosted.insert(actor, hosted);
         // An actor lends its CPU while its method or constructor waits for a task.
         self.receiver.serve(lease, None, false);
@@ -566,6 +575,22 @@ impl CoreWorker {
                 let _: Result<(), SendError> = self.to_process(from, &answer);
             }
         }
+    }
+
+    /// Keeps what other processes need of a hosted actor to have a handle to it.
+    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId) {
+        if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
+            hosted.description = Some(Box::new((wire, owner)));
+        }
+    }
+
+    /// A reference to a hosted actor that can leave this process. This may wait for the owner, which counts the handles. `None` if
+    /// the actor is not hosted for a managing node.
+    #[must_use]
+    pub fn share_hosted(self: &Arc<Self>, actor: ActorId) -> Option<Result<Arc<RemoteActor>, TaskError>> {
+        let (wire, owner) = *self.hosted.state.lock().hosted.get(&actor)?.description.clone()?;
+        let (actor, method, reason) = (wire.label.clone(), "a call".to_owned(), "no handle to it was left".to_owned());
+        Some(self.found(wire, owner).ok_or_else(|| TaskErrorKind::ActorDied { actor, method, reason }.into()))
     }
 
     /// Whether this process hosts the actor for a managing node.

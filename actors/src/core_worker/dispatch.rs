@@ -14,11 +14,11 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::{
     actor_client::PendingCall,
+    idle_monitor::REST_TICK,
     next_work::{self, NextWork, TaskResults},
     relayed::Relayed,
     remote_connections::DeferredEvent,
     task_replies::ReplyTo,
-    task_submitter::WORK_TICK,
     user_code::mark_node_reader,
     CoreWorker, ReceivedArgs,
 };
@@ -299,6 +299,7 @@ impl CoreWorker {
     }
 
     fn processes_of_node_died(self: &Arc<Self>, node: NodeId, reason: &str) {
+        self.submitter.on_node_died(node);
         self.objects.node_died(node);
         self.link.on_node_died(node, self.me().node);
         let mut all = self.peers.on_node_died(node);
@@ -493,10 +494,13 @@ async fn tick(core: Arc<CoreWorker>) {
         loop {
             let (effects, pause) = core.submitter.on_tick();
             core.carry_out(effects);
-            let serves = core.engine().is_some_and(|node| core.check_blocked(&node));
-            let pause = if serves { Some(pause.map_or(WORK_TICK, |pause| pause.min(WORK_TICK))) } else { pause };
-            let Some(pause) = pause else { break };
-            tokio::time::sleep(pause).await;
+            let next_check = core.engine().and_then(|node| core.check_blocked(&node));
+            let Some(pause) = pause.into_iter().chain(next_check).min() else { break };
+            if pause == REST_TICK {
+                let _ = tokio::time::timeout(pause, core.submitter.woken()).await;
+            } else {
+                tokio::time::sleep(pause).await;
+            }
         }
     }
 }

@@ -15,16 +15,20 @@
 //!
 //! Each change is reported once, and only for the latest lease.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use super::{CoreWorker, LeaseId, ProcessId, WorkerToNode, WorkerToWorker};
+use super::{task_submitter::WORK_TICK, CoreWorker, LeaseId, ProcessId, WorkerToNode, WorkerToWorker};
 use crate::runtime::{
     engine::Engine,
     task::{Grant, TaskState},
 };
 
+/// Interval between the checks of a worker at rest. A request for a tick ends it early.
+pub(super) const REST_TICK: Duration = Duration::from_millis(60);
 /// Consecutive checks that must find all tasks blocked.
 const LOOKS: u32 = 2;
+/// After so many, a worker that makes no progress is checked less often.
+const LOOKS_UNTIL_SLOW: u32 = 4;
 /// A retired worker exits after so many requests of the node, one for each second, although a task or method still runs.
 const RUNS_ON_MAX: u32 = 10;
 
@@ -48,6 +52,8 @@ pub(super) struct Look {
 pub(super) struct Checked {
     /// Whether the checks must go on.
     pub(super) runs: bool,
+    /// Whether the next check can wait. Otherwise dozens of blocked workers would use a core for their checks.
+    pub(super) is_at_rest: bool,
     /// Whether this is a worker for tasks that has had none since the last check.
     pub(super) is_idle: bool,
     /// A change that the node must know.
@@ -129,11 +135,18 @@ impl BlockedDetector {
         let progressed = std::mem::replace(&mut self.progress, look.progress) != look.progress;
         // The checks continue between consecutive tasks: starting them again for each task would wake a thread each time.
         let runs = look.busy || progressed;
-        let mut checked = Checked { runs, is_idle: !runs && self.owner.is_some(), for_node: None, for_owner: None };
+        let mut checked = Checked {
+            runs,
+            is_at_rest: false,
+            is_idle: !runs && self.owner.is_some(),
+            for_node: None,
+            for_owner: None,
+        };
         let Some(serving) = self.serving else { return checked };
         // Tasks at an `await` may have run for a moment since the last check. Others may have ended, so that the next ones follow.
         let is_blocked = look.busy && look.all_wait && (!progressed || look.at_await > 0);
         self.looks = if is_blocked { self.looks.saturating_add(1) } else { 0 };
+        checked.is_at_rest = self.looks >= LOOKS_UNTIL_SLOW && !progressed;
         if self.notified.is_some_and(|notified| notified != serving) {
             // The lease has ended, and with it the loan of its CPUs.
             self.notified = None;
@@ -233,9 +246,9 @@ impl CoreWorker {
         process.may_exit()
     }
 
-    /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns whether the
-    /// checks must go on.
-    pub(super) fn check_blocked(self: &Arc<Self>, node: &Arc<Engine>) -> bool {
+    /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns the time
+    /// until the next check, if there is one.
+    pub(super) fn check_blocked(self: &Arc<Self>, node: &Arc<Engine>) -> Option<Duration> {
         // For tasks that have become ready while all threads slept.
         self.help(node);
         let can_take_more = !self.submitter.has_queued_plain();
@@ -248,7 +261,7 @@ impl CoreWorker {
             // Without this message, the owner only sends fewer tasks.
             let _ = self.to_process(owner, &WorkerToWorker::WaitingTasks { lease, count });
         }
-        checked.runs
+        checked.runs.then_some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
     }
 }
 

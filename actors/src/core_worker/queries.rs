@@ -16,7 +16,9 @@ use parking_lot::Mutex;
 
 use super::{reference_counter::ReferenceEffect, CoreWorker};
 use crate::{
+    core_worker::actor_client::RemoteActor,
     net::session::DELAY_MS_MAX,
+    protocol::ActorStatus,
     protocol::{ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
     runtime::{blocking, cancel, explain::explain, slot::Latch, task::TaskState, task_registry},
 };
@@ -133,6 +135,16 @@ impl CoreWorker {
             // Without an answer before the time limit, the host was lost.
             _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
         }
+    }
+
+    /// Whether the host of an actor confirms its end. The status from the managing node arrives later.
+    #[must_use]
+    pub fn confirms_end(self: &Arc<Self>, actor: &RemoteActor) -> bool {
+        let ActorStatus::Alive { process, .. } = actor.place() else { return false };
+        if process == self.me() {
+            return self.has_ended_here(actor.id());
+        }
+        matches!(self.query(&[(process, Query::HasEnded(actor.id()))]).pop(), Some(Some(QueryResult::HasEnded(true))))
     }
 
     /// After a crash, this waits for the decision of the supervisor.

@@ -183,6 +183,10 @@ impl TaskSubmitter {
         })
     }
 
+    pub(super) fn on_node_died(&self, node: NodeId) {
+        self.state.lock().core.on_node_died(node);
+    }
+
     /// A worker has ended, or the connection to it. Returns the leases that it had, too.
     pub(super) fn on_worker_lost(&self, worker: ProcessId) -> (Vec<LeaseId>, Effects) {
         let mut leases = Vec::new();

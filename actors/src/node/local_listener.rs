@@ -210,7 +210,8 @@ fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloRepl
         token: (!shared.card.token.is_empty()).then(|| shared.card.token.clone()),
         tls_files: shared.tls_files.clone(),
         gcs: shared.gcs_addresses(),
-        head: shared.head_node().unwrap_or(shared.spec.id),
+        // A lost head is declared dead only some seconds later.
+        head: shared.head_node().filter(|head| shared.router.has_node(*head)).unwrap_or(shared.spec.id),
         identity: shared.membership.tls.identity().map(|identity| identity.to_pem().to_owned()),
         host: shared.processes.host(),
     }

@@ -28,8 +28,16 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 5] =
-        [Self::AsyncTimeouts, Self::TasksWithOwnGroups, Self::ReopenedNames, Self::FlakyCalls, Self::DroppedMaps];
+    pub(crate) const SITUATIONS: [Self; 8] = [
+        Self::AsyncTimeouts,
+        Self::TasksWithOwnGroups,
+        Self::ReopenedNames,
+        Self::FlakyCalls,
+        Self::DroppedMaps,
+        Self::OwnHandles,
+        Self::AwaitedEnds,
+        Self::CrashesInPools,
+    ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
         let (name, needs, run): (_, &[_], MakeFn) = match self {
@@ -70,6 +78,9 @@ impl Make {
             Self::ReopenedNames => ("reopened_names", &["Fragile"], situations::reopened_names),
             Self::FlakyCalls => ("flaky_calls", &["Fragile"], situations::flaky_calls),
             Self::DroppedMaps => ("dropped_maps", &["one", "endless"], situations::dropped_maps),
+            Self::OwnHandles => ("own_handles", &["Peer"], situations::own_handles),
+            Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
+            Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
         };

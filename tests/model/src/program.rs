@@ -388,6 +388,12 @@ pub(crate) enum Make {
     ReopenedNames,
     FlakyCalls,
     DroppedMaps,
+    /// Actors that pass their own handles to each other.
+    OwnHandles,
+    /// Methods that drop the last handle of another actor, and await its end.
+    AwaitedEnds,
+    /// Pools in which one input crashes its actor.
+    CrashesInPools,
     TasksForHeldGpus,
     TasksForHeldCpus,
 }

@@ -13,7 +13,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::Classes;
 use crate::{
     core_worker::held_answers::{core::HeldAnswers, Answer},
-    protocol::{ActorRequest, LeaseId, SavedAnswer, SavedAnswers},
+    protocol::{ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, WireActor},
     recent::Recent,
     runtime::context,
     supervision::Exit,
@@ -35,6 +35,8 @@ pub(super) struct Hosted {
     pub(super) answered: SavedAnswers,
     /// For a detached actor: the latest checkpoint with its number of calls, until the managing node has saved it.
     pub(super) unsaved: Option<(u64, Bytes)>,
+    /// The content of a handle, and the actor's owner.
+    pub(super) description: Option<Box<(WireActor, ProcessId)>>,
 }
 
 /// The actors that this process hosts for managing nodes.
@@ -249,8 +251,17 @@ mod tests {
         let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
         let (checkpoint_bytes_max, held, is_repeating) = (0, None, false);
         let (lease, is_detached, unsaved) = (lease(number), false, None);
-        let new =
-            Hosted { managing_node, lease, is_detached, checkpoint_bytes_max, held, is_repeating, answered, unsaved };
+        let new = Hosted {
+            managing_node,
+            lease,
+            is_detached,
+            checkpoint_bytes_max,
+            held,
+            is_repeating,
+            answered,
+            unsaved,
+            description: None,
+        };
         hosted.insert(ACTOR, new);
     }
 

@@ -94,3 +94,11 @@ fn a_killed_actor_exits_though_its_method_runs_on() {
     assert!(lent.may_exit(), "its objects end with it");
     assert!(!RetiredProcess { runs_task: true, runs_call: false, ..lent }.may_exit(), "other tasks have lent them");
 }
+
+#[test]
+fn a_worker_that_stays_blocked_is_checked_less_often() {
+    let mut detector = detector();
+    let at_rest: Vec<bool> = (0..5).map(|_| detector.check(&BLOCKED).is_at_rest).collect();
+    assert_eq!(at_rest, [false, false, false, true, true]);
+    assert!(!detector.check(&Look { progress: 2, at_await: 1, ..BLOCKED }).is_at_rest);
+}

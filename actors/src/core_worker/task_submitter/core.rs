@@ -399,6 +399,20 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         Some(done.task)
     }
 
+    /// A node was lost. The end of each of its workers follows. Until then its leases get no task, since each would cost a retry.
+    pub fn on_node_died(&mut self, node: NodeId) {
+        let lost: Vec<Slot> =
+            self.held.iter().filter(|(_, held)| held.worker.node == node).map(|(slot, _)| slot).collect();
+        for slot in lost {
+            let Some(held) = self.held.at(slot) else { continue };
+            held.recalled = true;
+            if let Some(of) = self.classes.get_mut(&held.class) {
+                of.shared.remove(slot);
+                of.rank(slot, held);
+            }
+        }
+    }
+
     /// A process has ended, and with it all leases of it.
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let on_it = self.held.iter().filter(|(_, held)| held.worker == process);

@@ -95,6 +95,8 @@ pub const LENT_PAUSE_MS: u64 = 5;
 pub const LENT_PAUSE_MS_MAX: u64 = 50;
 /// The maximum of the pause while blocked tasks continue or the machine is busy. It grows with the square of the number of lending leases.
 pub const MOVING_PAUSE_MS_MAX: u64 = 1_000;
+/// The pause ends early if no blocked lease has continued for this time. Then they probably wait for tasks without a worker.
+pub const STILL_MS: u64 = 200;
 /// Leases that lend their CPUs at the same time. Each is a worker process that waits for others.
 pub const LENT_MAX: usize = 1_024;
 
@@ -500,6 +502,7 @@ impl LocalSchedulerCore {
         self.forget_uncommitted(now);
         self.end_revoked(now, effects);
         self.unbind(now, effects);
+        self.loans.on_pass(now);
         self.lend();
         self.take_cpus_back();
         self.place_in_groups(now, effects);

@@ -310,3 +310,44 @@ pub(crate) fn dropped_maps(count: u64) -> Vec<ObjectRef<u64>> {
     let first = || actinic::util::map(0..20, call, actinic::util::Progress::Hidden).next().unwrap().unwrap();
     (0..count).map(|_| actinic::put(first()).unwrap()).collect()
 }
+
+#[remote]
+struct Peer;
+
+#[remote]
+impl Peer {
+    fn new() -> Self {
+        Self
+    }
+
+    async fn ping(&self, other: PeerHandle, left: u64) -> u64 {
+        match left {
+            0 => 1,
+            _ => other.ping(PeerHandle::current().unwrap(), left - 1).await.unwrap(),
+        }
+    }
+
+    async fn outlive(&self, other: PeerHandle) -> u64 {
+        let end = other.watch();
+        drop(other);
+        u64::from(end.await.is_ok())
+    }
+}
+
+pub(crate) fn own_handles(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|left| Peer::remote().ping(Peer::remote(), left)).collect()
+}
+
+pub(crate) fn awaited_ends(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| Peer::remote().outlive(Peer::remote())).collect()
+}
+
+/// Counts the failed inputs of pools with one crash each.
+pub(crate) fn crashes_in_pools(count: u64) -> Vec<ObjectRef<u64>> {
+    let failures = |crashing| {
+        let mut pool = actinic::util::ActorPool::new(vec![Fragile::remote(), Fragile::remote()]);
+        let results = pool.map(0..12, |actor, at| if at == crashing { actor.crash() } else { actor.one() });
+        results.filter(Result::is_err).count() as u64
+    };
+    (0..count).map(|crashing| actinic::put(failures(crashing)).unwrap()).collect()
+}

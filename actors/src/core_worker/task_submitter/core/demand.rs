@@ -8,6 +8,9 @@ use crate::protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId};
 /// Interval between repetitions of an unmet demand.
 const REPEAT_MS: u64 = 1_000;
 
+/// Limit of the workers for short tasks without any demand. No resource limits them, and more processes make each task slower.
+const UNCOUNTED_WORKERS_MAX: u64 = 16;
+
 /// What is known of all demands sent.
 pub(super) struct SentDemands {
     /// The number of the last one.
@@ -140,7 +143,8 @@ fn wanted<T>(class: &Class<T>) -> u32 {
         return class.leases.min(class.notified).min(WANT_MAX);
     }
     // A stalled lease cannot serve other tasks, whatever its task was expected to take.
-    let needed = class.pace.workers() + class.pace.stalled_short();
+    let short_max = if class.spec.demand.is_empty() { UNCOUNTED_WORKERS_MAX } else { u64::MAX };
+    let needed = class.pace.workers(short_max) + class.pace.stalled_short();
     let needed = needed.max(u64::from(class.leases) + u64::from(class.shared.delays_first));
     let needed = needed.clamp(1, class.pace.open().max(1));
     let spread = class.spread.as_ref().map_or(0, |spread| spread.wanted(class.leases, class.queue.len()));

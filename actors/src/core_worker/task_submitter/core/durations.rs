@@ -201,10 +201,11 @@ impl DurationEstimator {
         self.sums.stalled_short
     }
 
-    /// The number of workers that finish all tasks within [`SPREAD_US`], or within the duration of one task if that is longer.
+    /// The number of workers that finish all tasks within [`SPREAD_US`], or within the duration of one task if that is longer. At most
+    /// `short_max` of them are for short tasks.
     #[must_use]
-    pub fn workers(&self) -> u64 {
-        self.sums.long + self.sums.short_us.div_ceil(SPREAD_US)
+    pub fn workers(&self, short_max: u64) -> u64 {
+        self.sums.long + self.sums.short_us.div_ceil(SPREAD_US).min(short_max)
     }
 
     /// The mean expected duration of an unfinished task; none if no duration is known.
@@ -256,6 +257,6 @@ mod tests {
         let long = (0..4).fold(OTHERS, |_, _| pace.enter(2));
         pace.enter(2);
         pace.end(long, 10_000_000);
-        assert_eq!(pace.workers(), 4 + 2);
+        assert_eq!(pace.workers(u64::MAX), 4 + 2);
     }
 }

@@ -570,3 +570,15 @@ fn an_unmet_demand_is_repeated() {
     kit.core.on_time(Millis(4_000), &mut kit.effects);
     assert_eq!(kit.wanted(), [0; 0]);
 }
+
+#[test]
+fn short_tasks_without_a_demand_request_few_workers() {
+    let mut kit = kit();
+    kit.class = kit.core.class(&ClassSpec { retriable: true, ..ClassSpec::default() });
+    kit.submit(0..1);
+    kit.grant(1);
+    kit.done(1, 0, 1_000);
+    kit.take();
+    kit.submit(1..10_000);
+    assert_eq!(kit.wanted(), [16]);
+}

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{JobId, Millis, Quantity};
 
-use super::{LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, RECALL_AGAIN_MS};
+use super::{LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, RECALL_AGAIN_MS, STILL_MS};
 use crate::protocol::ProcessId;
 
 /// Workers without a lease. The next leases of their job get them and need no further process.
@@ -67,6 +67,10 @@ pub(super) struct CpuLoans {
     next_grant: Millis,
     /// Whether a lease that has lent its CPUs has continued or ended since such a grant.
     is_moving: bool,
+    /// Whether that has happened since the last pass.
+    has_just_moved: bool,
+    /// The later one of the last such event and the last such grant.
+    still_since: Millis,
     /// Whether all CPUs of the machine are in use.
     is_machine_busy: bool,
     pub(super) spare: SpareWorkers,
@@ -104,19 +108,26 @@ impl CpuLoans {
     }
 
     fn end_loan(&mut self, cpus: Quantity) {
-        self.is_moving = true;
+        (self.is_moving, self.has_just_moved) = (true, true);
         self.lent -= 1;
         self.cpus.0 -= cpus.0;
     }
 
+    /// A pass begins.
+    pub(super) fn on_pass(&mut self, now: Millis) {
+        if std::mem::take(&mut self.has_just_moved) {
+            self.still_since = now;
+        }
+    }
+
     /// Whether the job may get a lease on lent CPUs.
     pub(super) fn may_grant(&self, now: Millis, job: JobId) -> bool {
-        now >= self.next_grant || self.spare.has_one(job)
+        now >= self.next_grant() || self.spare.has_one(job)
     }
 
     /// The time until which no lease is granted that needs another process.
     pub(super) fn next_grant(&self) -> Millis {
-        self.next_grant
+        self.next_grant.min(self.still_since.after(STILL_MS))
     }
 
     /// A job is about to get a lease on lent CPUs, on a node with this total.
@@ -130,7 +141,7 @@ impl CpuLoans {
             false => (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX),
             true => (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX),
         };
-        self.next_grant = Millis(now.0 + pause);
+        (self.next_grant, self.still_since) = (Millis(now.0 + pause), now);
     }
 
     pub(super) fn set_machine_busy(&mut self, is_busy: bool) {

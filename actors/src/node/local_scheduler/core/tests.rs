@@ -395,3 +395,15 @@ fn a_demand_without_cpus_has_few_leases_without_a_worker() {
     kit.core.on_worker(lease(first[0]), process(1, 50), &mut kit.effects);
     assert_eq!(needed(&kit.pass(0)).len(), 1);
 }
+
+#[test]
+fn a_long_pause_for_lent_cpus_ends_if_no_lease_continues() {
+    let mut loans = CpuLoans::default();
+    loans.set_machine_busy(true);
+    (0..100).for_each(|lease| loans.on_lent(lease, Quantity::ONE));
+    loans.on_grant(Millis(0), JobId(1), Quantity::ONE);
+    assert_eq!(loans.next_grant(), Millis(STILL_MS));
+    loans.on_unblocked(0, Some(Quantity::ONE));
+    loans.on_pass(Millis(900));
+    assert_eq!(loans.next_grant(), Millis(MOVING_PAUSE_MS_MAX));
+}
