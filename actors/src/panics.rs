@@ -43,6 +43,7 @@ pub fn install_hook() {
 ///
 /// # Errors
 /// The panic, with its message and location.
+#[inline]
 pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
     struct Unguard;
     impl Drop for Unguard {
@@ -53,15 +54,18 @@ pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
     }
     GUARDED.set(GUARDED.get() + 1);
     let _unguard = Unguard;
-    panic::catch_unwind(AssertUnwindSafe(f)).map_err(|payload| {
-        let message = message_of(payload.as_ref());
-        let location = LOCATION.try_with(RefCell::take).ok().flatten();
-        // The payload may be of a user's type, and its drop may panic again.
-        if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
-            std::mem::forget(second);
-        }
-        Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()) }
-    })
+    panic::catch_unwind(AssertUnwindSafe(f)).map_err(describe)
+}
+
+#[cold]
+fn describe(payload: Box<dyn Any + Send>) -> Panic {
+    let message = message_of(payload.as_ref());
+    let location = LOCATION.try_with(RefCell::take).ok().flatten();
+    // The payload may be of a user's type, and its drop may panic again.
+    if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {
+        std::mem::forget(second);
+    }
+    Panic { message, location: location.unwrap_or_else(|| "an unknown place".to_owned()) }
 }
 
 /// Runs user code without a caller that could receive an error, such as a waker or a `Drop`. A panic is logged.

@@ -57,7 +57,7 @@ impl Frame {
 
     /// A frame for a new run of `task`.
     #[must_use]
-    #[inline]
+    #[inline(always)] // Built in place: the struct is large, and each task creates one.
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
         let (id, name, seed) = (head.id, head.name, head.seed());
@@ -134,6 +134,7 @@ thread_local! {
 
 /// Runs `f` within the engine's I/O runtime, so user code can call `tokio::spawn` on any thread. If the thread is already inside,
 /// this costs one load.
+#[inline]
 pub fn with_io<R>(node: &Engine, f: impl FnOnce() -> R) -> R {
     struct Restore(u32);
     impl Drop for Restore {
@@ -253,6 +254,7 @@ pub fn leave(node: &Arc<Engine>) {
 ///
 /// # Errors
 /// `NoRuntime` if no runtime is running.
+#[inline]
 pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError> {
     let state = match state().filter(|state| !state.node.is_down()) {
         Some(state) => state,
@@ -261,6 +263,7 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
     Ok(f(&state))
 }
 
+#[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let running: Vec<_> =
         STARTED.read().iter().rev().filter_map(Weak::upgrade).filter(|node| !node.is_down()).collect();
@@ -277,7 +280,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     Ok(state)
 }
 
-#[inline]
+#[inline(always)] // As `Frame::of`.
 pub fn push_frame(frame: Frame) {
     log_label::begins(&frame);
     with_stack(|stack| stack.push(frame));

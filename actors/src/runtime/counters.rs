@@ -37,6 +37,7 @@ pub enum Count {
 
 impl Counters {
     /// Adds `amount`. Only the owning thread calls this.
+    #[inline]
     pub fn add(&self, count: Count, amount: u64) {
         let cell = &self.cells[count as usize];
         cell.store(cell.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);

@@ -182,14 +182,21 @@ impl Engine {
         })
     }
 
-    /// Submits a task after its edges are set. It is queued once its arguments are ready.
+    /// Submits a remote function after its edges are set. It is queued once its arguments are ready.
+    #[inline]
     pub fn submit(self: &Arc<Self>, task: Arc<dyn Task>, thread: &context::ThreadState) {
-        self.register(&task, thread);
+        let head = task.head();
+        self.register_weak(head, Arc::downgrade(&task), thread);
         if self.is_down() {
             // `shut_down` fails all tasks in the registry, but may have read it before this task was entered.
             return task.fail(shutdown::not_run());
         }
-        if crate::runtime::dependencies::arm(self, &task) {
+        // Most tasks of an embedded runtime need none of the checks below.
+        if head.dependencies.is_none() && head.options.is_none() && self.config.cluster.is_none() {
+            if head.mark_queued() {
+                self.run_queue.submit(Work::Task(task), &thread.lifo_slot);
+            }
+        } else if crate::runtime::dependencies::arm(self, &task) {
             self.ready(task, Some(thread));
         }
     }

@@ -191,6 +191,7 @@ pub(crate) fn begins(frame: &Frame) {
     current_label().into_iter().for_each(|label| push_label(label, frame));
 }
 
+#[inline(never)] // An embedded runtime has no label.
 fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
     let kind = frame.task.as_ref().map(|task| task.head().kind);
     let source = match kind {
@@ -208,6 +209,7 @@ pub(crate) fn ends() {
     current_label().into_iter().for_each(pop_label);
 }
 
+#[inline(never)]
 fn pop_label(current_label: &Mutex<CurrentLabel>) {
     let me = THREAD.with(|thread| *thread);
     let mut current_label = current_label.lock();

@@ -240,6 +240,7 @@ impl TaskHead {
 
     /// The grant of the scheduler, if there is one.
     #[must_use]
+    #[inline]
     pub fn grant(&self) -> Option<&Arc<Grant>> {
         self.grant.get()
     }

@@ -254,6 +254,7 @@ impl Drop for PendingAwait {
 }
 
 /// Runs `f` while this thread holds `cpu`.
+#[inline]
 pub fn with_cpu<R>(cpu: Cpu, f: impl FnOnce() -> R) -> R {
     let _suspended = suspend();
     CPU.set(cpu);
@@ -261,6 +262,7 @@ pub fn with_cpu<R>(cpu: Cpu, f: impl FnOnce() -> R) -> R {
 }
 
 /// Runs `f` while this thread holds a CPU permit of the run queue.
+#[inline]
 pub fn with_permit<R>(f: impl FnOnce() -> R) -> R {
     with_cpu(Cpu::Permit, f)
 }

@@ -194,10 +194,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     pub(super) fn run_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>) -> Ran {
-        if !call.head().claim() {
+        let head = call.head();
+        if !head.claim() {
             return Ran::Done;
         }
-        self.running.set_only(call.head().id);
+        self.running.set_only(head.id);
         let mut state = self.state.write();
         let Some(state) = state.as_mut() else {
             self.fail_dead(call.as_ref(), "it ended when the call started");
@@ -244,6 +245,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.running.remove(call.head().id);
     }
 
+    #[inline]
     pub(super) fn framed<R>(&self, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
         context::push_frame(Frame::of(task, self.gpus()));
         let result = context::with_cpu(self.cpu(), f);
