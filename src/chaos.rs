@@ -23,7 +23,7 @@
 //! |---|---|
 //! | a task | the function: `square` |
 //! | a method of an actor | class and method: `Account.deposit` |
-//! | a message of a message-style actor | the type of the message: `Ping` |
+//! | a message that is sent through an [`ActorRef`](crate::ActorRef), not through its plain Actix address | the type of the message: `Ping` |
 //!
 //! A name may start with modules (`shapes::square`), and may end in `*` (`Account.*`). `*` alone matches every call.
 //!

@@ -179,7 +179,8 @@ fn register<A: ActorClass>(
     patience: Duration,
 ) -> Result<Option<A::Handle>> {
     let if_exists = if share { IfExists::Get } else { IfExists::Fail };
-    let (mut until, mut last_holder) = (Instant::now() + patience, None);
+    let began = Instant::now();
+    let (mut until, mut last_holder) = (began + patience, None);
     loop {
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
@@ -195,6 +196,10 @@ fn register<A: ActorClass>(
         };
         // The limit applies to each holder, because a new one shows that the name was free in between.
         if share && last_holder.replace(holder) != Some(holder) {
+            until = Instant::now() + patience;
+        }
+        // The start of a worker can take longer than a call.
+        if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.is_starting_unheld(holder) {
             until = Instant::now() + patience;
         }
         if !core.has_ended(holder) {

@@ -379,3 +379,45 @@ fn a_crash_in_a_pool_fails_one_input_only() {
         }
     });
 }
+
+#[remote]
+struct Hub(Vec<SubscriberHandle>);
+
+#[remote]
+impl Hub {
+    fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    fn join(&mut self, subscriber: SubscriberHandle) {
+        self.0.push(subscriber);
+    }
+
+    fn subscribers(&self) -> Vec<SubscriberHandle> {
+        self.0.clone()
+    }
+}
+
+#[remote]
+struct Subscriber;
+
+#[remote]
+impl Subscriber {
+    fn new(hub: HubHandle) -> Self {
+        hub.join(SubscriberHandle::current().unwrap());
+        Self
+    }
+
+    fn ping(&self) {}
+}
+
+#[test]
+fn an_actor_without_a_handle_can_register_in_its_constructor() {
+    on_both(|rt, _| {
+        let hub = Hub::remote();
+        (0..10).for_each(|_| drop(Subscriber::remote(hub.clone())));
+        wait_until("all have registered", || rt.get(&hub.subscribers()).unwrap().len() == 10);
+        let pings: Vec<_> = rt.get(&hub.subscribers()).unwrap().iter().map(|subscriber| subscriber.ping()).collect();
+        rt.get(&pings).unwrap();
+    });
+}

@@ -135,7 +135,7 @@ impl CoreWorker {
         let actor = RemoteActor::new(wire, (object, owner), group, self);
         self.actors.insert(&actor);
         if owner == self.me() {
-            self.actors.on_owned(actor.id());
+            self.actors.on_owned(&actor);
         }
         if new.options.restarts.max == Some(0) {
             actor.set_built_once();
@@ -143,6 +143,7 @@ impl CoreWorker {
         if self.is_gone() {
             // Checked after the insertion: `node_died` informs only the actors that were inserted before it.
             actor.on_place(node_ended("it has ended"));
+            self.actors.on_start_over(actor.id());
         } else {
             self.to_actor_manager(actor.managing_node(), ActorRequest::Declare(Box::new(new)));
         }
@@ -331,6 +332,12 @@ impl CoreWorker {
         self.actors.on_end_requested(actor, death);
     }
 
+    /// Whether an actor of this process has no handle here, and waits for its constructor. It may end right after that.
+    #[must_use]
+    pub fn is_starting_unheld(&self, actor: ActorId) -> bool {
+        self.actors.is_starting_unheld(actor)
+    }
+
     /// Whether this process has ended the actor.
     #[must_use]
     pub fn has_ended(&self, actor: ActorId) -> bool {
@@ -420,6 +427,9 @@ impl CoreWorker {
         };
         if let Some(actor) = self.actors.find(actor) {
             actor.on_place(place.clone());
+        }
+        if place != ActorStatus::Pending {
+            self.actors.on_start_over(actor);
         }
         self.actors.timers.on_status(actor, place);
         if let Some(exit) = exit {

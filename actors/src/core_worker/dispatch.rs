@@ -381,6 +381,7 @@ impl FrameHandler for NodeHandler {
                     if let Some(actor) = core.actors.find(actor) {
                         actor.on_unschedulable(reason);
                     }
+                    core.actors.on_start_over(actor);
                 }
                 NodeToWorker::ProcessDied { process, reason } => {
                     core.references.on_ended(process);

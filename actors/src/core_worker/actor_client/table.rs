@@ -33,6 +33,8 @@ struct RemoteActors {
     ended: Recent<ActorId, ActorDeath, ENDED_MAX>,
     /// The actors that end with this process, until they are reported dead.
     owned: FxHashSet<ActorId>,
+    /// Those of them that have not started. A constructor keeps its actor alive as a call does, since it may pass a handle on.
+    starting: FxHashMap<ActorId, Arc<RemoteActor>>,
 }
 
 /// Number of ended actors that are remembered.
@@ -112,8 +114,22 @@ impl ActorClient {
         watched.into_values().flat_map(|(_, on_death)| on_death).for_each(panics::contain_drop);
     }
 
-    pub(in crate::core_worker) fn on_owned(&self, actor: ActorId) {
-        self.state.lock().owned.insert(actor);
+    pub(in crate::core_worker) fn on_owned(&self, actor: &Arc<RemoteActor>) {
+        let mut state = self.state.lock();
+        state.owned.insert(actor.id());
+        state.starting.insert(actor.id(), actor.clone());
+    }
+
+    /// The constructor of an actor has ended, or cannot run for now.
+    pub(in crate::core_worker) fn on_start_over(&self, actor: ActorId) {
+        let starting = self.state.lock().starting.remove(&actor);
+        // Dropping the last reference takes the lock again.
+        drop(starting);
+    }
+
+    /// Whether an actor of this process has no handle here, and waits for its constructor.
+    pub(in crate::core_worker) fn is_starting_unheld(&self, actor: ActorId) -> bool {
+        self.state.lock().starting.get(&actor).is_some_and(|actor| !actor.has_handles())
     }
 
     pub(in crate::core_worker) fn owns_any(&self) -> bool {
@@ -125,10 +141,11 @@ impl ActorClient {
         self.state.lock().owned.contains(&actor)
     }
 
-    /// Whether an actor of this process may be dropping its state.
+    /// Whether an actor of this process may be dropping its state, or will after its constructor.
     pub(in crate::core_worker) fn has_ending(&self) -> bool {
         let state = self.state.lock();
         state.owned.iter().any(|actor| state.known.get(actor).is_none_or(|known| known.strong_count() == 0))
+            || state.starting.values().any(|actor| !actor.has_handles())
     }
 
     /// Ends the actors of this process after their calls. Those without a handle are ending already.
