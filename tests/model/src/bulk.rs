@@ -28,13 +28,14 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 8] = [
+    pub(crate) const SITUATIONS: [Self; 9] = [
         Self::AsyncTimeouts,
         Self::TasksWithOwnGroups,
         Self::ReopenedNames,
         Self::FlakyCalls,
         Self::DroppedMaps,
         Self::OwnHandles,
+        Self::SelfRegistrations,
         Self::AwaitedEnds,
         Self::CrashesInPools,
     ];
@@ -79,6 +80,7 @@ impl Make {
             Self::FlakyCalls => ("flaky_calls", &["Fragile"], situations::flaky_calls),
             Self::DroppedMaps => ("dropped_maps", &["one", "endless"], situations::dropped_maps),
             Self::OwnHandles => ("own_handles", &["Peer"], situations::own_handles),
+            Self::SelfRegistrations => ("self_registrations", &["Registrant"], situations::self_registrations),
             Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
             Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),

@@ -53,12 +53,15 @@ struct Scope {
     may_wait: bool,
     /// Whether the code runs in a task that holds resources. It must not wait for tasks that may need them.
     holds: bool,
+    /// Whether the code can run twenty times. Its large steps would exceed the time limit of a program.
+    is_repeated: bool,
 }
 
 impl Scope {
     /// The scope of nested code that the runtime runs, such as a task.
     fn inside(&self) -> Self {
-        Self { depth: self.depth + 1, may_fail: true, may_wait: true, holds: self.holds, ..Self::default() }
+        let Self { depth, holds, is_repeated, .. } = *self;
+        Self { depth: depth + 1, may_fail: true, may_wait: true, holds, is_repeated, ..Self::default() }
     }
 }
 
@@ -319,7 +322,8 @@ impl Generator {
         ];
         let takes = [Take::Get, Take::AwaitEach, Take::WaitOneByOne, Take::CancelEach, Take::GlanceAtLast, Take::Drop];
         let (make, take) = (*self.rng.pick(&makes), *self.rng.pick(&takes));
-        let count = make.count_max(take) / *self.rng.pick(&[1, 10, 100]);
+        let count =
+            make.count_max(take) / *self.rng.pick(if scope.is_repeated { &[20, 100][..] } else { &[1, 10, 100] });
         Step::Bulk { make, take, count }
     }
 
@@ -348,6 +352,8 @@ impl Generator {
 
     fn task(&mut self, scope: &Scope) -> Task {
         let mut inner = scope.inside();
+        let has_retries = scope.depth < DEPTH_MAX && self.rng.chance(10);
+        inner.is_repeated |= has_retries;
         let mut options = if self.rng.chance(30) { self.options(scope.holds) } else { Options::default() };
         inner.holds |= options.gpus.is_some() || options.licence.is_some();
         let mut takes = Vec::new();
@@ -369,8 +375,8 @@ impl Generator {
         adds.truncate(4);
         let body = Body { steps, gives: self.rng.below(100), adds };
         let mut trouble = None;
-        if scope.depth < DEPTH_MAX && self.rng.chance(10) {
-            options.retries = Some((20, self.code(scope)));
+        if has_retries {
+            options.retries = Some((20, self.code(&Scope { is_repeated: true, ..scope.clone() })));
             trouble = Some(Trouble { attempts: 1, panics: self.rng.chance(50) });
         }
         Task { is_async: self.rng.chance(30), body, takes, options, trouble }

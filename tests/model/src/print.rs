@@ -47,8 +47,13 @@ pub(crate) fn print(program: &[Step], machine: Machine, why: &str) -> String {
              \x20   let rt = Runtime::builder().address(cluster.address()).init().unwrap();\n"
         ),
     };
-    text += &body;
-    if !ends_runtime(program) {
+    if ends_runtime(program) {
+        text += &body;
+    } else {
+        // The graph lists a task as long as a variable refers to it.
+        text += "    {\n";
+        body.lines().for_each(|line| text += &format!("    {line}\n"));
+        text += "    }\n";
         text += "    // Whatever was dropped, all ends.\n";
         text += "    while !rt.graph().tasks.is_empty() { thread::sleep(Duration::from_millis(1)) }\n";
     }

@@ -338,6 +338,27 @@ pub(crate) fn own_handles(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|left| Peer::remote().ping(Peer::remote(), left)).collect()
 }
 
+#[remote]
+struct Registrant;
+
+#[remote]
+impl Registrant {
+    fn new(handles: actinic::util::Queue<RegistrantHandle>) -> Self {
+        handles.put(RegistrantHandle::current().unwrap()).unwrap();
+        Self
+    }
+
+    fn one(&self) -> u64 {
+        1
+    }
+}
+
+pub(crate) fn self_registrations(count: u64) -> Vec<ObjectRef<u64>> {
+    let handles = actinic::util::Queue::new(count as usize + 1);
+    (0..count).for_each(|_| drop(Registrant::remote(handles.clone())));
+    (0..count).map(|_| handles.get().unwrap().one()).collect()
+}
+
 pub(crate) fn awaited_ends(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|_| Peer::remote().outlive(Peer::remote())).collect()
 }
