@@ -25,6 +25,9 @@ pub(crate) fn run(quick: bool) -> Outcome<()> {
     overhead::run(quick)
 }
 
+#[remote]
+fn warm_up() {}
+
 /// A head without CPUs, and this number of further nodes.
 fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)]])?;
@@ -32,6 +35,11 @@ fn cluster_of(nodes: usize, cpus: f64) -> Outcome<(Cluster, Runtime)> {
         add_node(&mut cluster, cpus)?;
     }
     let rt = Runtime::builder().address(cluster.address()).init()?;
+    // Each node fetches the executable and starts a worker before the measurement.
+    let on =
+        |node| warm_up.options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: false }).remote();
+    let others = rt.list_nodes()?.into_iter().filter(|node| !node.spec.head);
+    rt.get(&others.map(|node| on(node.spec.id)).collect::<Vec<_>>())?;
     Ok((cluster, rt))
 }
 

@@ -60,7 +60,7 @@ pub(super) fn while_nodes_change(quick: bool) -> Outcome<()> {
     let mut alive = vec![NODES];
     thread::scope(|scope| -> Outcome<()> {
         // More chains than CPUs, so that no CPU waits for the driver.
-        let chains: Vec<_> = (0..NODES * CPUS + 2).map(|_| scope.spawn(submit)).collect();
+        let chains: Vec<_> = (0..NODES * CPUS + 4).map(|_| scope.spawn(submit)).collect();
         for ended in 1..8 {
             thread::sleep((ended * phase).saturating_sub(began.elapsed()));
             alive.push(change_nodes(&mut cluster, ended, alive[alive.len() - 1])?);
