@@ -461,6 +461,14 @@ impl CoreWorker {
         if task.head().is_inflight() {
             return self.keep_started(lease, task);
         }
+        let lost = self.lost_arguments(&**task);
+        if !lost.is_empty() {
+            let (taken_back, effects) = self.submitter.on_not_sent(lease, task.head().id);
+            if taken_back.is_some() {
+                self.submit_after_recovery(task.clone(), &lost);
+            }
+            return effects;
+        }
         let exported = self.export_task(worker, task);
         let refused = match exported {
             Ok(mut run) => {

@@ -153,3 +153,19 @@ fn chains_across_nodes_survive_the_loss_of_each_of_them() {
         former = chains;
     }
 }
+
+#[test]
+fn a_task_does_not_hold_the_gpu_that_its_lost_argument_needs() {
+    let gpu: &[(&str, f64)] = &[("CPU", 2.0), ("GPU", 1.0)];
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 0.0)], gpu]).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let made = first.options().num_gpus(1).remote(folder.path().to_owned(), 7);
+    rt.wait(std::slice::from_ref(&made), 1, None).unwrap();
+    for (lost, gpus) in [(1, 1.0), (2, 0.5)] {
+        cluster.nodes()[lost].kill().unwrap();
+        let sum = total.options().num_gpus(gpus).remote(&made);
+        cluster.add_node(gpu).unwrap();
+        assert_eq!(rt.get_timeout(sum, Duration::from_secs(60)).unwrap(), 7 * NUMBERS as u64);
+    }
+    assert_eq!(runs(folder.path(), "first"), 3);
+}

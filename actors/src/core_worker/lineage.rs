@@ -20,6 +20,7 @@
 //! Invariant: no value is dropped and no callback runs while the lock is held, since both can free other results.
 
 pub mod core;
+mod lost_arguments;
 mod recipe;
 mod recomputation;
 
@@ -91,6 +92,8 @@ pub struct Lineage {
     is_off: AtomicBool,
     /// Whether a node was lost since the last search for lost results.
     has_new_loss: AtomicBool,
+    /// Whether a node was ever lost.
+    has_had_loss: AtomicBool,
 }
 
 impl Lineage {
@@ -102,12 +105,14 @@ impl Lineage {
             requested: Mutex::default(),
             is_off: AtomicBool::new(false),
             has_new_loss: AtomicBool::new(false),
+            has_had_loss: AtomicBool::new(false),
         })
     }
 
     /// A node was lost, and the directory of objects no longer lists it.
     pub(super) fn on_node_died(&self) {
         self.has_new_loss.store(true, Ordering::Release);
+        self.has_had_loss.store(true, Ordering::Release);
     }
 
     /// Enters the large results of a task.
@@ -330,7 +335,10 @@ impl CoreWorker {
             let outcome = recovered.and_then(|form| form.map(encode).transpose());
             let _ = core.to_process_soon(from, &WorkerToWorker::Recovered { stored, outcome }, true);
         });
-        self.run_user_code(move |core| core.recover_own(object, stored, then));
+        self.run_user_code(move |core| {
+            core.steal_tasks_with_lost_arguments(from);
+            core.recover_own(object, stored, then);
+        });
     }
 
     /// The owner of an object has answered.

@@ -292,6 +292,12 @@ impl TaskSubmitter {
         self.state.lock().core.workers_on(node)
     }
 
+    /// The tasks at a worker, with their leases.
+    pub(super) fn tasks_at(&self, worker: ProcessId) -> Vec<(LeaseId, Arc<dyn Task>)> {
+        let tasks = self.state.lock().core.tasks_at(worker);
+        tasks.into_iter().map(|(lease, task)| (lease, task.0)).collect()
+    }
+
     /// The accelerators of a lease.
     pub(super) fn gpus_of(&self, lease: LeaseId) -> Vec<u32> {
         self.gpus.of(lease)

@@ -15,6 +15,13 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         self.held.iter().find(|(_, held)| has_it(held)).map(|(_, held)| held.worker)
     }
 
+    /// The tasks at a worker that can be stolen, with their leases.
+    #[must_use]
+    pub fn tasks_at(&self, worker: ProcessId) -> Vec<(LeaseId, T)> {
+        let leases = self.held.iter().map(|(_, held)| held).filter(|held| held.worker == worker);
+        leases.flat_map(|held| held.under_way.iter().map(|sent| (held.lease, sent.entry.task.clone()))).collect()
+    }
+
     /// Why a task of this class has not started.
     #[must_use]
     pub fn explain(&self, class: &ClassSpec) -> Option<String> {

@@ -1,0 +1,79 @@
+//! Keeps a task away from workers while one of its arguments is lost.
+//!
+//! At a worker, the task would hold the resources of its lease. The task that computes the argument again may need just these.
+//!
+//! This covers arguments that the task's owner owns, too. For the others, it cannot tell that all copies are lost.
+
+use std::sync::{
+    atomic::{AtomicUsize, Ordering},
+    Arc,
+};
+
+use parking_lot::Mutex;
+
+use super::CoreWorker;
+use crate::{
+    error::TaskError,
+    protocol::{LeaseId, Locator, ProcessId, WorkerToWorker},
+    runtime::{task::Task, WireForm},
+};
+
+/// A claimed task that waits for its arguments.
+struct Recovering {
+    task: Arc<dyn Task>,
+    missing: AtomicUsize,
+    error: Mutex<Option<TaskError>>,
+}
+
+impl CoreWorker {
+    /// The arguments of a task that this process owns, and that have no copy.
+    pub(in crate::core_worker) fn lost_arguments(&self, task: &dyn Task) -> Vec<Locator> {
+        let mut lost = Vec::new();
+        if task.head().dependencies.is_some() && self.objects.lineage.has_had_loss.load(Ordering::Acquire) {
+            task.each_dependency(&mut |object| {
+                if let Some(WireForm::Remote(latest)) = object.remote().map(|remote| remote.latest()) {
+                    let locator = latest.locator();
+                    let is_lost = locator.owner == self.me() && self.objects.is_lost(locator.stored);
+                    lost.extend(is_lost.then(|| locator.clone()));
+                }
+            });
+        }
+        lost
+    }
+
+    /// Recovers the lost arguments of a claimed task. Then the task is submitted again, or fails.
+    pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
+        let recovering = Arc::new(Recovering { task, missing: AtomicUsize::new(lost.len()), error: Mutex::new(None) });
+        for locator in lost {
+            let (core, recovering) = (self.clone(), recovering.clone());
+            let then = move |recovered: Result<Option<WireForm>, TaskError>| {
+                if let Err(error) = recovered {
+                    recovering.error.lock().get_or_insert(error);
+                }
+                if recovering.missing.fetch_sub(1, Ordering::AcqRel) == 1 {
+                    core.run_user_code(move |core| core.on_arguments_recovered(&recovering));
+                }
+            };
+            self.recover(locator, Box::new(then));
+        }
+    }
+
+    fn on_arguments_recovered(&self, recovering: &Recovering) {
+        let (task, error) = (&recovering.task, recovering.error.lock().take());
+        match (error, self.engine()) {
+            (Some(error), _) => task.fail(error),
+            (None, None) => task.fail(super::disconnected()),
+            (None, Some(engine)) if task.head().put_back() => engine.enqueue(task.clone(), None),
+            (None, Some(_)) => task.fail(task.head().cancelled_error()),
+        }
+    }
+
+    /// A worker cannot read an object. Takes back its tasks with lost arguments, which were sent before the loss was known.
+    pub(super) fn steal_tasks_with_lost_arguments(self: &Arc<Self>, worker: ProcessId) {
+        let has_lost = |(_, task): &(LeaseId, Arc<dyn Task>)| !self.lost_arguments(&**task).is_empty();
+        for (lease, task) in self.submitter.tasks_at(worker).into_iter().filter(has_lost) {
+            // If the request cannot be sent, the loss of the worker is reported.
+            let _ = self.to_process(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
+        }
+    }
+}
