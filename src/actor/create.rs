@@ -187,7 +187,8 @@ pub(super) fn factory<A: ActorClass>(args: A::Args, once: bool) -> actinic_actor
             return Err(TaskErrorKind::codec(A::NAME, message));
         };
         let params = Arc::unwrap_or_clone(args).resolve()?;
-        A::build(params).map_err(|error| TaskError::failed(A::NAME, "this node", error))
+        let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
+        A::build(params).map_err(|error| TaskError::failed(A::NAME, &node(), error))
     })
 }
 

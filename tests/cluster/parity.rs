@@ -334,6 +334,10 @@ impl Reaper {
         ReaperHandle::current().unwrap()
     }
 
+    fn quit(&self) {
+        ReaperHandle::current().unwrap().kill();
+    }
+
     fn check(&self, number: u64) {
         assert_ne!(number, 4, "on purpose");
     }
@@ -419,5 +423,16 @@ fn an_actor_without_a_handle_can_register_in_its_constructor() {
         wait_until("all have registered", || rt.get(&hub.subscribers()).unwrap().len() == 10);
         let pings: Vec<_> = rt.get(&hub.subscribers()).unwrap().iter().map(|subscriber| subscriber.ping()).collect();
         rt.get(&pings).unwrap();
+    });
+}
+
+#[test]
+fn no_call_runs_after_an_actor_has_killed_itself() {
+    on_both(|rt, _| {
+        for _ in 0..20 {
+            let reaper = Reaper::remote();
+            let (_quit, later) = (reaper.quit(), [(); 20].map(|()| reaper.check(0)));
+            assert!(later.iter().all(|call| !rt.get_timeout(call, PATIENCE).unwrap_err().is_timeout()));
+        }
     });
 }

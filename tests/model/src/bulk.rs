@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 9] = [
+    pub(crate) const SITUATIONS: [Self; 10] = [
         Self::AsyncTimeouts,
         Self::TasksWithOwnGroups,
         Self::ReopenedNames,
@@ -36,6 +36,7 @@ impl Make {
         Self::DroppedMaps,
         Self::OwnHandles,
         Self::SelfRegistrations,
+        Self::OwnKills,
         Self::AwaitedEnds,
         Self::CrashesInPools,
     ];
@@ -81,6 +82,7 @@ impl Make {
             Self::DroppedMaps => ("dropped_maps", &["one", "endless"], situations::dropped_maps),
             Self::OwnHandles => ("own_handles", &["Peer"], situations::own_handles),
             Self::SelfRegistrations => ("self_registrations", &["Registrant"], situations::self_registrations),
+            Self::OwnKills => ("own_kills", &["Fragile"], situations::own_kills),
             Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
             Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),

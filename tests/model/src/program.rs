@@ -390,6 +390,8 @@ pub(crate) enum Make {
     DroppedMaps,
     /// Actors that pass their own handles to each other.
     OwnHandles,
+    /// Actors that kill themselves while calls wait.
+    OwnKills,
     /// Actors without a handle that pass their own one on in their constructors.
     SelfRegistrations,
     /// Methods that drop the last handle of another actor, and await its end.

@@ -271,6 +271,10 @@ impl Fragile {
         panic!("on purpose")
     }
 
+    fn quit(&mut self) {
+        FragileHandle::current().unwrap().kill();
+    }
+
     /// Crashes if it can remove the file: by a panic in the process `driver`, otherwise by the end of its process.
     async fn crash_once(&mut self, file: std::path::PathBuf, driver: u32) -> u64 {
         if std::fs::remove_file(file).is_err() {
@@ -371,4 +375,14 @@ pub(crate) fn crashes_in_pools(count: u64) -> Vec<ObjectRef<u64>> {
         results.filter(Result::is_err).count() as u64
     };
     (0..count).map(|crashing| actinic::put(failures(crashing)).unwrap()).collect()
+}
+
+/// Gives 1 for each actor that runs no call after it has killed itself.
+pub(crate) fn own_kills(count: u64) -> Vec<ObjectRef<u64>> {
+    let runs_none = |_| {
+        let actor = Fragile::remote();
+        let (_quit, later) = (actor.quit(), [(); 10].map(|()| actor.one()));
+        actinic::put(u64::from(later.iter().all(|call| call.get().is_err()))).unwrap()
+    };
+    (0..count).map(runs_none).collect()
 }

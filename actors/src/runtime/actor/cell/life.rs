@@ -447,7 +447,12 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn kill(&self, reason: &str) {
-        self.inner.lock().core.kill();
+        {
+            let mut inner = self.inner.lock();
+            inner.core.kill();
+            // Stops a batch of calls that has left the mailbox.
+            self.signals.set_taken_down(true);
+        }
         self.node.supervisor.kill(self.id, reason);
     }
 
