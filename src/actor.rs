@@ -251,8 +251,11 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         })
     }
 
-    /// Ends the actor now. Waiting calls return the error `ActorDied`. A running synchronous call is not interrupted. If the actor has a
-    /// name, this waits until the name is free in the whole cluster.
+    /// Ends the actor now. Waiting calls return the error `ActorDied`. If the actor has a name, this waits until the
+    /// name is free in the whole cluster.
+    ///
+    /// Embedded, a running synchronous call is not interrupted. On a cluster, an actor with a demand for resources has a process
+    /// of its own, which can end in the middle of that call (as in Ray).
     pub fn kill(&self) {
         self.end("it was killed");
         if let Ok(Place::There(remote)) = self.place() {

@@ -312,7 +312,7 @@ impl Runtime {
     /// ```
     ///
     /// # Errors
-    /// The error of the first task that failed, or `Deadlock` if the wait would close a cycle.
+    /// The first error in the order of the references, or `Deadlock` if the wait would close a cycle.
     pub fn get<G: Get>(&self, refs: G) -> Result<G::Value, TaskError> {
         refs.get_until(None)
     }
