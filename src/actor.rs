@@ -80,7 +80,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::kill`].
     ///
-    /// On a cluster, passing this handle to another process can take a request to the actor's creator.
+    /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle from a method keeps
+    /// the actor alive only once it has left. So if it may be the last one, wait for the call that takes it.
     #[must_use]
     fn current() -> Option<Self> {
         ActorHandle::current().map(Self::from_raw)
@@ -115,6 +116,8 @@ struct Shared<A: Send + Sync + 'static> {
     place: Result<Place<A>, TaskError>,
     /// The result of the first [`ActorHandle::watch`].
     watched: OnceLock<ObjectRef<Exit>>,
+    /// For a hosted actor's handle to itself: a reference that the actor's owner counts.
+    counted: OnceLock<Arc<RemoteActor>>,
 }
 
 impl<A: Send + Sync + 'static> Drop for Shared<A> {
@@ -186,7 +189,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         if let Ok(Place::There(remote)) = &place {
             remote.add_handle();
         }
-        Self { shared: Arc::new(Shared { place, watched: OnceLock::new() }) }
+        Self { shared: Arc::new(Shared { place, watched: OnceLock::new(), counted: OnceLock::new() }) }
     }
 
     /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
@@ -196,11 +199,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     fn current() -> Option<Self> {
-        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = context::current_task()?.head().kind else {
-            return None;
-        };
+        let kind = context::current_task()?.head().kind;
+        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
-        Self::to(&cell.into_any().downcast::<ActorCell<A>>().ok()?, true)
+        let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
+        let handle = Self::to(&cell, true)?;
+        // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
+        let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
+        if let Some(Ok(counted)) = core.and_then(|core| core.share_hosted(actor)) {
+            let _ = handle.shared.counted.set(counted);
+        }
+        Some(handle)
     }
 
     pub(crate) fn place(&self) -> Result<&Place<A>, TaskError> {
