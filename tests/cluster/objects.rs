@@ -412,14 +412,22 @@ fn a_task_runs_on_the_node_of_its_large_argument() {
     cluster.add_node_apart(&[("CPU", 2.0), ("b", 1.0)]).unwrap();
     let cards = cards(&mut cluster);
     let rt = connect(cluster.address());
-    let x = make.options().resource("b", 1.0).remote(128, 3);
-    // Its workers have started, since that can take longer than the transfer.
-    let folder = tempfile::tempdir().unwrap();
-    let there = || place.options().resource("b", 0.5).remote(&x, folder.path().to_owned(), 2);
-    rt.get(&[there(), there()]).unwrap();
-    wait_until("they are free", || free_cpus(&cards[1]) == 2.0);
-    rt.get(&sum.remote(&x)).unwrap();
-    assert_eq!(figures(&cards[0]).fetched_bytes, 0, "the task runs on the object's node, without a transfer");
+    let fetched_bytes = |_| {
+        let x = make.options().resource("b", 1.0).remote(128, 3);
+        // Its workers have started, since that can take longer than the transfer.
+        let folder = tempfile::tempdir().unwrap();
+        let there = || place.options().resource("b", 0.5).remote(&x, folder.path().to_owned(), 2);
+        rt.get(&[there(), there()]).unwrap();
+        wait_until("they are free", || free_cpus(&cards[1]) == 2.0 && free_cpus(&cards[0]) == 2.0);
+        let before = figures(&cards[0]).fetched_bytes;
+        rt.get(&sum.remote(&x)).unwrap();
+        figures(&cards[0]).fetched_bytes - before
+    };
+    // On a busy machine, the other node can take longer than the 100 ms that a task waits for it.
+    assert!(
+        (0..3).map(fetched_bytes).any(|bytes| bytes == 0),
+        "the task runs on the object's node, without a transfer"
+    );
 }
 
 #[test]
