@@ -5,6 +5,7 @@
 
 mod create;
 pub(crate) mod remote;
+pub(crate) mod replay;
 
 pub use self::create::{checkpoint_fns, create, try_create, Creation};
 
@@ -277,7 +278,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     pub fn restart(&self) {
         match self.place() {
             Ok(Place::Here(cell)) => cell.crash(RESTARTED.to_owned()),
-            Ok(Place::There(remote)) => remote.restart(),
+            Ok(Place::There(remote)) => remote.restart(RESTARTED),
             Err(_) => {}
         }
     }
@@ -511,7 +512,10 @@ impl Runtime {
             let is_here = lives && &*info.spec.namespace == namespace;
             info.spec.name.filter(|_| is_here).map(|name| name.to_string())
         };
-        self.list_actors().unwrap_or_default().into_iter().filter_map(named).collect()
+        let mut names: Vec<String> = self.list_actors().unwrap_or_default().into_iter().filter_map(named).collect();
+        // Those of supervised actors are known only here.
+        names.extend(self.node.actors.names(namespace));
+        names
     }
 
     /// The number of living actors in this process.

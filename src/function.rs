@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
     core_worker::{Importer, ReceivedArgs, ReceivedTask, MAX_RETRIES_DEFAULT},
-    error::{TaskError, TaskErrorKind},
+    error::TaskError,
     options::TaskOptions,
     protocol::RunTask,
     runtime::{
@@ -91,7 +91,7 @@ pub struct FunctionCall<F>(PhantomData<fn() -> F>);
 impl<F: Function> Invoke for FunctionCall<F> {
     type Args = F::Args;
     type Out = F::Out;
-    const CAN_LEAVE: bool = F::Out::CAN_LEAVE;
+    const CAN_LEAVE: bool = !F::Out::IS_STREAM;
     const IS_ASYNC: bool = F::IS_ASYNC;
 
     fn execute(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>) {
@@ -123,12 +123,17 @@ impl<F: Function> Invoke for FunctionCall<F> {
     }
 
     fn function() -> Option<FunctionId> {
-        F::Out::CAN_LEAVE.then(F::id)
+        Some(F::id())
+    }
+
+    fn can_leave(cell: &TaskCell<Self>) -> bool {
+        // An ordinary streaming task stays with its consumer. At a worker it would keep a process while it is paused.
+        Self::CAN_LEAVE || cell.head.options.as_ref().is_some_and(|options| !options.is_plain())
     }
 
     fn help(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>) -> bool {
         // A stream would fill its queue before the caller gets the first item.
-        if cell.head.is_suspect() || !F::Out::CAN_LEAVE {
+        if cell.head.is_suspect() || F::Out::IS_STREAM {
             return false;
         }
         // The driver of a cluster runs no tasks itself, so a task that kills its process cannot end the driver.
@@ -157,8 +162,7 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
                 let name = options.name.as_deref().unwrap_or(F::NAME);
                 match &thread.node.config.cluster {
                     None => thread.node.scheduler.refusal(name, options),
-                    Some(_) if F::Out::CAN_LEAVE => invalid_demand(name, &options.resources()),
-                    Some(_) => thread.node.scheduler.refusal(name, options).map(|error| runs_here(&error)),
+                    Some(_) => invalid_demand(name, &options.resources()),
                 }
             }
             _ => None,
@@ -184,20 +188,6 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
         refs
     });
     submitted.unwrap_or_else(|error| F::Out::failed(error, num_returns))
-}
-
-/// Explains why other nodes cannot serve the demand of a streaming task.
-fn runs_here(error: &TaskError) -> TaskError {
-    match error.kind().clone() {
-        TaskErrorKind::Infeasible { task, demand, reason } => {
-            let reason = format!(
-                "a task that returns a stream runs in the process that submits it, so it can demand one CPU \
-                 and nothing else; there, {reason}"
-            );
-            TaskErrorKind::Infeasible { task, demand, reason }.into()
-        }
-        _ => error.clone(),
-    }
 }
 
 /// The id of `F`, by which a worker finds it.

@@ -156,6 +156,43 @@ pub fn is_cancelled() -> bool {
     context::is_cancelled()
 }
 
+/// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.
+///
+/// ```
+/// # use actinic::prelude::*;
+/// #[remote(max_restarts = 1, checkpoint_every = 1_000, replay_calls = true)]
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     balance: u64,
+/// }
+///
+/// #[remote]
+/// impl Account {
+///     fn new() -> Self {
+///         Self { balance: 0 }
+///     }
+///
+///     fn deposit(&mut self, amount: u64) -> u64 {
+///         self.balance += amount;
+///         if !actinic::is_replaying() {
+///             println!("receipt for {amount}");
+///         }
+///         self.balance
+///     }
+/// }
+///
+/// # let rt = Runtime::init()?;
+/// let account = Account::remote();
+/// assert_eq!(rt.get(&account.deposit(5))?, 5);
+/// account.raw().restart();
+/// assert_eq!(rt.get(&account.deposit(2))?, 7);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+#[must_use]
+pub fn is_replaying() -> bool {
+    actinic_actors::runtime::actor::is_replaying()
+}
+
 /// The indices of the GPUs that are assigned to the current task or actor.
 #[must_use]
 pub fn gpu_ids() -> Vec<u32> {

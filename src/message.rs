@@ -480,7 +480,7 @@ where
         running.ok_or_else(|| TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }))?;
     let limit = options.max_restarts.map_or(RestartLimit::UNLIMITED, RestartLimit::in_all);
     let place = Place {
-        arbiter: if options.own_thread { running.new_arbiter()? } else { running.message_arbiter()?.clone() },
+        arbiter: running.message_arbiter(options.own_thread)?,
         own: options.own_thread,
         mailbox: options.mailbox.unwrap_or(MAILBOX_DEFAULT),
         spec: ActorSpec { limit, ..ActorSpec::default() },

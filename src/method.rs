@@ -23,7 +23,7 @@ use actinic_gcs::{FunctionId, TaskId};
 use futures::future::BoxFuture;
 
 use crate::{
-    actor::{remote::RegisteredMethod, ActorHandle, Place},
+    actor::{remote::RegisteredMethod, replay::replay_call, ActorHandle, Place},
     arg::ArgSet,
     output::Output,
     task_cell::{Body, Given, Invoke, TaskCell},
@@ -72,7 +72,7 @@ impl<S: Send + Sync + 'static, A, R> RemoteMethod<S, A, R> {
     where
         M::Out: Output<Refs = R>,
     {
-        let registered = RegisteredMethod { id: method_id::<M>, import: import_call::<M> };
+        let registered = RegisteredMethod { id: method_id::<M>, import: import_call::<M>, replay: replay_call::<M> };
         Self { call: call::<M>, registered }
     }
 }
@@ -94,6 +94,11 @@ impl<M: Method> Invoke for MethodCall<M> {
 
     fn help(cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) -> bool {
         cell.kind.actor.help_call(&cell.head)
+    }
+
+    fn function() -> Option<FunctionId> {
+        // The call never leaves this process, but it may be logged.
+        Some(M::id())
     }
 
     fn pass_to_actor(cell: &Arc<TaskCell<Self>>) {
@@ -264,6 +269,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
     type Args = M::Args;
     type Out = M::Out;
     const CAN_LEAVE: bool = true;
+    const IS_ASYNC: bool = M::INFO.is_async && !M::INFO.exclusive;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
         // The call runs in the actor's process, so this cell is never in a queue of tasks.

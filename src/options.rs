@@ -227,6 +227,14 @@ macro_rules! __actor_options {
                 self.creation.checkpoints = Some($crate::__private::checkpoint_fns(calls_));
                 self
             }
+            /// Logs the calls between two checkpoints, so that a restart runs them again and loses none. It needs `checkpoint_every`.
+            ///
+            /// Methods must be deterministic. Their effects outside of the state are repeated, unless they check
+            /// `actinic::is_replaying`.
+            pub fn replay_calls(mut self, replays_: bool) -> Self {
+                self.creation.options.replay_calls = replays_;
+                self
+            }
         }
     };
 }

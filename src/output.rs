@@ -9,7 +9,7 @@ use actinic_actors::{
         context,
         engine::Engine,
         slot::{ResultSlot, Stored},
-        task::Object,
+        task::{Object, RemoteStream},
         WireForm,
     },
 };
@@ -45,8 +45,14 @@ pub trait Output: Send + Sync + Sized + 'static {
     ) -> BoxFuture<'a, Result<(), TaskError>> {
         future::ready(self.fill(node, task, value)).boxed()
     }
-    /// Whether a task with such results can run in another process.
-    const CAN_LEAVE: bool = true;
+    /// Whether this is a stream.
+    const IS_STREAM: bool = false;
+    /// See [`Task::stream`](actinic_actors::runtime::task::Task::stream).
+    fn stream(&self) -> Option<&dyn RemoteStream> {
+        None
+    }
+    /// The task has ended, and has dropped its future or iterator.
+    fn on_closed(&self) {}
     /// Stores results from another process.
     ///
     /// # Errors

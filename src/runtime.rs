@@ -521,7 +521,7 @@ impl Runtime {
     /// Waits until all tasks and calls have ended, but at most `timeout`, and then ends the runtime like [`Runtime::shutdown`].
     /// Returns whether all had ended.
     ///
-    /// It also waits for tasks and calls that are submitted meanwhile, so first stop their source. A streaming task ends only
+    /// It also waits for tasks and calls that are submitted meanwhile, so first stop their source, such as timers. A streaming task ends only
     /// when its stream is read to the end or dropped. `drain` does not wait for messages to message-style actors.
     ///
     /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can

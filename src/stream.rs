@@ -4,6 +4,10 @@
 //! suspended like an `async` one, also if its values come from an iterator. So it holds neither a CPU nor a thread.
 //!
 //! A task that runs again yields its items from the first one; those that the consumer has already are skipped.
+//!
+//! On a cluster, a task that demands anything but one CPU runs at a worker ([`remote`]).
+
+mod remote;
 
 use std::{
     collections::VecDeque,
@@ -13,7 +17,7 @@ use std::{
 };
 
 use actinic_actors::{
-    error::{TaskError, TaskErrorKind},
+    error::TaskError,
     options::TaskOptions,
     panics,
     runtime::{
@@ -21,7 +25,7 @@ use actinic_actors::{
         context::{self, PendingAwait},
         engine::Engine,
         slot::Stored,
-        task::{Object, Task},
+        task::{Object, RemoteStream, Task},
         WireForm,
     },
 };
@@ -33,6 +37,7 @@ use futures::{
 };
 use parking_lot::Mutex;
 
+use self::remote::{ConsumerEnd, DueCredit, ProducerEnd};
 use crate::{
     data::Data,
     object_ref::{seal, ObjectCell, ObjectRef},
@@ -64,6 +69,10 @@ struct Inner<T> {
     producer: Option<Waker>,
     /// Whether the task waits for room.
     is_paused: bool,
+    /// Set in the consumer's process if the task runs in another one.
+    consumer_end: Option<ConsumerEnd>,
+    /// Set in that other process.
+    producer_end: Option<ProducerEnd>,
 }
 
 /// Items that a new attempt yields again and that must be skipped, since the consumer has them from earlier attempts.
@@ -101,6 +110,17 @@ impl Reader {
     }
 }
 
+/// The task that may wait for room, in this process or another one. It must be woken without the lock.
+#[must_use]
+struct Producer(Option<Waker>, DueCredit);
+
+impl Producer {
+    fn wake(self) {
+        wake(self.0);
+        self.1.send();
+    }
+}
+
 fn wake(waker: Option<Waker>) {
     if let Some(waker) = waker {
         panics::contain("a waker", || waker.wake());
@@ -112,11 +132,11 @@ impl<T> Inner<T> {
         Reader(self.reader.take(), self.reading.take())
     }
 
-    /// Takes the next item, and the task if it waits for room. The caller wakes it without the lock.
-    fn take_item(&mut self) -> Option<(ObjectRef<T>, Option<Waker>)> {
+    /// Takes the next item, which makes room for the task.
+    fn take_item(&mut self) -> Option<(ObjectRef<T>, Producer)> {
         let item = self.items.pop_front()?;
         let is_paused = std::mem::take(&mut self.is_paused);
-        Some((item, if is_paused { self.producer.take() } else { None }))
+        Some((item, Producer(if is_paused { self.producer.take() } else { None }, self.due_credit())))
     }
 
     /// Whether the consumer accepts no more items.
@@ -156,15 +176,18 @@ impl<T: Data> Streaming<T> {
 
     /// Passes all values to the consumer, until it has ended.
     async fn pass_on(&self, node: &Arc<Engine>, mut values: BoxStream<'static, T>) -> Result<(), TaskError> {
-        let mut repeated = self.repeated();
+        self.connected().await;
+        let (mut repeated, is_remote) = (self.repeated(), self.inner.lock().producer_end.is_some());
         while !self.is_over() {
             // The values may always be ready, so that the task is never suspended.
             if let Some(task) = context::current_task().filter(|_| context::is_cancelled()) {
                 return Err(task.head().cancelled_error());
             }
             let Some(value) = values.next().await else { break };
-            if !repeated.is_next() {
-                self.push(self.seal_next(node, value)?).await;
+            match repeated.is_next() {
+                true => {}
+                false if is_remote => self.send(self.seal_next(node, value)?).await?,
+                false => self.push(self.seal_next(node, value)?).await,
             }
         }
         self.check(node, &repeated)?;
@@ -201,16 +224,24 @@ impl<T: Data> Streaming<T> {
 impl<T: Data> Output for Streaming<T> {
     type Value = StreamSource<T>;
     type Refs = ObjectRefStream<T>;
-    // The consumer is in this process.
-    const CAN_LEAVE: bool = false;
+    const IS_STREAM: bool = true;
 
-    fn fill_encoded(&self, _parts: Vec<WireForm>) -> Result<(), TaskError> {
-        let hint = "a streaming task runs in the process that called it".to_owned();
-        Err(TaskErrorKind::NoRuntime { hint }.into())
+    fn stream(&self) -> Option<&dyn RemoteStream> {
+        Some(self)
     }
 
-    fn objects<K: Invoke<Out = Self>>(_cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
-        Vec::new()
+    fn on_closed(&self) {
+        self.finish(Ok(()));
+    }
+
+    fn fill_encoded(&self, _parts: Vec<WireForm>) -> Result<(), TaskError> {
+        // The items have arrived before.
+        self.close();
+        Ok(())
+    }
+
+    fn objects<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Vec<Arc<dyn Object>> {
+        vec![cell.output().serve()]
     }
 
     fn new(task: TaskId, options: Option<&TaskOptions>) -> Self {
@@ -224,6 +255,8 @@ impl<T: Data> Output for Streaming<T> {
             reading: None,
             producer: None,
             is_paused: false,
+            consumer_end: None,
+            producer_end: None,
         };
         Self { inner: Arc::new(Mutex::new(inner)), room, producer: task }
     }
@@ -246,6 +279,7 @@ impl<T: Data> Output for Streaming<T> {
     }
 
     fn fail(&self, error: TaskError) {
+        self.finish(Err(error.clone()));
         let mut inner = self.inner.lock();
         if !inner.is_over() {
             // The error becomes the last object of the stream, even if the queue is full.
@@ -307,9 +341,9 @@ impl<T> Drop for ObjectRefStream<T> {
         let mut inner = self.inner.lock();
         inner.abandoned = true;
         inner.is_paused = false;
-        let (items, producer) = (std::mem::take(&mut inner.items), inner.producer.take());
+        let (items, producer) = (std::mem::take(&mut inner.items), Producer(inner.producer.take(), inner.due_credit()));
         drop(inner);
-        wake(producer);
+        producer.wake();
         // The task may run for long before its next value.
         drop(items);
     }
@@ -342,7 +376,7 @@ impl<T: Data> Iterator for ObjectRefStream<T> {
             let mut inner = self.inner.lock();
             if let Some((item, producer)) = inner.take_item() {
                 drop(inner);
-                wake(producer);
+                producer.wake();
                 return Some(item);
             }
             if inner.closed {
@@ -371,7 +405,7 @@ impl<T: Data> Stream for ObjectRefStream<T> {
         let mut inner = this.inner.lock();
         if let Some((item, producer)) = inner.take_item() {
             drop(inner);
-            wake(producer);
+            producer.wake();
             this.awaited.end();
             return Poll::Ready(Some(item));
         }

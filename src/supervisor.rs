@@ -46,7 +46,7 @@ impl Supervisor {
         }
     }
 
-    /// Ends the supervisor with all its actors.
+    /// Ends the supervisor with all its actors. It returns at once, so calls that follow it can still run.
     pub fn stop(&self) {
         self.runtime.node.supervisor.stop_supervisor(self.id);
     }

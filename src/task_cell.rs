@@ -27,7 +27,7 @@ use actinic_actors::{
         engine::Engine,
         run_queue::Turn,
         slot::{ResultSlot, Waiter, WaiterKey},
-        task::{CallsBefore, Object, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
+        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
         RemoteObject, WireForm,
     },
 };
@@ -79,8 +79,12 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn execute(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>);
     /// Runs the call on this thread, if possible.
     fn help(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>) -> bool;
-    /// Whether the call can run in another process.
+    /// Whether every such call can run in another process.
     const CAN_LEAVE: bool = false;
+    /// Whether this call can.
+    fn can_leave(_cell: &TaskCell<Self>) -> bool {
+        Self::CAN_LEAVE
+    }
     /// See [`Task::is_async`].
     const IS_ASYNC: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
@@ -325,6 +329,7 @@ impl<K: Invoke> TaskCell<K> {
     }
 
     fn close(&self, node: &Engine) {
+        self.out.on_closed();
         self.head.finish();
         if self.has_shared_args.load(Ordering::Relaxed) && !self.head.keeps_args() {
             // They may contain references. Their objects would otherwise live as long as the result.
@@ -473,7 +478,11 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn can_leave(&self) -> bool {
-        K::CAN_LEAVE
+        K::can_leave(self)
+    }
+
+    fn stream(&self) -> Option<&dyn RemoteStream> {
+        self.out.stream()
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {

@@ -58,11 +58,13 @@ mod reference_table;
 mod relayed;
 pub mod remote_connections;
 mod serialize;
+mod streams;
 mod submitted_task;
 mod task_receiver;
 mod task_replies;
 pub mod task_submitter;
 mod user_code;
+mod withdrawn_calls;
 pub mod worker_process;
 
 use std::{
@@ -112,7 +114,8 @@ pub use self::{
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{
-        ClusterStatus, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, WireArg, WorkerToNode, WorkerToWorker,
+        ClusterStatus, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateUpdate, WireArg, WorkerToNode,
+        WorkerToWorker,
     },
     runtime::{
         cluster_port::{ClusterPort, ConnectionPoller},
@@ -196,6 +199,10 @@ impl ClusterPort for CoreWorker {
         Self::attach(&self, engine);
     }
 
+    fn withdraw_calls(self: Arc<Self>) {
+        Self::withdraw_calls(&self);
+    }
+
     fn finish_job(&self, until: Instant) {
         Self::finish_job(self, until);
     }
@@ -245,8 +252,8 @@ impl ClusterPort for CoreWorker {
         Self::hosted_restarting(self, actor);
     }
 
-    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) -> Result<(), String> {
-        Self::hosted_checkpoint(self, actor, calls, state)
+    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String> {
+        Self::hosted_checkpoint(self, actor, calls, update)
     }
 
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
@@ -479,6 +486,7 @@ impl CoreWorker {
             Err(error) => Some(error),
         };
         let Some(error) = refused else {
+            self.connect_stream(worker, &**task);
             self.repeat_cancel(worker, task.head());
             return Effects::new();
         };
@@ -506,6 +514,9 @@ impl CoreWorker {
         }
         self.export(to, |exporter| {
             let mut run = task.export(exporter).unwrap_or_else(|| Err(disconnected()))?;
+            if !self.is_driver {
+                task.head().set_arguments_hash(lineage::fingerprints::of_arguments(&run.args));
+            }
             self.make_fit(to, &mut run.args, WireArg::values_mut, Self::argument_id(run.id))?;
             Ok(run)
         })
@@ -557,7 +568,7 @@ impl CoreWorker {
                     let _ = self.to_process(owner, &WorkerToWorker::Borrow(object));
                 }
                 ReferenceEffect::Unpin(object) => self.references.unpin(object),
-                ReferenceEffect::Forget(_) => {}
+                ReferenceEffect::Forget(object) => self.objects.lineage.on_forgotten(object),
             }
         }
     }

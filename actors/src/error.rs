@@ -77,7 +77,7 @@ pub enum TaskErrorKind {
         /// Why the worker was lost, as far as it is known.
         reason: String,
     },
-    /// The owner of the object has ended.
+    /// The owner of the object has ended, and the object could not be computed again.
     #[error("object {object} is lost with the process that owned it: {reason}")]
     OwnerDied {
         /// The id of the object.

@@ -137,6 +137,9 @@ pub struct ActorOptions {
     pub overflow: OverflowPolicy,
     /// The supervisor. `None` means the root.
     pub supervisor: Option<u64>,
+    /// Whether a restart runs the calls again that have followed the last checkpoint.
+    #[serde(default)]
+    pub replay_calls: bool,
 }
 
 /// The limit of concurrent calls for an actor with `async` methods and no explicit limit (as in Ray).
@@ -162,6 +165,7 @@ impl Default for ActorOptions {
             max_pending_calls: MAX_PENDING_CALLS_DEFAULT,
             overflow: OverflowPolicy::Fail,
             supervisor: None,
+            replay_calls: false,
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod groups;
 pub mod node;
 mod plan;
 mod queue;
+pub mod starvation;
 
 #[cfg(test)]
 mod tests;

@@ -34,13 +34,13 @@ pub mod workload;
 pub use self::objects::{Locator, StoredId};
 pub use self::{
     actor::{
-        checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, NewActor, SavedAnswer, SavedAnswers,
-        ANSWERS_BYTES_MAX, ANSWERS_MAX,
+        checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, NewActor, SavedAnswer, SavedAnswers, StateUpdate,
+        ANSWERS_BYTES_MAX, ANSWERS_MAX, LOG_BYTES_MAX,
     },
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE},
     node::{ClusterStatus, GcsStatus, NodeLoad, NodeStatus, NodeToNode, SpilledDemand},
     output::WorkerOutput,
-    value::{WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
+    value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
 use self::{
     objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
@@ -475,6 +475,17 @@ impl RunTask {
 /// The value of an object, or the error of its task.
 pub type WireOutcome = Result<WireValue, TaskError>;
 
+/// How far the task of a stream may run ahead of its consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamCredit {
+    /// The number of items that have reached the owner, over all attempts.
+    pub delivered: u32,
+    /// Items with a smaller index may be sent.
+    pub limit: u32,
+    /// Whether the consumer has dropped the stream.
+    pub is_over: bool,
+}
+
 /// Between two drivers or workers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum WorkerToWorker {
@@ -489,6 +500,10 @@ pub enum WorkerToWorker {
         /// One for each object that the task returns, in order.
         outcomes: Vec<WireOutcome>,
     },
+    /// To the worker of a streaming task.
+    Credit(TaskId, StreamCredit),
+    /// An item of a streaming task.
+    Item { task: TaskId, index: u32, outcome: WireOutcome },
     /// Drop the task if it has not started; otherwise request its cancellation.
     Cancel(TaskId),
     /// A task of the receiver is about to end, and tasks that it has submitted are not done. [`WorkerToWorker::Cancel`] reaches them
@@ -510,8 +525,10 @@ pub enum WorkerToWorker {
         /// Why the actor ended.
         reason: String,
     },
-    /// Drop an actor's state and build it again.
-    RestartActor(ActorId),
+    /// Drop an actor's state and build it again, for this reason.
+    RestartActor(ActorId, String),
+    /// The sender shuts down: end those of these calls that have not started.
+    WithdrawCalls(ActorId, Vec<TaskId>),
     /// The owner requests tasks back that have not started, to run them elsewhere.
     StealTasks {
         /// The lease under which they were sent.
@@ -548,6 +565,10 @@ pub enum WorkerToWorker {
     Recover { stored: StoredId, object: ObjectId },
     /// The object as it was computed again, or its error. Nothing if a copy of the object exists.
     Recovered { stored: StoredId, outcome: Result<Option<WireValue>, TaskError> },
+    /// To the process that has lent an object: its owner has ended. Answered by [`WorkerToWorker::Orphan`].
+    FetchOrphan(ObjectId),
+    /// The value of the object that replaces an orphan, or an error.
+    Orphan { id: ObjectId, outcome: WireOutcome },
     /// A query about objects of the receiver, answered immediately with [`WorkerToWorker::QueryResult`].
     Query {
         /// Repeated in the answer.
@@ -624,7 +645,9 @@ impl WorkerToWorker {
         let outcomes = match self {
             Self::Run(_, run) | Self::Call(_, run) => return run.args.iter().flat_map(WireArg::values).collect(),
             Self::Done { outcomes, .. } | Self::Answer { outcomes, .. } => outcomes.as_slice(),
-            Self::Object { outcome, .. } => std::slice::from_ref(outcome),
+            Self::Object { outcome, .. } | Self::Orphan { outcome, .. } | Self::Item { outcome, .. } => {
+                std::slice::from_ref(outcome)
+            }
             Self::Recovered { outcome, .. } => return outcome.iter().flatten().collect(),
             _ => &[],
         };

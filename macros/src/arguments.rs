@@ -47,6 +47,7 @@ pub(crate) const OF_ACTORS: &[&str] = &[
     "scheduling_strategy",
     "label_selector",
     "checkpoint_every",
+    "replay_calls",
 ];
 
 struct Setting {

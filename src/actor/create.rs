@@ -53,11 +53,12 @@ impl<A> Default for Creation<A> {
 
 /// Saves and loads a state as MessagePack.
 #[must_use]
-pub fn checkpoint_fns<A: Serialize + DeserializeOwned>(every: u64) -> CheckpointFns<A> {
+pub fn checkpoint_fns<A: Serialize + DeserializeOwned + 'static>(every: u64) -> CheckpointFns<A> {
     CheckpointFns {
         every,
         save: |state| codec::to_vec(state).map_err(|error| sentence(&error)),
         load: |bytes| codec::from_slice(bytes).map_err(|error| sentence(&error)),
+        replay: super::replay::replay::<A>,
     }
 }
 
@@ -91,6 +92,10 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
             let hint = "a call waits in the mailbox until it starts, so the limit must be at least 1".to_owned();
             return Err(Error::Setting { name: "max_pending_calls", value: "0".to_owned(), hint });
         }
+        if creation.options.replay_calls && creation.checkpoints.is_none() {
+            let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
+            return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
+        }
         check_groups::<A>(&creation.options)?;
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
@@ -103,6 +108,7 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         }
         // A supervision tree belongs to one process.
         if let Some(core) = CoreWorker::of(node).filter(|_| creation.options.supervisor.is_none()) {
+            check_own_names(node, &creation.options)?;
             return remote::create::<A>(&core, thread, args, &creation);
         }
         let Creation { mut options, checkpoints } = creation;
@@ -145,6 +151,18 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         running.start_actor(cell, thread);
         Ok(A::Handle::from_raw(handle))
     })?
+}
+
+/// Checks that no supervised actor of this process has the name. On a cluster, the control store does not know such names.
+fn check_own_names(node: &Arc<Engine>, options: &ActorOptions) -> Result<()> {
+    let Some(name) = &options.name else { return Ok(()) };
+    let namespace = options.namespace.as_ref().unwrap_or(&node.config.namespace);
+    match node.actors.find(namespace, name) {
+        Some(holder) if !node.wait_for_end(&*holder) => {
+            Err(Error::NameTaken { name: name.clone(), namespace: namespace.clone() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.

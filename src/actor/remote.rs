@@ -23,7 +23,7 @@ use actinic_actors::{
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::task::TaskEncoder,
     runtime::{
-        actor::{cell::ActorParts, ActorCell, CheckpointFns},
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, CheckpointFns},
         context::{self, ThreadState},
         counters::Count,
         slot::{Dependent, Waiter},
@@ -64,6 +64,8 @@ pub struct RegisteredMethod {
     pub id: fn() -> FunctionId,
     /// Converts a call from another process into one of this process.
     pub import: CallImporter,
+    /// Runs a logged call again.
+    pub(crate) replay: super::replay::Replayer,
 }
 
 inventory::collect!(RegisteredClass);
@@ -102,7 +104,7 @@ pub trait Saved<A> {
     fn fns(&self, every: u64) -> Option<CheckpointFns<A>>;
 }
 
-impl<A: Serialize + DeserializeOwned> Saved<A> for Probe<A> {
+impl<A: Serialize + DeserializeOwned + 'static> Saved<A> for Probe<A> {
     fn fns(&self, every: u64) -> Option<CheckpointFns<A>> {
         Some(checkpoint_fns::<A>(every))
     }
@@ -179,7 +181,7 @@ fn register<A: ActorClass>(
     patience: Duration,
 ) -> Result<Option<A::Handle>> {
     let if_exists = if share { IfExists::Get } else { IfExists::Fail };
-    let began = Instant::now();
+    let mut began = Instant::now();
     let (mut until, mut last_holder) = (began + patience, None);
     loop {
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
@@ -196,14 +198,22 @@ fn register<A: ActorClass>(
         };
         // The limit applies to each holder, because a new one shows that the name was free in between.
         if share && last_holder.replace(holder) != Some(holder) {
-            until = Instant::now() + patience;
+            began = Instant::now();
+            until = began + patience;
         }
         // The start of a worker can take longer than a call.
         if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.is_starting_unheld(holder) {
             until = Instant::now() + patience;
         }
         if !core.has_ended(holder) {
-            if Instant::now() >= until {
+            let is_over = Instant::now() >= until;
+            // A `Drop` may save what the next actor loads. As in an embedded runtime, the wait for it is limited.
+            let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
+            if is_over && waits_for_drop && patience > BRIEF && is_dropping(core, gcs, holder)? {
+                until = began + ENDING_PATIENCE;
+            } else if !waits_for_drop && core.free_name_during_drop(gcs, holder)? {
+                continue;
+            } else if is_over {
                 core.check_actor(gcs, holder)?;
                 let name = spec.name.as_deref().unwrap_or_default().to_owned();
                 return Err(Error::NameTaken { name, namespace: spec.namespace.to_string() });
@@ -213,6 +223,10 @@ fn register<A: ActorClass>(
         }
         core.free_name(gcs, holder)?;
     }
+}
+
+fn is_dropping(core: &Arc<CoreWorker>, gcs: &GcsPort, actor: ActorId) -> Result<bool> {
+    Ok(gcs.actor(actor)?.is_some_and(|info| core.has_ended_in_host(&info)))
 }
 
 /// Finds an actor by its name. `None` if there is none, or it is ending.
@@ -319,7 +333,7 @@ fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<Remot
 /// # Errors
 /// If the number of arguments is wrong.
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
-    let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, .. } = host;
+    let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
     let NewActor { spec, parent, options, owner } = new;
     core.describe_hosted(wire_of::<A>(&spec), owner);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
@@ -350,9 +364,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     };
     context::with_thread(|thread| {
         let cell = ActorCell::new(&thread.node, parts);
-        if let Some(state) = checkpoint {
-            cell.begin_with(state.to_vec());
-        }
+        cell.begin_with(checkpoint, log);
         let Some(running) = running(&thread.node) else {
             return Err(TaskErrorKind::NoRuntime { hint: "the worker is ending".to_owned() }.into());
         };

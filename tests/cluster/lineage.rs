@@ -12,11 +12,11 @@ use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
 const NUMBERS: usize = 100_000;
 
 /// Records that a task has run.
-fn note(folder: &Path, name: &str) {
+pub(crate) fn note(folder: &Path, name: &str) {
     fs::write(folder.join(format!("{name}-{}-{:?}", std::process::id(), std::time::SystemTime::now())), "").unwrap();
 }
 
-fn runs(folder: &Path, name: &str) -> usize {
+pub(crate) fn runs(folder: &Path, name: &str) -> usize {
     let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|file| file.starts_with(&format!("{name}-"))).count()
 }
@@ -44,7 +44,7 @@ fn total_in(inner: Vec<ObjectRef<Vec<u64>>>) -> u64 {
 }
 
 /// Two nodes; the driver is at the first one. Returns the strategy for tasks that run at the second one while it lives.
-fn two_nodes() -> (Cluster, Runtime, SchedulingStrategy) {
+pub(crate) fn two_nodes() -> (Cluster, Runtime, SchedulingStrategy) {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
     let rt = connect(cluster.address());
     let node = id_of(&mut cluster, 1);

@@ -41,14 +41,17 @@ mod losses;
 mod mailboxes;
 mod objects;
 mod output;
+mod owners;
 mod parity;
 #[path = "../support/processes.rs"]
 mod processes;
 mod references;
 mod repetitions;
+mod replay;
 #[cfg(feature = "rocksdb")]
 mod restart;
 mod scheduling;
+mod streams;
 mod takeover;
 mod tls;
 mod user_code;

@@ -436,3 +436,156 @@ fn no_call_runs_after_an_actor_has_killed_itself() {
         }
     });
 }
+
+/// Keeps eight tasks of `narrow` going until `is_served`.
+fn flow_until(rt: &Runtime, narrow: impl Fn() -> ObjectRef<u32>, mut is_served: impl FnMut() -> bool) {
+    let mut flow: VecDeque<_> = (0..8).map(|_| narrow()).collect();
+    wait_until("the wide demand is served", || {
+        rt.get(flow.pop_front().unwrap()).unwrap();
+        flow.push_back(narrow());
+        is_served()
+    });
+}
+
+#[test]
+fn a_steady_flow_of_narrow_tasks_does_not_starve_a_wide_one() {
+    on_both(|rt, _| {
+        for narrow in [1.0, 0.5] {
+            // Of different lengths, so that they do not end together.
+            let lengths = std::cell::Cell::new(0);
+            let next = || work.options().num_cpus(narrow).remote(20 + lengths.replace(lengths.get() + 7) % 23);
+            let (mut wide, mut rounds) = (None, 0);
+            flow_until(&rt, next, || {
+                rounds += 1;
+                rounds > 8 && wide.get_or_insert_with(|| work.options().num_cpus(2).remote(1)).is_ready()
+            });
+        }
+    });
+}
+
+#[remote]
+async fn await_child() -> Result<u32, TaskError> {
+    work.remote(0).await
+}
+
+#[test]
+fn a_task_in_a_group_of_all_cpus_can_await_a_child() {
+    on_both(|rt, _| {
+        let group = rt.placement_group(vec![cpus(1.0), cpus(1.0)], PlacementStrategy::Pack).unwrap();
+        rt.get_timeout(await_child.options().placement_group(&group, 0).remote(), PATIENCE).unwrap();
+        rt.remove_placement_group(&group);
+        wait_until("all CPUs are free", || rt.available_resources() == rt.cluster_resources());
+    });
+}
+
+#[test]
+fn fractions_of_gpus_are_placed_in_any_order_of_bundles() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 2.0)]]).unwrap();
+    let rt = connect(cluster.address());
+    let bundles = [0.4, 0.4, 0.6, 0.6].map(|part| ResourceSet::new().with("GPU", part));
+    let group = rt.placement_group(bundles.to_vec(), PlacementStrategy::Pack).unwrap();
+    rt.get_timeout(group.ready(), PATIENCE).unwrap();
+}
+
+/// Counts calls, and saves their number when it is dropped.
+#[remote]
+struct Slow {
+    calls: std::sync::atomic::AtomicU64,
+    folder: PathBuf,
+}
+
+#[remote]
+impl Slow {
+    fn new(folder: PathBuf) -> Self {
+        Self { calls: 0.into(), folder }
+    }
+
+    fn step(&mut self) {
+        *self.calls.get_mut() += 1;
+        report_here(&self.folder);
+        std::thread::sleep(Duration::from_millis(300));
+    }
+
+    async fn stay(&self) {
+        self.calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        std::future::pending::<()>().await;
+    }
+
+    async fn calls(&self) -> u64 {
+        self.calls.load(std::sync::atomic::Ordering::SeqCst)
+    }
+}
+
+impl Drop for Slow {
+    fn drop(&mut self) {
+        let _ = fs::write(self.folder.join("dropped"), self.calls.get_mut().to_string());
+    }
+}
+
+#[test]
+fn a_shutdown_starts_no_queued_call_and_drops_the_state() {
+    on_both(|rt, folder| {
+        let slow = Slow::remote(folder.to_owned());
+        let calls: Vec<_> = (0..50).map(|_| slow.step()).collect();
+        wait_until("the first call runs", || !here(folder).is_empty());
+        rt.shutdown();
+        let ran: usize = fs::read_to_string(folder.join("dropped")).unwrap().parse().unwrap();
+        assert!(ran < 4, "{ran} calls have run");
+        assert!(calls[ran..].iter().all(|call| call.get().unwrap_err().is_safe_to_retry()));
+    });
+}
+
+#[test]
+fn a_timer_goes_on_while_its_async_calls_run() {
+    on_both(|rt, folder| {
+        let slow = Slow::remote(folder.to_owned());
+        let _timer = slow.every(Duration::from_millis(5), |slow| drop(slow.stay()));
+        wait_until("many calls run", || rt.get(slow.calls()).unwrap() >= 10);
+        slow.raw().kill();
+    });
+}
+
+#[test]
+fn the_name_of_a_supervised_actor_is_taken_in_its_process() {
+    on_both(|rt, folder| {
+        let supervisor = rt.supervisor().start().unwrap();
+        let _first = Slow::options().supervisor(&supervisor).name("db").remote(folder.to_owned());
+        let second = Slow::options().name("db").try_remote(folder.to_owned());
+        assert!(matches!(second, Err(actinic::Error::NameTaken { .. })));
+    });
+}
+
+/// Creates its successor when it is dropped.
+#[remote]
+struct Phoenix {
+    lives: u32,
+    folder: PathBuf,
+}
+
+#[remote]
+impl Phoenix {
+    fn new(lives: u32, folder: PathBuf) -> Self {
+        Self { lives, folder }
+    }
+}
+
+impl Drop for Phoenix {
+    fn drop(&mut self) {
+        if self.lives > 0 {
+            let options = Phoenix::options().name("phoenix").get_if_exists(self.lives.is_multiple_of(2));
+            let next = options.try_remote(self.lives - 1, self.folder.clone());
+            fs::write(self.folder.join(self.lives.to_string()), next.is_ok().to_string()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_drop_of_an_actor_can_use_the_name_again() {
+    on_both(|_rt, folder| {
+        let began = Instant::now();
+        drop(Phoenix::options().name("phoenix").remote(2, folder.to_owned()));
+        let result = |life: &str| fs::read_to_string(folder.join(life)).unwrap_or_default();
+        wait_until("both successors are created", || result("2") == "true" && result("1") == "true");
+        assert!(began.elapsed() < Duration::from_secs(10), "a drop has waited for itself");
+    });
+}

@@ -112,3 +112,76 @@ fn blocked_message_style_actors_delay_no_restart() {
         in_system(async { assert_eq!(blocked[0].send(Add(1)).await.unwrap(), 101) });
     });
 }
+
+/// Takes some time for each message, and records its drop.
+struct Flushing(std::sync::Arc<std::sync::atomic::AtomicBool>);
+
+impl Actor for Flushing {
+    type Context = Context<Self>;
+}
+
+impl Supervised for Flushing {}
+
+impl Drop for Flushing {
+    fn drop(&mut self) {
+        self.0.store(true, std::sync::atomic::Ordering::SeqCst);
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Work(std::sync::mpsc::Sender<()>);
+
+impl Handler<Work> for Flushing {
+    type Result = ();
+
+    fn handle(&mut self, Work(started): Work, _ctx: &mut Context<Self>) {
+        started.send(()).unwrap();
+        std::thread::sleep(Duration::from_millis(150));
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct StopSystem;
+
+impl Handler<StopSystem> for Flushing {
+    type Result = ();
+
+    fn handle(&mut self, _: StopSystem, _ctx: &mut Context<Self>) {
+        System::current().stop();
+    }
+}
+
+#[test]
+fn a_shutdown_waits_for_a_handler_and_drops_its_state() {
+    for options in [SpawnOptions::new(), SpawnOptions::new().own_thread()] {
+        let rt = Runtime::init().unwrap();
+        let (is_dropped, (started, has_started)) = (std::sync::Arc::default(), std::sync::mpsc::channel());
+        let flag = std::sync::Arc::clone(&is_dropped);
+        let actor = spawn_actor_with(options, move || Flushing(std::sync::Arc::clone(&flag))).unwrap();
+        actor.address().do_send(Work(started));
+        has_started.recv().unwrap();
+        rt.shutdown();
+        assert!(is_dropped.load(std::sync::atomic::Ordering::SeqCst));
+    }
+}
+
+#[remote]
+fn seven() -> u64 {
+    7
+}
+
+#[test]
+fn a_handler_that_stops_its_system_ends_no_other_part() {
+    let rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let stopping = spawn_actor(|| Flushing(std::sync::Arc::default())).unwrap();
+    stopping.address().do_send(StopSystem);
+    eventually("the actor has ended", || !stopping.address().connected());
+    // The scheduler is an Actix actor, too.
+    assert_eq!(rt.get_timeout(seven.options().num_cpus(2).remote(), Duration::from_secs(20)).unwrap(), 7);
+    eventually("a new actor answers", || {
+        let sum = spawn_actor(|| Sum { value: 0, restarted: 0 }).unwrap();
+        futures::executor::block_on(sum.address().send(Add(2))).is_ok()
+    });
+}

@@ -359,10 +359,10 @@ impl RemoteActor {
     }
 
     /// Restarts the actor: its state is dropped and built again.
-    pub fn restart(&self) {
+    pub fn restart(&self, reason: &str) {
         let place = self.place();
         if let (Some(core), ActorStatus::Alive { process, .. }) = (self.core.upgrade(), place) {
-            core.restart_at(process, self.id());
+            core.restart_at(process, self.id(), reason.to_owned());
         }
     }
 

@@ -50,19 +50,24 @@ pub(super) fn on_call(actor: ActorId, caller: TaskId, call: &Arc<dyn Task>) {
     });
 }
 
-/// A tick that is skipped while a call of the one before has no answer. The mailbox is in another process, so each such call counts
-/// as waiting.
-fn skipping(actor: ActorId, tick: Tick) -> Tick {
-    let calls_before = Mutex::new(Vec::new());
-    let has_answer = |call: &Weak<dyn Task>| call.upgrade().is_none_or(|call| call.head().state() == TaskState::Done);
+/// A tick that is skipped while an earlier call probably waits. The mailbox is in another process, so a call without an answer counts
+/// as waiting. Of `async` methods on `&self`, `concurrency` calls count as running.
+fn skipping(actor: ActorId, concurrency: usize, tick: Tick) -> Tick {
+    let unanswered: Mutex<Vec<Weak<dyn Task>>> = Mutex::default();
     Box::new(move || {
-        if !calls_before.lock().iter().all(has_answer) {
+        // Dropped without the lock, since a call can hold values of the user.
+        let before = std::mem::take(&mut *unanswered.lock());
+        let mut before: Vec<Arc<dyn Task>> = before.iter().filter_map(Weak::upgrade).collect();
+        before.retain(|call| call.head().state() != TaskState::Done);
+        *unanswered.lock() = before.iter().map(Arc::downgrade).collect();
+        if before.len() >= concurrency.max(1) || before.iter().any(|call| !call.is_async()) {
             return true;
         }
+        drop(before);
         let Ok(caller) = context::with_thread(|thread| context::current_id(&thread.node)) else { return true };
         CALLS.set(Some(CallsOfTick { actor, caller, calls: Vec::new() }));
         let goes_on = tick();
-        *calls_before.lock() = CALLS.take().map(|of_tick| of_tick.calls).unwrap_or_default();
+        unanswered.lock().extend(CALLS.take().into_iter().flat_map(|of_tick| of_tick.calls));
         goes_on
     })
 }
@@ -141,7 +146,8 @@ impl Timed for TimedActor {
         tracing::warn!(actor = %self.id, at = %panic.location, message = %panic.message, "the callback of a timer panicked");
         let place = self.place.lock().clone();
         if let (Some(core), ActorStatus::Alive { process, .. }) = (self.core.upgrade(), place) {
-            core.restart_at(process, self.id);
+            let reason = format!("the callback of a timer panicked at {}: {}", panic.location, panic.message);
+            core.restart_at(process, self.id, reason);
         }
     }
 }
@@ -155,7 +161,7 @@ impl CoreWorker {
         tick: Tick,
     ) -> TimerHandle {
         let timed = self.actors.timers.find_or_insert(actor, self);
-        let tick = if when.1 { skipping(actor.id(), tick) } else { tick };
+        let tick = if when.1 { skipping(actor.id(), actor.wire().max_concurrency, tick) } else { tick };
         let weak: Weak<dyn Timed> = Arc::downgrade(&timed) as Weak<dyn Timed>;
         let start = |thread: &ThreadState| timed.timers.start(&thread.node, weak, when, tick);
         let handle = context::with_thread(start).unwrap_or_else(|_| TimerHandle::ended());

@@ -25,11 +25,10 @@ use std::{
 };
 
 use actinic_gcs::{
-    spec::{ActorDeath, ActorState, Limit},
+    spec::{ActorDeath, ActorInfo, ActorState, Limit},
     tables::{ActorStep, ActorWrite},
     ActorId, FunctionId, NodeId, ObjectId, TaskId,
 };
-use bytes::Bytes;
 
 use self::hosted::Hosted;
 pub(super) use self::hosted::HostedActors;
@@ -42,10 +41,10 @@ use crate::{
     options::SchedulingStrategy,
     protocol::{
         checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, LeaseId, NewActor, ProcessId, Query, QueryResult,
-        RunTask, SavedAnswers, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
+        RunTask, SavedAnswers, StateUpdate, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
     },
     runtime::{
-        actor::AnyActor,
+        actor::{is_dropping_here, AnyActor},
         blocking, log_label,
         task::{Task, TaskEncoder, TaskHead},
         RemoteObject,
@@ -79,6 +78,15 @@ fn object_of(actor: ActorId) -> ObjectId {
 fn node_ended(reason: &str) -> ActorStatus {
     let reason = format!("the node that this process was connected to has ended: {reason}");
     ActorStatus::Dead { exit: Exit::Failed(reason.clone()), reason, host_answers: false }
+}
+
+fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<(), GcsError> {
+    let (actor, step) = (info.spec.id, ActorStep::Dead(death));
+    match gcs.write(ActorWrite::Step { actor, incarnation: info.incarnation, step }) {
+        // The managing node was faster.
+        Ok(_) | Err(GcsError::Refused(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// References that were sent to the managing node with a constructor's arguments. Hosts register with the owners of these objects
@@ -233,7 +241,7 @@ impl CoreWorker {
         if wire.detached {
             return self.known_or(wire, object, owner).0;
         }
-        let mut effects = self.references.on_receive(WireRef { id: object, owner }, from);
+        let mut effects = self.references.on_receive(WireRef::new(object, owner), from);
         let home = (owner == self.me()).then(|| self.references.actor(object)).flatten();
         let actor = home.unwrap_or_else(|| {
             let (actor, new) = self.known_or(wire, object, owner);
@@ -364,15 +372,18 @@ impl CoreWorker {
         let Some(death) = self.actors.requested_death(actor) else { return Ok(()) };
         if let (ActorDeath::OutOfScope, Some(engine)) = (&death, self.engine()) {
             // Its `Drop` may save what the next actor with this name loads.
-            engine.wait_for_drop(|| self.is_gone() || !self.actors.owns(actor));
+            engine.wait_for_drop(|| self.is_gone() || is_dropping_here(actor) || !self.actors.owns(actor));
         }
-        let Some(info) = gcs.actor(actor)? else { return Ok(()) };
-        let step = ActorStep::Dead(death);
-        match gcs.write(ActorWrite::Step { actor, incarnation: info.incarnation, step }) {
-            // The managing node was faster.
-            Ok(_) | Err(GcsError::Refused(_)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        gcs.actor(actor)?.map_or(Ok(()), |info| record_death(gcs, &info, death))
+    }
+
+    /// Frees the name of an actor that only drops its state. Returns false if the actor goes on, or does not run in any process.
+    ///
+    /// # Errors
+    /// If the control store does not answer.
+    pub fn free_name_during_drop(self: &Arc<Self>, gcs: &GcsPort, actor: ActorId) -> Result<bool, GcsError> {
+        let Some(info) = gcs.actor(actor)?.filter(|info| self.has_ended_in_host(info)) else { return Ok(false) };
+        record_death(gcs, &info, ActorDeath::OutOfScope).map(|()| true)
     }
 
     /// Returns the size of the arguments if they are large and the nodes relay them, otherwise 0.
@@ -400,8 +411,8 @@ impl CoreWorker {
         Ok(if bytes >= RELAYED_BYTES_MIN && self.peers.is_relayed(to) { bytes } else { 0 })
     }
 
-    pub(crate) fn restart_at(self: &Arc<Self>, host: ProcessId, actor: ActorId) {
-        let _ = self.to_process(host, &WorkerToWorker::RestartActor(actor));
+    pub(crate) fn restart_at(self: &Arc<Self>, host: ProcessId, actor: ActorId, reason: String) {
+        let _ = self.to_process(host, &WorkerToWorker::RestartActor(actor, reason));
     }
 
     /// Why a call of a remote actor has not ended.
@@ -477,7 +488,7 @@ impl CoreWorker {
         let is_repeating = host.new.spec.max_task_retries != Limit::NEVER;
         let mut answered = SavedAnswers::default();
         host.answers.iter().cloned().for_each(|answer| answered.add(answer));
-        let (is_detached, unsaved) = (host.new.owner.is_manager(), None);
+        let (is_detached, unsaved) = (host.new.owner.is_manager(), Vec::new());
         let hosted = Hosted {
             managing_node,
             lease,
@@ -543,10 +554,10 @@ impl CoreWorker {
         }
     }
 
-    pub(super) fn restart_hosted(&self, actor: ActorId) {
+    pub(super) fn restart_hosted(&self, actor: ActorId, reason: String) {
         let Some(node) = self.engine() else { return };
         if let Some(cell) = node.actors.get(actor) {
-            cell.crash("it was restarted on request".to_owned());
+            cell.crash(reason);
         }
     }
 
@@ -634,21 +645,22 @@ impl CoreWorker {
         self.tell_actor_manager(actor, |lease| ActorRequest::Restarting(actor, lease));
     }
 
-    /// A hosted actor has saved a checkpoint.
+    /// A hosted actor has saved a checkpoint, or has logged a call.
     ///
     /// # Errors
     /// The state is too large to be sent to another worker.
-    pub fn hosted_checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) -> Result<(), String> {
-        if let Some(bytes_max) = self.hosted.checkpoint_bytes_max(actor).filter(|max| state.len() > *max) {
-            return Err(format!(
-                "its {} bytes exceed the limit of {bytes_max} bytes on a cluster; a restart in another worker continues \
-                 from the last smaller checkpoint",
-                state.len()
-            ));
+    pub fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String> {
+        if let StateUpdate::Checkpoint(state) = &update {
+            if let Some(bytes_max) = self.hosted.checkpoint_bytes_max(actor).filter(|max| state.len() > *max) {
+                return Err(format!(
+                    "its {} bytes exceed the limit of {bytes_max} bytes on a cluster; a restart in another worker continues \
+                     from the last smaller checkpoint",
+                    state.len()
+                ));
+            }
         }
-        let state = Bytes::copy_from_slice(state);
-        let answers = self.hosted.on_checkpoint(actor, calls, &state);
-        self.tell_actor_manager(actor, |lease| ActorRequest::Checkpoint { actor, lease, calls, state, answers });
+        let (answers, updates) = (self.hosted.on_checkpoint(actor, calls, &update), vec![update]);
+        self.tell_actor_manager(actor, |lease| ActorRequest::Checkpoint { actor, lease, calls, updates, answers });
         Ok(())
     }
 

@@ -78,6 +78,8 @@ impl CoreWorker {
         match frame {
             WorkerToWorker::Run(lease, run) => self.run(from, lease, *run),
             WorkerToWorker::Done { lease, task, ran_us, outcomes } => self.done(from, lease, task, ran_us, outcomes),
+            WorkerToWorker::Credit(task, credit) => self.on_credit(from, task, credit),
+            WorkerToWorker::Item { task, index, outcome } => self.on_item(from, task, index, outcome),
             WorkerToWorker::Cancel(task) => self.cancel_here(task),
             WorkerToWorker::HasChildren(task) => self.remember_worker(task, from),
             WorkerToWorker::Call(actor, run) => self.run_call(from, actor, *run),
@@ -90,7 +92,8 @@ impl CoreWorker {
                     actor.on_not_run(task, &reason);
                 }
             }
-            WorkerToWorker::RestartActor(actor) => self.restart_hosted(actor),
+            WorkerToWorker::RestartActor(actor, reason) => self.restart_hosted(actor, reason),
+            WorkerToWorker::WithdrawCalls(actor, calls) => self.on_calls_withdrawn(actor, &calls),
             WorkerToWorker::StealTasks { lease, tasks } => self.give_back(from, lease, tasks),
             WorkerToWorker::TasksStolen { lease, tasks } => {
                 self.carry_out(self.submitter.on_tasks_stolen(lease, &tasks));
@@ -111,10 +114,9 @@ impl CoreWorker {
             }
             WorkerToWorker::Query { number, query } => self.answer_query(from, number, query),
             WorkerToWorker::QueryResult { number, result } => self.query_answered(from, number, result),
-            WorkerToWorker::Object { id, outcome } => {
-                let outcome = outcome.map(|value| self.import(from, value));
-                self.references.on_value(id, &outcome);
-            }
+            WorkerToWorker::Object { id, outcome } => self.on_object(from, id, outcome),
+            WorkerToWorker::FetchOrphan(object) => self.recover_orphan_for(from, object),
+            WorkerToWorker::Orphan { id, outcome } => self.on_orphan(from, id, outcome),
             WorkerToWorker::Recover { stored, object } => self.recover_for(from, object, stored),
             WorkerToWorker::Recovered { stored, outcome } => self.on_recovered(from, stored, outcome),
         }
@@ -210,11 +212,12 @@ impl CoreWorker {
     /// Stores the results of a task or call of this process.
     pub(super) fn store_results(self: &Arc<Self>, results: TaskResults) {
         let TaskResults { from, task, outcomes } = results;
+        let new_refs = self.new_refs(&outcomes);
         // The references in a result are imported even if the task is no longer awaited, so that they are released.
         let outcomes: Vec<_> =
             outcomes.into_iter().map(|outcome| outcome.map(|value| self.import(from, value))).collect();
         if let (Some(task), Some(node)) = (task, self.engine()) {
-            let entered = self.enter_lineage(&*task, &outcomes).then(|| task.clone());
+            let entered = self.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
             task.settle(&node, outcomes);
             if let Some(task) = entered {
                 self.on_worker_thread(move |core| core.encode_recipe(&task));
@@ -281,7 +284,9 @@ impl CoreWorker {
         };
         self.fail_recoveries(|owner| owner == process, owner_died);
         for object in self.references.requested_from(process) {
-            self.references.on_value(object, &Err(owner_died(object)));
+            let core = self.clone();
+            let then = move |outcome| core.references.on_value(object, &outcome);
+            self.recover_orphan(object, None, reason.to_owned(), Box::new(then));
         }
         // No process reads their results. A worker that has lent objects could otherwise run them for ever.
         for task in self.receiver.take_tasks(process) {

@@ -16,11 +16,15 @@
 //!   others, such as values of `put`.
 //! - References within arguments do not keep their objects. If such an object is freed, the task cannot run again.
 //! - The [`core`] decides what runs, and in which order. [`Recomputation`] is the task that runs.
+//! - A task also runs again if its result refers to objects of a lost owner ([`orphans`]).
 //!
 //! Invariant: no value is dropped and no callback runs while the lock is held, since both can free other results.
 
 pub mod core;
+pub(super) mod fingerprints;
 mod lost_arguments;
+mod orphans;
+mod pairing;
 mod recipe;
 mod recomputation;
 
@@ -39,6 +43,7 @@ use rustc_hash::FxHashMap;
 
 use self::{
     core::{Effects, LineageCore, LineageEffect},
+    orphans::{loss_of_owner, NewRefs, OnRerun, Orphans},
     recipe::{Draft, Recipe},
     recomputation::Recomputation,
 };
@@ -48,7 +53,7 @@ use crate::{
     protocol::{Locator, ProcessId, StoredId, WireValue, WorkerToWorker},
     runtime::{
         remote_object::OnRecovered,
-        task::{Task, TaskEncoder, TaskKind, TaskState},
+        task::{Task, TaskKind, TaskState},
         RemoteObject, WireForm,
     },
 };
@@ -82,12 +87,18 @@ struct State {
     results: Results,
     /// Readers of the results of tasks that run again, with the lost object and the node where it was.
     waiting: BTreeMap<TaskId, Vec<Reader>>,
+    /// Callbacks for all results of tasks that run again for their orphans.
+    reruns: BTreeMap<TaskId, Vec<OnRerun>>,
 }
+
+/// Reports a failed recovery. It runs without the lock.
+type Failure = Box<dyn FnOnce()>;
 
 /// The lineage of this process's objects.
 pub struct Lineage {
     state: Mutex<State>,
     requested: Mutex<BTreeMap<StoredId, Requested>>,
+    orphans: Orphans,
     /// Whether lost objects of this process are never computed again.
     is_off: AtomicBool,
     /// Whether a node was lost since the last search for lost results.
@@ -99,10 +110,11 @@ pub struct Lineage {
 impl Lineage {
     pub(super) fn new(bytes_max: u64) -> Arc<Self> {
         let (core, results) = (LineageCore::new(bytes_max), Results::default());
-        let state = Mutex::new(State { core, results, waiting: BTreeMap::new() });
+        let state = Mutex::new(State { core, results, waiting: BTreeMap::new(), reruns: BTreeMap::new() });
         Arc::new(Self {
             state,
             requested: Mutex::default(),
+            orphans: Orphans::default(),
             is_off: AtomicBool::new(false),
             has_new_loss: AtomicBool::new(false),
             has_had_loss: AtomicBool::new(false),
@@ -113,6 +125,11 @@ impl Lineage {
     pub(super) fn on_node_died(&self) {
         self.has_new_loss.store(true, Ordering::Release);
         self.has_had_loss.store(true, Ordering::Release);
+    }
+
+    /// This process has no reference to an object of another one any more.
+    pub(super) fn on_forgotten(&self, object: ObjectId) {
+        self.orphans.forget(object);
     }
 
     /// Enters the large results of a task.
@@ -132,7 +149,7 @@ impl Lineage {
         drop(state);
         // These only drop something.
         drop(effects);
-        failed.into_iter().for_each(|(then, error)| then(Err(error)));
+        failed.into_iter().for_each(|report| report());
     }
 }
 
@@ -154,13 +171,18 @@ impl State {
             .into()
     }
 
-    /// The readers of results that cannot be recovered, with their errors.
-    fn take_failed(&mut self, effects: &Effects<Arc<Recipe>, WireForm>) -> Vec<(OnRecovered, TaskError)> {
-        let mut failed = Vec::new();
+    /// The reports to the readers of results that cannot be recovered.
+    fn take_failed(&mut self, effects: &Effects<Arc<Recipe>, WireForm>) -> Vec<Failure> {
+        let mut failed: Vec<Failure> = Vec::new();
         for effect in effects {
             let LineageEffect::Fail { task, reason } = effect else { continue };
             for (lost, then) in self.waiting.remove(task).into_iter().flatten() {
-                failed.push((then, self.lost(lost, reason)));
+                let error = self.lost(lost, reason);
+                failed.push(Box::new(move || then(Err(error))));
+            }
+            for then in self.reruns.remove(task).into_iter().flatten() {
+                let reason = reason.to_string();
+                failed.push(Box::new(move || then(Err(reason))));
             }
         }
         failed
@@ -226,12 +248,20 @@ impl CoreWorker {
     }
 
     /// The results of a task have arrived. Returns whether [`CoreWorker::encode_recipe`] must follow.
-    pub(super) fn enter_lineage(self: &Arc<Self>, task: &dyn Task, outcomes: &[Result<WireForm, TaskError>]) -> bool {
+    pub(super) fn enter_lineage(
+        self: &Arc<Self>,
+        task: &dyn Task,
+        outcomes: &[Result<WireForm, TaskError>],
+        new_refs: &NewRefs,
+    ) -> bool {
+        if self.objects.lineage.is_off.load(Ordering::Relaxed) {
+            return false;
+        }
         let head = task.head();
+        let is_origin = self.enter_origin(head, outcomes, new_refs);
+        let results = results_of(self.me(), outcomes);
         // A recomputation keeps its arguments from the start, and is entered already.
-        let is_left_out = head.keeps_args() || self.objects.lineage.is_off.load(Ordering::Relaxed);
-        let results = if is_left_out { Vec::new() } else { results_of(self.me(), outcomes) };
-        if results.is_empty() {
+        if head.keeps_args() || (results.is_empty() && !is_origin) {
             return false;
         }
         let max_retries = head.options.as_ref().and_then(|options| options.max_retries);
@@ -275,11 +305,18 @@ impl CoreWorker {
     }
 
     /// A reader could not read an object. Passes on the object if it was recovered, or nothing if a copy exists.
-    pub(super) fn recover(self: &Arc<Self>, lost: &Locator, then: OnRecovered) {
+    pub(super) fn recover(self: &Arc<Self>, lost: &Locator, sender: Option<ProcessId>, then: OnRecovered) {
         if lost.owner == self.me() {
             let (object, stored) = (lost.object, lost.stored);
             return self.run_user_code(move |core| core.recover_own(object, stored, then));
         }
+        let (core, object, sender) = (self.clone(), lost.object, sender.filter(|sender| *sender != lost.owner));
+        let then = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| {
+            match recovered.as_ref().err().and_then(loss_of_owner) {
+                Some(loss) => core.recover_orphan(object, sender, loss, Box::new(move |value| then(value.map(Some)))),
+                None => then(recovered),
+            }
+        });
         let mut requested = self.objects.lineage.requested.lock();
         let is_first = !requested.contains_key(&lost.stored);
         let new = || Requested { object: lost.object, owner: lost.owner, waiting: Vec::new() };
@@ -304,7 +341,7 @@ impl CoreWorker {
             _ => {}
         }
         let mut then = Some(then);
-        self.with_lineage(|State { core, results, waiting }, finder, effects| {
+        self.with_lineage(|State { core, results, waiting, .. }, finder, effects| {
             if core.on_lost(object.task, &|object| finder.find(results, object), effects) {
                 waiting.entry(object.task).or_default().extend(then.take().map(|then| ((object, stored.node), then)));
             }
@@ -327,11 +364,24 @@ impl CoreWorker {
         }
     }
 
+    /// Runs a task again because its results refer to orphans.
+    fn rerun_task(self: &Arc<Self>, task: TaskId, retries_max: u32, then: OnRerun) {
+        let mut then = Some(then);
+        self.with_lineage(|State { core, results, reruns, .. }, finder, effects| {
+            if core.on_owner_lost(task, retries_max, &|object| finder.find(results, object), effects) {
+                reruns.entry(task).or_default().extend(then.take());
+            }
+        });
+        if let Some(then) = then {
+            then(Err(format!("no retry is left of `max_retries({retries_max})`")));
+        }
+    }
+
     /// Another process could not read an object of this one.
     pub(super) fn recover_for(self: &Arc<Self>, from: ProcessId, object: ObjectId, stored: StoredId) {
         let core = self.clone();
         let then = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| {
-            let encode = |form| core.export(from, |exporter| exporter.value(form));
+            let encode = |form| core.export_value(from, form);
             let outcome = recovered.and_then(|form| form.map(encode).transpose());
             let _ = core.to_process_soon(from, &WorkerToWorker::Recovered { stored, outcome }, true);
         });
@@ -361,12 +411,15 @@ impl CoreWorker {
         for (stored, object) in all {
             let _ = self.to_process(owner, &WorkerToWorker::Recover { stored, object });
         }
+        self.repeat_orphan_requests(owner);
     }
 
     /// Nothing runs again any more.
     pub(super) fn fail_own_recoveries(&self, error: &TaskError) {
         let waiting = std::mem::take(&mut self.objects.lineage.state.lock().waiting);
         waiting.into_values().flatten().for_each(|(_, then)| then(Err(error.clone())));
+        let reruns = std::mem::take(&mut self.objects.lineage.state.lock().reruns);
+        reruns.into_values().flatten().for_each(|then| then(Err(error.to_string())));
     }
 
     fn recovered(&self, stored: StoredId, outcome: &Result<Option<WireForm>, TaskError>) {
@@ -385,11 +438,12 @@ impl CoreWorker {
         for (stored, object) in lost {
             self.recovered(stored, &Err(error(object)));
         }
+        self.fail_orphan_requests(is_lost, error);
     }
 
     /// A task has run again.
     fn on_recomputed(self: &Arc<Self>, task: &dyn Task, results: &[(ObjectId, WireForm)]) {
-        let mut waiting = Vec::new();
+        let (mut waiting, mut reruns) = (Vec::new(), Vec::new());
         self.with_lineage(|state, finder, effects| {
             let mut replaced = Vec::new();
             for (object, form) in results {
@@ -407,8 +461,10 @@ impl CoreWorker {
             }
             state.core.on_recomputed(task.head().id, results, effects);
             waiting = state.waiting.remove(&task.head().id).unwrap_or_default();
+            reruns = state.reruns.remove(&task.head().id).unwrap_or_default();
             replaced
         });
+        reruns.into_iter().for_each(|then| then(Ok(results.iter().map(|(_, form)| form.clone()).collect())));
         for ((object, _), then) in waiting {
             let result = results.iter().find(|(result, _)| *result == object);
             then(Ok(result.map(|(_, form)| form.clone())));
@@ -431,7 +487,7 @@ impl CoreWorker {
         let failed = state.take_failed(&effects);
         drop(state);
         drop((unused, finder));
-        failed.into_iter().for_each(|(then, error)| then(Err(error)));
+        failed.into_iter().for_each(|report| report());
         for effect in effects {
             if let LineageEffect::Run { task, recipe, inputs } = effect {
                 Recomputation::start(self, task, recipe, inputs);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{serialize::NO_REFS, CoreWorker};
 use crate::{
     data::codec::Parts,
-    protocol::{ProcessId, WireArg},
+    protocol::{ProcessId, WireArg, WireValue},
     runtime::WireForm,
 };
 
@@ -48,8 +48,8 @@ impl From<EncodedArg> for Parts {
 
 /// The arguments of one task, in order. Dropping it releases those that were not read.
 pub struct ReceivedArgs<'a> {
-    core: &'a Arc<CoreWorker>,
-    from: ProcessId,
+    /// The receiver and the sender. `None` for the arguments of a logged call.
+    ends: Option<(&'a Arc<CoreWorker>, ProcessId)>,
     args: std::vec::IntoIter<WireArg>,
 }
 
@@ -57,7 +57,13 @@ impl<'a> ReceivedArgs<'a> {
     /// Arguments that the process `from` has sent.
     #[must_use]
     pub fn new(core: &'a Arc<CoreWorker>, from: ProcessId, args: Vec<WireArg>) -> Self {
-        Self { core, from, args: args.into_iter() }
+        Self { ends: Some((core, from)), args: args.into_iter() }
+    }
+
+    /// Arguments that contain their bytes, and no references.
+    #[must_use]
+    pub fn without_refs(args: Vec<WireArg>) -> Self {
+        Self { ends: None, args: args.into_iter() }
     }
 }
 
@@ -65,7 +71,10 @@ impl Iterator for ReceivedArgs<'_> {
     type Item = ReceivedArg;
 
     fn next(&mut self) -> Option<ReceivedArg> {
-        let receive = |value| self.core.import(self.from, value);
+        let receive = |value: WireValue| match self.ends {
+            Some((core, from)) => core.import(from, value),
+            None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: NO_REFS.clone() }),
+        };
         Some(match self.args.next()? {
             WireArg::Value(value) => ReceivedArg::Value(receive(value)),
             WireArg::Gather(values) => ReceivedArg::Gather(values.into_iter().map(receive).collect()),

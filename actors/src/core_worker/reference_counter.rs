@@ -235,6 +235,13 @@ impl ReferenceCounter {
         self.entries.contains_key(&object)
     }
 
+    /// The parent, unless it is the owner.
+    #[must_use]
+    pub fn lender_of(&self, object: ObjectId) -> Option<ProcessId> {
+        let entry = self.entries.get(&object)?;
+        entry.parent.map(|(parent, _)| parent).filter(|parent| *parent != entry.owner)
+    }
+
     /// The number of objects that other processes need from this one, or this one from others.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -60,7 +60,7 @@ impl ReferenceTable {
 
     /// Counts a reference to an object of this process that is about to be sent.
     pub(super) fn send_owned(&self, object: Arc<dyn Object>, to: ProcessId) -> WireRef {
-        let wire = WireRef { id: object.id(), owner: self.me };
+        let wire = WireRef::new(object.id(), self.me);
         let mut counter = self.counter.lock();
         let is_new = counter.on_send(wire.id, wire.owner, to);
         let former = is_new.then(|| self.objects.lock().insert(wire.id, object));
@@ -121,6 +121,16 @@ impl ReferenceTable {
     /// Whether this process has sent a reference to another one than `besides` that is not released.
     pub(super) fn is_lent(&self, object: ObjectId, besides: Option<ProcessId>) -> bool {
         self.counter.lock().is_lent(object, besides)
+    }
+
+    /// Whether this process has a reference to an object of another one, or has lent one.
+    pub(super) fn has_entry(&self, object: ObjectId) -> bool {
+        self.counter.lock().has_entry(object)
+    }
+
+    /// The process that has sent the reference, unless that is the owner or was lost.
+    pub(super) fn lender_of(&self, object: ObjectId) -> Option<ProcessId> {
+        self.counter.lock().lender_of(object)
     }
 
     // --- processes ---------------------------------------------------------------------------------------------------

@@ -12,13 +12,13 @@ use std::{
 
 use actinic_gcs::{ObjectId, TaskId};
 
-use super::{peer_connections::Route, CoreWorker};
+use super::{lineage::fingerprints, peer_connections::Route, CoreWorker};
 use crate::{
     core_worker::actor_client::RemoteActor,
     data::codec::{AnyRef, Encoded, Parts},
     error::{TaskError, TaskErrorKind},
     net::connection::SendError,
-    protocol::{Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
+    protocol::{Fingerprint, Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
     runtime::{
         references::{BorrowedRef, OwnedRef},
         task::{Object, Task, TaskEncoder},
@@ -32,6 +32,8 @@ pub struct PeerEncoder<'a> {
     to: ProcessId,
     /// The references that were registered for this message.
     sent: RefCell<Vec<ObjectId>>,
+    /// Whether references to objects of this process get fingerprints.
+    has_fingerprints: bool,
 }
 
 /// A received task.
@@ -102,16 +104,18 @@ impl PeerEncoder<'_> {
         Ok(match object.borrowed() {
             Some(borrowed) => self.send(borrowed.wire()),
             None => {
+                let fingerprint =
+                    if self.has_fingerprints { fingerprints::of_object(&object) } else { Fingerprint::default() };
                 let wire = self.core.references.send_owned(object, self.to);
                 self.sent.borrow_mut().push(wire.id);
-                wire
+                WireRef { fingerprint, ..wire }
             }
         })
     }
 
     /// A handle to a remote actor, or to one that this process owns.
     fn actor(&self, actor: &Arc<RemoteActor>) -> WireRef {
-        let wire = WireRef { id: actor.object(), owner: actor.owner() };
+        let wire = WireRef::new(actor.object(), actor.owner());
         if !actor.wire().detached {
             self.core.references.send_actor(actor, self.to);
             self.sent.borrow_mut().push(wire.id);
@@ -133,8 +137,23 @@ impl CoreWorker {
         to: ProcessId,
         make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
     ) -> Result<T, TaskError> {
-        let exporter = PeerEncoder { core: self, to, sent: RefCell::default() };
+        self.export_with(to, false, make)
+    }
+
+    fn export_with<T>(
+        self: &Arc<Self>,
+        to: ProcessId,
+        has_fingerprints: bool,
+        make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
+    ) -> Result<T, TaskError> {
+        let exporter = PeerEncoder { core: self, to, sent: RefCell::default(), has_fingerprints };
         make(&exporter).inspect_err(|_| self.not_gone_out(to, &exporter.sent.take()))
+    }
+
+    /// Encodes the value of an object for a reader.
+    pub(super) fn export_value(self: &Arc<Self>, to: ProcessId, value: WireForm) -> Result<WireValue, TaskError> {
+        // The objects of a driver are never recovered.
+        self.export_with(to, !self.is_driver, |exporter| exporter.value(value))
     }
 
     /// Releases references that were registered and not sent.
@@ -215,7 +234,7 @@ impl CoreWorker {
             false => refs.into_iter().enumerate().map(receive).collect(),
         };
         match remote {
-            Some(locator) => WireForm::Remote(self.objects.arrived(*locator, refs)),
+            Some(locator) => WireForm::Remote(self.objects.arrived(*locator, refs, from)),
             None => WireForm::Inline(Parts { meta, buffers, refs }),
         }
     }
@@ -235,7 +254,7 @@ impl CoreWorker {
     /// Encodes the result of another process's task. That process owns the result and holds it from now on.
     pub(super) fn outcome(self: &Arc<Self>, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
         let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
-        self.export(to, |exporter| match encoded {
+        self.export_with(to, true, |exporter| match encoded {
             WireForm::Remote(remote) => exporter.remote(&remote, || remote.pass(to)),
             here => exporter.value(here),
         })
@@ -244,7 +263,7 @@ impl CoreWorker {
     /// Encodes an object of this process for a borrower.
     pub(super) fn answer(self: &Arc<Self>, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
         let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
-        self.export(to, |exporter| exporter.value(encoded))
+        self.export_value(to, encoded)
     }
 
     // --- sending -----------------------------------------------------------------------------------------------------

@@ -87,8 +87,8 @@ impl ActorManager {
             ActorRequest::Down { actor, lease, reason, exit } => {
                 self.core.on_down(actor, lease, &reason, exit, effects)
             }
-            ActorRequest::Checkpoint { actor, lease, calls, state, answers } => {
-                self.core.on_checkpoint(actor, lease, (calls, state), answers, effects);
+            ActorRequest::Checkpoint { actor, lease, calls, updates, answers } => {
+                self.core.on_checkpoint(actor, lease, (calls, updates), answers, effects);
             }
         }
     }

@@ -366,10 +366,11 @@ fn try_group(
 ) {
     let plan = if group.keeps_turn() { group.plan(nodes) } else { group.plan(&mut nodes.clone()) };
     let Some(plan) = plan else { return };
-    let at: BTreeMap<usize, NodeId> = plan.into_iter().collect();
+    let at: BTreeMap<usize, NodeId> = plan.iter().copied().collect();
     let unanswered: BTreeSet<NodeId> = at.values().copied().collect();
     for node in &unanswered {
-        let here = at.iter().filter(|(_, at)| *at == node);
+        // In the order of the plan, since it decides which fractions share a GPU.
+        let here = plan.iter().filter(|(_, at)| at == node);
         let bundles = here.map(|(index, _)| (*index as u32, group.bundles[*index].clone())).collect();
         effects.push(PlacementGroupEffect::Send(*node, PlacementGroupMessage::Prepare { group: id, round, bundles }));
     }

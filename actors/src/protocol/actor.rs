@@ -40,8 +40,22 @@ pub struct HostActor {
     pub gpus: Vec<u32>,
     /// The last saved state. If it is set, the actor is restored from it instead of constructed.
     pub checkpoint: Option<Bytes>,
+    /// The calls that have followed it, if the actor replays them.
+    pub log: Vec<Bytes>,
     /// The results of the latest calls in the checkpoint. A caller that has not received them repeats the call.
     pub answers: Vec<SavedAnswer>,
+}
+
+/// The size limit of the calls that follow a checkpoint.
+pub const LOG_BYTES_MAX: usize = 1 << 20;
+
+/// A change of what is saved of an actor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StateUpdate {
+    /// The encoded state. It replaces the former one and the log.
+    Checkpoint(Bytes),
+    /// An encoded call that follows the checkpoint. It is ignored if the log has this position already.
+    Call { position: u32, call: Bytes },
 }
 
 /// The results of a call that ran before a checkpoint.
@@ -168,7 +182,8 @@ pub enum ActorRequest {
         lease: LeaseId,
         /// Calls that the state includes.
         calls: u64,
-        state: Bytes,
+        /// Several, if they are repeated for a node that has taken over.
+        updates: Vec<StateUpdate>,
         /// The results of the last calls, which are sent when the managing node has the checkpoint.
         answers: Vec<SavedAnswer>,
     },

@@ -38,6 +38,33 @@ pub struct WireActor {
 pub struct WireRef {
     pub id: ObjectId,
     pub owner: ProcessId,
+    /// Set by a worker that returns the reference.
+    #[serde(default)]
+    pub fingerprint: Fingerprint,
+}
+
+impl WireRef {
+    /// A reference without a fingerprint.
+    #[must_use]
+    pub fn new(id: ObjectId, owner: ProcessId) -> Self {
+        Self { id, owner, fingerprint: Fingerprint::default() }
+    }
+}
+
+/// Identifies an object among those that another run of its creator has created. Their ids differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Fingerprint {
+    /// The hash of the function and of the index of the result. It is the same for all values of `put`.
+    pub function: u32,
+    /// The hash of the task's arguments, or of the value of `put`. Zero if it is unknown.
+    pub arguments: u32,
+}
+
+impl Fingerprint {
+    #[must_use]
+    pub fn is_complete(self) -> bool {
+        self.arguments != 0
+    }
 }
 
 /// An encoded value.

@@ -17,6 +17,7 @@ mod names;
 pub mod timer;
 pub mod user_actor;
 
-pub use cell::{ActorCell, AnyActor, Call, CheckpointFns, Factory, MethodInfo, Ran, StateLock};
+pub use cell::{is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Factory, MethodInfo, Ran, StateLock};
 pub use directory::Directory;
+pub use names::is_dropping_here;
 pub use timer::TimerHandle;

@@ -13,7 +13,7 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use super::{engine::Engine, references::BorrowedRef, slot::Latch, task::Task, threads::leader::PollerState};
 use crate::{
     error::{TaskError, TaskErrorKind},
-    protocol::{LeaseId, ProcessId},
+    protocol::{LeaseId, ProcessId, StateUpdate},
     supervision::Exit,
 };
 
@@ -49,6 +49,9 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
 
     /// Starts to receive, on the arbiter at hand.
     fn attach(self: Arc<Self>, engine: &Arc<Engine>);
+
+    /// The shutdown begins: requests the hosts of actors to drop the calls of this process that have not started.
+    fn withdraw_calls(self: Arc<Self>);
 
     /// In a driver: ends its actors, waits for them until the deadline, and prints the last output of its workers.
     fn finish_job(&self, until: Instant);
@@ -91,7 +94,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     ///
     /// # Errors
     /// The state is too large to be sent to another worker.
-    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, state: &[u8]) -> Result<(), String>;
+    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String>;
 
     /// A call of a hosted actor with checkpoints has ended. If a checkpoint with this number is taken now, its answer waits for it.
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);

@@ -57,16 +57,17 @@ pub trait ObjectAccess: Send + Sync {
     /// start.
     fn pin(self: Arc<Self>, locator: &Locator, is_argument: bool, then: OnPinned);
 
-    /// The object could not be pinned. If all copies were lost, its owner computes it again.
-    fn recover(&self, locator: &Locator, then: OnRecovered);
+    /// The object could not be pinned. If all copies were lost, its owner computes it again. If the owner was lost, `sender`
+    /// may recover it.
+    fn recover(&self, locator: &Locator, sender: Option<ProcessId>, then: OnRecovered);
 }
 
 pub struct RemoteObject {
     locator: Locator,
     refs: Arc<[AnyRef]>,
     client: Arc<dyn ObjectAccess>,
-    /// Whether this process holds the object at its node.
-    held: bool,
+    /// The process that has sent the locator, and keeps the object alive. `None` if this process holds the object at its node.
+    sender: Option<ProcessId>,
     view: Mutex<Weak<Whole>>,
     /// The object as it was recovered after the loss of all copies.
     recovered: Mutex<Option<WireForm>>,
@@ -86,16 +87,21 @@ impl AsRef<[u8]> for SharedWhole {
 }
 
 impl RemoteObject {
-    /// An object that this process holds (`held`), or that another process keeps alive as long as this value exists.
-    pub(crate) fn new(client: Arc<dyn ObjectAccess>, locator: Locator, refs: Arc<[AnyRef]>, held: bool) -> Arc<Self> {
+    /// An object that this process holds, or that `sender` keeps alive as long as this value exists.
+    pub(crate) fn new(
+        client: Arc<dyn ObjectAccess>,
+        locator: Locator,
+        refs: Arc<[AnyRef]>,
+        sender: Option<ProcessId>,
+    ) -> Arc<Self> {
         let (view, recovered, kept) = (Mutex::default(), Mutex::default(), OnceLock::new());
-        Arc::new(Self { locator, refs, client, held, view, recovered, kept })
+        Arc::new(Self { locator, refs, client, sender, view, recovered, kept })
     }
 
     /// Whether this process holds the object at its node.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.held
+        self.sender.is_none()
     }
 
     /// Keeps a value until this process frees the object. Returns false if it keeps one already.
@@ -156,7 +162,7 @@ impl RemoteObject {
     #[must_use]
     pub fn pass(&self, to: ProcessId) -> Locator {
         let mut locator = self.locator.clone();
-        if self.held && self.client.has_sealed(&locator) {
+        if self.is_held() && self.client.has_sealed(&locator) {
             self.client.pass(locator.stored, to);
             (locator.given, locator.owner) = (true, to);
         }
@@ -221,7 +227,7 @@ impl RemoteObject {
                     return then(Err(error));
                 }
                 // The owner has replaced it already, perhaps with a later form.
-                if !self.held {
+                if !self.is_held() {
                     drop(self.replace(form));
                 }
                 self.bring(is_argument, then);
@@ -229,7 +235,7 @@ impl RemoteObject {
             Ok(None) => then(Err(error)),
             Err(error) => then(Err(error)),
         });
-        latest.client.recover(&latest.locator, recovered);
+        latest.client.recover(&latest.locator, latest.sender, recovered);
     }
 
     /// Starts to bring the object to this machine.
@@ -261,7 +267,7 @@ impl RemoteObject {
 
 impl Drop for RemoteObject {
     fn drop(&mut self) {
-        if self.held {
+        if self.is_held() {
             self.client.release(&self.locator);
         }
     }
@@ -269,7 +275,10 @@ impl Drop for RemoteObject {
 
 impl fmt::Debug for RemoteObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemoteObject").field("locator", &self.locator).field("held", &self.held).finish_non_exhaustive()
+        f.debug_struct("RemoteObject")
+            .field("locator", &self.locator)
+            .field("held", &self.is_held())
+            .finish_non_exhaustive()
     }
 }
 

@@ -12,9 +12,10 @@ use std::{
         atomic::{AtomicI64, Ordering},
         mpsc, Arc, OnceLock,
     },
+    time::{Duration, Instant},
 };
 
-use actinic_gcs::{spec::LabelSelector, PlacementGroupId, ResourceSet, TaskId};
+use actinic_gcs::{spec::LabelSelector, Millis, PlacementGroupId, ResourceSet, TaskId};
 use actix::prelude::*;
 use parking_lot::Mutex;
 
@@ -246,7 +247,12 @@ pub struct ResourceScheduler {
     core: SchedulerCore<Arc<dyn Task>>,
     placed: BTreeMap<PlacementGroupId, OnPlaced>,
     effects: Vec<SchedulerEffect<Arc<dyn Task>>>,
+    began: Instant,
+    is_tick_due: bool,
 }
+
+/// The interval of the ticks while tasks or groups wait.
+const TICK: Duration = Duration::from_millis(40);
 
 impl ResourceScheduler {
     /// Creates the scheduler of `node`. The run queue has all whole CPUs at first.
@@ -257,7 +263,7 @@ impl ResourceScheduler {
         // On a cluster, options name the node of the process and not its engine.
         let id = node.config.cluster.as_ref().map_or(node.id, |cluster| cluster.me().node);
         let core = SchedulerCore::new(id, resources);
-        Self { node, core, placed: BTreeMap::new(), effects: Vec::new() }
+        Self { node, core, placed: BTreeMap::new(), effects: Vec::new(), began: Instant::now(), is_tick_due: false }
     }
 
     fn on_event(&mut self, event: SchedulerEvent) {
@@ -298,6 +304,18 @@ impl ResourceScheduler {
             SchedulerEvent::Free(reply) => {
                 let _ = reply.send(self.core.free());
             }
+        }
+    }
+
+    fn pass(&mut self, ctx: &mut Context<Self>) {
+        self.core.dispatch(&mut self.effects);
+        self.carry_out();
+        if self.core.waits_for_time() && !std::mem::replace(&mut self.is_tick_due, true) {
+            ctx.run_later(TICK, |this, ctx| {
+                this.is_tick_due = false;
+                this.core.on_time(Millis(this.began.elapsed().as_millis() as u64));
+                this.pass(ctx);
+            });
         }
     }
 
@@ -346,11 +364,10 @@ impl Actor for ResourceScheduler {
 impl Handler<Doorbell> for ResourceScheduler {
     type Result = ();
 
-    fn handle(&mut self, _: Doorbell, _ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: Doorbell, ctx: &mut Context<Self>) {
         let node = self.node.clone();
         node.scheduler.events.drain(|event| self.on_event(event));
         // One pass for the whole batch.
-        self.core.dispatch(&mut self.effects);
-        self.carry_out();
+        self.pass(ctx);
     }
 }

@@ -94,17 +94,22 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         let views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
         let needless = needless(&views);
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
-            if task.head().end_unstarted() {
-                task.fail(not_run());
-            } else if task.head().state() == TaskState::Done {
-                // No effect on a task that has its results. It may have been suspended when it was ended.
-                task.fail(interrupted(task.head(), Some(node), SHUT_DOWN));
-            }
+            end_if_unstarted(&**task, Some(node));
         }
         let now = running_of(&views, &own);
         let running = running.get_or_insert_with(|| now.clone());
         now.is_disjoint(running)
     });
+}
+
+/// Ends a task that has not started. `node` is its engine, if that is known.
+pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
+    if task.head().end_unstarted() {
+        task.fail(not_run());
+    } else if task.head().state() == TaskState::Done {
+        // No effect on a task that has its results. It may have been suspended when it was ended.
+        task.fail(interrupted(task.head(), node, SHUT_DOWN));
+    }
 }
 
 /// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.

@@ -5,11 +5,12 @@
 
 #[cfg(feature = "rocksdb")]
 mod disk;
+mod message_system;
 
 use std::{
     sync::{
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-        mpsc, Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+        mpsc, Arc,
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -20,6 +21,7 @@ use actix::prelude::*;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use self::message_system::MessageSystem;
 use crate::{
     gcs::{
         client::{fresh_id, messages::Ask, GcsClient},
@@ -73,9 +75,7 @@ pub struct RunningEngine {
     io: Mutex<Option<tokio::runtime::Runtime>>,
     /// The arbiter of all `UserActor`s, which run no user code.
     user_actors: ArbiterHandle,
-    /// The arbiters of message-style actors. Their handlers may block. The first such actor starts them.
-    message_arbiters: OnceLock<Vec<ArbiterHandle>>,
-    next_arbiter: AtomicUsize,
+    messages: MessageSystem,
     /// Whether the shutdown has started.
     ends: AtomicBool,
     #[cfg(feature = "rocksdb")]
@@ -132,8 +132,7 @@ impl RunningEngine {
             system: Mutex::new(Some((system, thread))),
             io: Mutex::new(Some(io)),
             user_actors,
-            message_arbiters: OnceLock::new(),
-            next_arbiter: AtomicUsize::new(0),
+            messages: MessageSystem::default(),
             ends: AtomicBool::new(false),
             #[cfg(feature = "rocksdb")]
             on_disk: Mutex::new(folder.map(|folder| disk::OnDisk::new(control, folder))),
@@ -146,47 +145,12 @@ impl RunningEngine {
         &self.node
     }
 
-    /// The next arbiter for a message-style actor.
-    ///
-    /// # Errors
-    /// If its thread cannot be started.
-    pub fn message_arbiter(&self) -> Result<&ArbiterHandle, StartError> {
-        if let Some(arbiters) = self.message_arbiters.get() {
-            return Ok(self.next_of(arbiters));
-        }
-        let made = (0..self.node.config.arbiters.max(1)).map(|_| self.new_arbiter()).collect::<Result<Vec<_>, _>>()?;
-        if let Err(second) = self.message_arbiters.set(made) {
-            for arbiter in second {
-                arbiter.stop();
-            }
-        }
-        Ok(self.next_of(self.message_arbiters.get().expect("invariant: it was set just now")))
-    }
-
-    fn next_of<'a>(&self, arbiters: &'a [ArbiterHandle]) -> &'a ArbiterHandle {
-        &arbiters[self.next_arbiter.fetch_add(1, Ordering::Relaxed) % arbiters.len()]
-    }
-
-    /// Starts an arbiter. It ends when it is stopped, or with the engine.
+    /// The arbiter for a message-style actor: a shared one, or with `is_own` a new one.
     ///
     /// # Errors
     /// If its thread cannot be started, or the engine has ended.
-    pub fn new_arbiter(&self) -> Result<ArbiterHandle, StartError> {
-        let system = self.system.lock().as_ref().map(|(system, _)| system.clone()).ok_or(StartError::System)?;
-        // An arbiter belongs to the Actix system of the thread that starts it. The request goes to a helper thread: any thread of
-        // the engine may be the caller itself, which waits here.
-        let start = move || {
-            System::set_current(system);
-            Arbiter::try_new().map(|arbiter| arbiter.handle())
-        };
-        let starter = thread::Builder::new().name("actinic-start".into()).spawn(start)?;
-        let arbiter = starter.join().map_err(|_| StartError::System)??;
-        join(&arbiter, &self.node);
-        if self.node.is_down() {
-            arbiter.stop();
-            return Err(StartError::System);
-        }
-        Ok(arbiter)
+    pub fn message_arbiter(&self, is_own: bool) -> Result<ArbiterHandle, StartError> {
+        self.messages.arbiter(&self.node, is_own)
     }
 
     /// Starts a class actor: its Actix actor, its supervision and its constructor.
@@ -215,6 +179,7 @@ impl RunningEngine {
             return;
         }
         let until = Instant::now() + GRACE;
+        self.node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
         shutdown::let_running_end(&self.node, until);
         // In a cluster, the job ends when its driver disconnects.
         if let Some(cluster) = &self.node.config.cluster {
@@ -235,6 +200,7 @@ impl RunningEngine {
             while self.node.run_queue.wake_one() {}
             thread::park_timeout(Duration::from_micros(200));
         }
+        self.messages.stop(until.max(Instant::now() + THREADS_GRACE));
         drop_turns(&self.node.run_queue);
         #[cfg(feature = "rocksdb")]
         if let Some(on_disk) = &*self.on_disk.lock() {

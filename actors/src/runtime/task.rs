@@ -25,7 +25,7 @@ use super::sync::{
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
-    protocol::{RunTask, WireValue},
+    protocol::{RunTask, StreamCredit, WireValue},
     runtime::{
         engine::Engine,
         references::BorrowedRef,
@@ -92,6 +92,7 @@ struct TaskMarks {
     abandoned: AtomicBool,
     /// Its arguments remain after its end.
     keeps_args: AtomicBool,
+    arguments_hash: AtomicU32,
 }
 
 impl TaskMarks {
@@ -104,6 +105,7 @@ impl TaskMarks {
             suspect: unset(),
             abandoned: unset(),
             keeps_args: unset(),
+            arguments_hash: AtomicU32::new(0),
         }
     }
 
@@ -326,6 +328,16 @@ impl TaskHead {
         self.marks.keeps_args.load(Ordering::Acquire)
     }
 
+    /// The hash of the arguments, once a worker has sent the task to another process. Otherwise zero.
+    #[must_use]
+    pub fn arguments_hash(&self) -> u32 {
+        self.marks.arguments_hash.load(Ordering::Acquire)
+    }
+
+    pub fn set_arguments_hash(&self, hash: u32) {
+        self.marks.arguments_hash.store(hash, Ordering::Release);
+    }
+
     /// The task failed and may run again.
     pub fn mark_requeued(&self) {
         self.attempts.fetch_add(1, Ordering::Relaxed);
@@ -520,6 +532,22 @@ pub enum CallsBefore {
     Any(Vec<TaskId>),
 }
 
+/// Sends a credit to the worker of a streaming task. It runs no user code.
+pub type SendCredit = Arc<dyn Fn(StreamCredit) + Send + Sync>;
+
+/// Sends the item with this index to the owner of a streaming task.
+pub type SendItem = Arc<dyn Fn(u32, Arc<dyn Object>) -> Result<(), TaskError> + Send + Sync>;
+
+/// The stream of a task that runs in another process than its consumer.
+pub trait RemoteStream {
+    /// At the owner: an attempt of the task was sent to a worker.
+    fn on_sent(&self, send: SendCredit);
+    /// At the owner: an item has arrived.
+    fn on_item(&self, index: u32, value: WireForm);
+    /// At the worker: a credit has arrived.
+    fn on_credit(&self, credit: StreamCredit, send: SendItem);
+}
+
 /// A task of any function.
 pub trait Task: Send + Sync {
     fn head(&self) -> &TaskHead;
@@ -560,7 +588,8 @@ pub trait Task: Send + Sync {
         false
     }
 
-    /// Whether `async` code computes the results. The items of an iterator come from synchronous code.
+    /// Whether `async` code computes the results. The items of an iterator come from synchronous code. A call of a remote actor counts
+    /// only if other calls can run beside it.
     fn is_async(&self) -> bool {
         false
     }
@@ -568,6 +597,11 @@ pub trait Task: Send + Sync {
     /// Whether the task is suspended until the consumer of its stream takes an item.
     fn is_paused(&self) -> bool {
         false
+    }
+
+    /// The stream, if the task returns one.
+    fn stream(&self) -> Option<&dyn RemoteStream> {
+        None
     }
 
     /// Whether tasks at workers wait for this one.

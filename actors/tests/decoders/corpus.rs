@@ -165,7 +165,7 @@ fn value() -> WireValue {
     WireValue {
         meta: Bytes::from_static(b"meta"),
         buffers: vec![Bytes::from_static(b"bulk"), Bytes::new()],
-        refs: vec![WireRef { id, owner: process() }],
+        refs: vec![WireRef::new(id, process())],
         actors: vec![(1, actor())],
         remote: None,
     }
@@ -262,7 +262,13 @@ fn cluster(add: Add<'_>) {
         ActorRequest::End { actor, reason: reason.clone(), drain: true },
         ActorRequest::Up(actor, lease),
         ActorRequest::ConstructorFailed { actor, lease, reason: reason.clone() },
-        ActorRequest::Checkpoint { actor, lease, calls: 7, state: Bytes::from_static(b"state"), answers: Vec::new() },
+        ActorRequest::Checkpoint {
+            actor,
+            lease,
+            calls: 7,
+            updates: vec![actinic_actors::protocol::StateUpdate::Checkpoint(Bytes::from_static(b"state"))],
+            answers: Vec::new(),
+        },
     ] {
         add("to_node", packed(&WorkerToNode::Actor { managing_node: NodeId(7), request: request.clone() }));
         add("node_frame", packed(&NodeToNode::Actor { from: process(), code: Some(Box::new(code())), request }));

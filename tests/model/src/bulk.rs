@@ -28,7 +28,11 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 10] = [
+    pub(crate) const SITUATIONS: [Self; 14] = [
+        Self::WideTasks,
+        Self::ReplayedCalls,
+        Self::StreamsWithDemands,
+        Self::SharedNames,
         Self::AsyncTimeouts,
         Self::TasksWithOwnGroups,
         Self::ReopenedNames,
@@ -82,6 +86,10 @@ impl Make {
             Self::DroppedMaps => ("dropped_maps", &["one", "endless"], situations::dropped_maps),
             Self::OwnHandles => ("own_handles", &["Peer"], situations::own_handles),
             Self::SelfRegistrations => ("self_registrations", &["Registrant"], situations::self_registrations),
+            Self::WideTasks => ("wide_tasks", &["one", "one_after"], situations::wide_tasks),
+            Self::ReplayedCalls => ("replayed_calls", &["Replayed"], situations::replayed_calls),
+            Self::StreamsWithDemands => ("streams_with_demands", &["numbers_below"], situations::streams_with_demands),
+            Self::SharedNames => ("shared_names", &["Fragile", "share_name"], situations::shared_names),
             Self::OwnKills => ("own_kills", &["Fragile"], situations::own_kills),
             Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
             Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),

@@ -176,9 +176,11 @@ impl Hunt {
         drop(input);
         let errors = errors.join().unwrap_or_default();
         if let Some(wrong) = errors.lines().find_map(|line| line.split_once(WRONG)).map(|(_, wrong)| wrong.to_owned()) {
-            if !matches!(fault, Some(Fault::Wrong(_))) {
-                fault = Some(Fault::Wrong(wrong));
-            }
+            fault = Some(match fault {
+                Some(wrong @ Fault::Wrong(_)) => wrong,
+                Some(other) => Fault::Wrong(format!("{wrong}; later: {other:?}")),
+                None => Fault::Wrong(format!("{wrong}; in any program of this batch")),
+            });
         }
         if fault.is_none() && at < count {
             let last: Vec<&str> = errors.lines().rev().take(4).collect();

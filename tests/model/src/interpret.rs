@@ -380,7 +380,7 @@ async fn one(step: &Step, env: &mut Env, is_async: bool) -> Result<(), String> {
         Step::Drop { of } => drop(env.remove(of)),
         Step::New { out, new } => match account::create(new, env) {
             Ok(account) => drop(env.insert(*out, Value::Account(account))),
-            Err(error) => wrong(&format!("an actor cannot be made: {error}")),
+            Err(error) => wrong(&format!("an actor cannot be made: {error}; named actors: {}", account::named())),
         },
         Step::Call { out, of, method, takes, body } => {
             if let Some(Value::Account(account)) = env.get(of) {

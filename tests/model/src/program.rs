@@ -392,6 +392,14 @@ pub(crate) enum Make {
     OwnHandles,
     /// Actors that kill themselves while calls wait.
     OwnKills,
+    /// Tasks with a large demand, behind a flow of tasks with a small one.
+    WideTasks,
+    /// Calls before a crash, with a log and rare checkpoints.
+    ReplayedCalls,
+    /// Streams that run at workers of a cluster.
+    StreamsWithDemands,
+    /// Tasks that share a named actor, and drop their handles at once.
+    SharedNames,
     /// Actors without a handle that pass their own one on in their constructors.
     SelfRegistrations,
     /// Methods that drop the last handle of another actor, and await its end.

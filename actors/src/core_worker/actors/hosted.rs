@@ -13,7 +13,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::Classes;
 use crate::{
     core_worker::held_answers::{core::HeldAnswers, Answer},
-    protocol::{ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, WireActor},
+    protocol::{ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor},
     recent::Recent,
     runtime::context,
     supervision::Exit,
@@ -33,8 +33,8 @@ pub(super) struct Hosted {
     pub(super) is_repeating: bool,
     /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
     pub(super) answered: SavedAnswers,
-    /// For a detached actor: the latest checkpoint with its number of calls, until the managing node has saved it.
-    pub(super) unsaved: Option<(u64, Bytes)>,
+    /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
+    pub(super) unsaved: Vec<(u64, StateUpdate)>,
     /// The content of a handle, and the actor's owner.
     pub(super) description: Option<Box<(WireActor, ProcessId)>>,
 }
@@ -166,7 +166,7 @@ impl HostedActors {
     pub(in crate::core_worker) fn on_saved(&self, actor: ActorId, checkpoint: u64) -> Vec<Answer> {
         let mut state = self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
-        hosted.unsaved.take_if(|(calls, _)| *calls <= checkpoint);
+        hosted.unsaved.retain(|(calls, _)| *calls > checkpoint);
         hosted.held.as_mut().map(|held| held.on_saved(checkpoint)).unwrap_or_default()
     }
 
@@ -176,10 +176,13 @@ impl HostedActors {
     }
 
     /// A checkpoint is taken. Returns the results that belong to it.
-    pub(super) fn on_checkpoint(&self, actor: ActorId, checkpoint: u64, state: &Bytes) -> Vec<SavedAnswer> {
+    pub(super) fn on_checkpoint(&self, actor: ActorId, checkpoint: u64, update: &StateUpdate) -> Vec<SavedAnswer> {
         let mut answers = Vec::new();
         if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
-            hosted.unsaved = hosted.is_detached.then(|| (checkpoint, state.clone()));
+            if matches!(update, StateUpdate::Checkpoint(_)) {
+                hosted.unsaved.clear();
+            }
+            hosted.unsaved.extend(hosted.is_detached.then(|| (checkpoint, update.clone())));
             let is_repeating = hosted.is_repeating;
             if let Some(held) = &mut hosted.held {
                 held.on_checkpoint(checkpoint, |answer| answers.extend(is_repeating.then(|| answer.saved()).flatten()));
@@ -230,8 +233,9 @@ impl HostedActors {
         if !state.starting.contains(&actor) {
             send(ActorRequest::Up(actor, lease));
         }
-        if let Some((calls, state)) = hosted.unsaved.clone() {
-            send(ActorRequest::Checkpoint { actor, lease, calls, state, answers: hosted.answered.to_vec() });
+        if let Some(&(calls, _)) = hosted.unsaved.last() {
+            let updates = hosted.unsaved.iter().map(|(_, update)| update.clone()).collect();
+            send(ActorRequest::Checkpoint { actor, lease, calls, updates, answers: hosted.answered.to_vec() });
         }
     }
 }
@@ -250,7 +254,7 @@ mod tests {
     fn host(hosted: &HostedActors, number: u64) {
         let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
         let (checkpoint_bytes_max, held, is_repeating) = (0, None, false);
-        let (lease, is_detached, unsaved) = (lease(number), false, None);
+        let (lease, is_detached, unsaved) = (lease(number), false, Vec::new());
         let new = Hosted {
             managing_node,
             lease,

@@ -85,6 +85,8 @@ struct Entry<R, V> {
     recovery: Option<Recovery<V>>,
     /// Tasks that need a result of this one to run again.
     dependents: Vec<(TaskId, ObjectId)>,
+    /// How often the task has run again because an owner of its children was lost.
+    owner_losses: u32,
 }
 
 pub struct LineageCore<R, V> {
@@ -124,6 +126,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             bytes: 0,
             recovery: None,
             dependents: Vec::new(),
+            owner_losses: 0,
         });
         entry.uses += 1;
     }
@@ -191,6 +194,23 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
             self.gather(vec![task], find, effects);
         }
         true
+    }
+
+    /// A result of a task refers to an object of a lost owner, and that object is needed. Returns false if the task is not entered,
+    /// or has run again `retries_max` times for this reason.
+    #[must_use]
+    pub fn on_owner_lost(
+        &mut self,
+        task: TaskId,
+        retries_max: u32,
+        find: Find<'_, V>,
+        effects: &mut Effects<R, V>,
+    ) -> bool {
+        let Some(entry) = self.entries.get_mut(&task).filter(|entry| entry.owner_losses < retries_max) else {
+            return false;
+        };
+        entry.owner_losses += 1;
+        self.on_lost(task, find, effects)
     }
 
     /// A task has run again, with these results.

@@ -54,7 +54,7 @@ impl CoreWorker {
                     core.run_user_code(move |core| core.on_arguments_recovered(&recovering));
                 }
             };
-            self.recover(locator, Box::new(then));
+            self.recover(locator, None, Box::new(then));
         }
     }
 

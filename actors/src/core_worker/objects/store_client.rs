@@ -161,7 +161,7 @@ impl ObjectClient {
         self.directory.lock().on_owned(stored);
         let bytes = bytes as u64;
         let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
-        Ok(RemoteObject::new(self.clone(), locator, encoded.refs.into(), true))
+        Ok(RemoteObject::new(self.clone(), locator, encoded.refs.into(), None))
     }
 
     fn reserve(&self, node: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
@@ -236,14 +236,14 @@ impl ObjectClient {
 
     /// Registers a received object. If it was passed to this process, this process holds it from now on.
     #[must_use]
-    pub fn arrived(self: &Arc<Self>, mut locator: Locator, refs: Arc<[AnyRef]>) -> Arc<RemoteObject> {
+    pub fn arrived(self: &Arc<Self>, mut locator: Locator, refs: Arc<[AnyRef]>, from: ProcessId) -> Arc<RemoteObject> {
         let held = std::mem::replace(&mut locator.given, false) && locator.owner == self.me;
         if held {
             let (node, stored) = (locator.stored.node, locator.stored);
             self.directory.lock().on_owned(stored);
             self.ask(ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by: self.me } });
         }
-        RemoteObject::new(self.clone(), locator, refs, held)
+        RemoteObject::new(self.clone(), locator, refs, (!held).then_some(from))
     }
 
     pub(super) fn has_sealed(&self, locator: &Locator) -> bool {
@@ -474,9 +474,9 @@ impl ObjectAccess for ObjectClient {
         Self::pin(&self, locator, is_argument, then);
     }
 
-    fn recover(&self, locator: &Locator, then: OnRecovered) {
+    fn recover(&self, locator: &Locator, sender: Option<ProcessId>, then: OnRecovered) {
         match self.core.upgrade() {
-            Some(core) => core.recover(locator, then),
+            Some(core) => core.recover(locator, sender, then),
             None => then(Ok(None)),
         }
     }

@@ -38,7 +38,8 @@ use crate::{
     options::SchedulingStrategy,
     protocol::{
         checkpoint_bytes_max, workload::Workload, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand, Endpoints,
-        ExecutableHash, HostActor, JobCode, LeaseId, NewActor, ProcessId, SavedAnswer, SavedAnswers, WireArg,
+        ExecutableHash, HostActor, JobCode, LeaseId, NewActor, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
+        WireArg,
     },
     recent::Recent,
     supervision::{Exit, RestartStreak},
@@ -154,9 +155,30 @@ struct Record {
 #[derive(Default)]
 struct SavedState {
     checkpoint: Option<Bytes>,
+    /// The calls that have followed it.
+    log: Vec<Bytes>,
     answers: SavedAnswers,
     /// For a detached actor.
     journal: Option<Box<Journal>>,
+}
+
+impl SavedState {
+    /// Returns false if the update is not kept: a state above `bytes_max`, or a call behind such a state.
+    fn update(&mut self, update: StateUpdate, bytes_max: usize) -> bool {
+        match update {
+            StateUpdate::Checkpoint(state) if state.len() > bytes_max => return false,
+            StateUpdate::Checkpoint(state) => {
+                (self.checkpoint, self.log) = (Some(state), Vec::new());
+                self.journal.iter_mut().for_each(|journal| journal.on_state());
+            }
+            StateUpdate::Call { position, call } if position as usize == self.log.len() => {
+                self.log.push(call);
+                self.journal.iter_mut().for_each(|journal| journal.on_call());
+            }
+            StateUpdate::Call { position, .. } => return (position as usize) < self.log.len(),
+        }
+        true
+    }
 }
 
 /// Why an actor has not started, as reported last.
@@ -383,6 +405,7 @@ impl ActorManagerCore {
             incarnation: record.incarnation,
             gpus,
             checkpoint: record.saved.checkpoint.clone(),
+            log: record.saved.log.clone(),
             answers: record.saved.answers.to_vec(),
         };
         effects.push(ActorManagerEffect::Host(host, Box::new(hosted)));
@@ -480,13 +503,13 @@ impl ActorManagerCore {
         &mut self,
         actor: ActorId,
         lease: LeaseId,
-        (calls, state): (u64, Bytes),
+        (calls, updates): (u64, Vec<StateUpdate>),
         answers: Vec<SavedAnswer>,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let Some(record) = self.held(actor, lease) else { return };
-        if state.len() <= checkpoint_bytes_max(&record.args) {
-            record.saved.checkpoint = Some(state);
+        let bytes_max = checkpoint_bytes_max(&record.args);
+        if updates.into_iter().all(|update| record.saved.update(update, bytes_max)) {
             record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
             answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
             if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {

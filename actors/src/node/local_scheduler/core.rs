@@ -24,7 +24,7 @@
 //!   not limit a demand without CPUs. So thousands of its leases would delay all others, even after its tasks have ended.
 //! - If a demand has no lease after [`RECALL_AFTER_MS`], the node recalls one from the demand with the most leases. An owner returns a
 //!   lease when its task has ended, which can take hours. So the node recalls another one every [`RECALL_AGAIN_MS`], and each lease
-//!   once.
+//!   once. If one lease is not enough, the node keeps the returned resources for that demand ([`room`]).
 //! - The lease of a **blocked** worker lends its CPUs and keeps its other resources. When the worker continues, it gets the next
 //!   free CPUs. Until then, more CPUs are in use than the node has, as in Ray. So nested tasks that wait for each other need more
 //!   processes, but not more CPUs.

@@ -5,6 +5,7 @@
 //!   compiler cannot know this.
 //! - The state is built and dropped in turns on worker threads, since both run user code.
 
+mod call_log;
 mod checkpoints;
 mod life;
 mod running;
@@ -18,10 +19,12 @@ use std::{
     },
 };
 
-use actinic_gcs::{ActorId, TaskId};
+use actinic_gcs::{ActorId, FunctionId, TaskId};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 
+pub use self::call_log::is_replaying;
 use self::{
     checkpoints::Checkpoints,
     running::{RunningCalls, TurnSignals},
@@ -35,6 +38,7 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     options::{ActorOptions, OverflowPolicy},
     panics::{self, Panic},
+    protocol::WireArg,
     runtime::{
         blocking, context,
         engine::Engine,
@@ -100,7 +104,11 @@ pub struct CheckpointFns<A> {
     pub every: u64,
     pub save: fn(&A) -> Result<Vec<u8>, String>,
     pub load: fn(&[u8]) -> Result<A, String>,
+    pub replay: Replay<A>,
 }
+
+/// Runs a logged call of this method on the state.
+pub type Replay<A> = fn(&StateLock<A>, FunctionId, Vec<WireArg>) -> Result<(), String>;
 
 /// Reports the end of an actor.
 pub type OnGone = Box<dyn FnOnce() + Send>;
@@ -160,6 +168,7 @@ struct MethodRules {
     one_reader: bool,
     /// Whether those without a group run one at a time, beside other calls.
     separates_synchronous: bool,
+    has_async_readers: bool,
 }
 
 impl MethodRules {
@@ -169,7 +178,13 @@ impl MethodRules {
             // Synchronous `&self` methods run concurrently only if the options set a limit explicitly.
             one_reader: options.max_concurrency.is_none_or(|limit| limit <= 1) && options.concurrency_groups.is_empty(),
             separates_synchronous: options.separates_synchronous(has_async_readers),
+            has_async_readers,
         }
+    }
+
+    /// Whether no other call runs beside one of this method.
+    fn runs_alone(&self, method: &MethodInfo) -> bool {
+        method.exclusive || (self.one_reader && !self.has_async_readers)
     }
 
     #[inline]
@@ -321,7 +336,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 has_begun: AtomicBool::new(false),
                 timers: Mutex::default(),
             },
-            checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions))),
+            checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
             timers: Arc::default(),
             myself: OnceLock::new(),
             options: shared(options),
@@ -342,10 +357,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.options.max_task_retries
     }
 
-    /// Sets a saved state that replaces the first call of the constructor.
-    pub fn begin_with(&self, saved: Vec<u8>) {
+    /// Sets a saved state that replaces the first call of the constructor, and the calls that have followed it.
+    pub fn begin_with(&self, saved: Option<Bytes>, log: Vec<Bytes>) {
         if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.begin_with(saved);
+            checkpoints.begin_with(saved, log);
         }
     }
 

@@ -4,6 +4,7 @@
 //! the last handle waits for the event, not for a time. Only user code is waited for with a limit: calls and the constructor.
 
 use std::{
+    cell::Cell,
     sync::{mpsc, Arc},
     time::{Duration, Instant},
 };
@@ -30,6 +31,23 @@ const ANSWERED_MAX: Duration = Duration::from_secs(60);
 const DROP_MAX: Duration = Duration::from_secs(10);
 /// The part of that wait in which a task keeps its CPU. Lending it would start other tasks that wait for the same name.
 const DROP_BRIEF: Duration = Duration::from_millis(100);
+
+thread_local! {
+    static DROPPING: Cell<Option<ActorId>> = const { Cell::new(None) };
+}
+
+/// Runs the drop of an actor's state, which must not panic.
+pub(super) fn dropping(actor: ActorId, drop_state: impl FnOnce()) {
+    let outer = DROPPING.replace(Some(actor));
+    drop_state();
+    DROPPING.set(outer);
+}
+
+/// Whether this thread drops the state of an actor. A wait for the end of that actor would be in vain.
+#[must_use]
+pub fn is_dropping_here(actor: ActorId) -> bool {
+    DROPPING.get() == Some(actor)
+}
 
 impl Engine {
     /// Waits until the former actor with this name has dropped its state. Its `Drop` may save what the next constructor loads.

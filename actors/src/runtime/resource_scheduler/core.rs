@@ -4,15 +4,18 @@
 //!
 //! Rules:
 //! - A pass starts the oldest task that fits, then the next one. A task that does not fit is skipped, so one with a smaller demand
-//!   may start earlier.
+//!   may start earlier. If that goes on, resources are reserved for the skipped task ([`reservation`]).
 //! - CPUs that no waiting task can use are lent to the run queue.
 //! - If a task lacks only CPUs that the run queue has, the run queue must return them: a worker thread returns its permit after its
 //!   current task. A task that waits for other resources as well takes nothing from the run queue, since that could be for ever.
 //! - When a grant ends while the run queue has work but no CPU, it gets one CPU first. So neither kind of task starves.
 //! - A task that blocks returns its CPU, but keeps its GPUs.
+//! - If a task in a bundle blocks while the run queue has no CPU, the run queue gets a spare one. The task may wait for an ordinary one.
 //!
-//! Invariants: CPUs that are lent to the run queue are grants like any other, so no CPU is granted twice. The cost of a pass is
+//! Invariants: other CPUs that are lent to the run queue are grants like any other, so no CPU is granted twice. The cost of a pass is
 //! proportional to the tasks that it starts, and logarithmic in those that wait.
+
+mod reservation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +24,7 @@ use actinic_gcs::{
     NodeId, PlacementGroupId, Quantity, ResourceSet,
 };
 
+use self::reservation::Reservations;
 use super::waiting::Waiting;
 use crate::{
     options::SchedulingStrategy,
@@ -79,6 +83,15 @@ struct Granted {
     rest: Lease,
 }
 
+/// The CPU that the run queue has in place of those of blocked tasks in bundles.
+#[derive(Default)]
+struct SpareCpu {
+    /// The blocked grants in bundles that have CPUs.
+    blocked: BTreeSet<u64>,
+    is_lent: bool,
+    is_reclaimed: bool,
+}
+
 pub struct SchedulerCore<T> {
     node: NodeId,
     placement: PlacementCore,
@@ -95,7 +108,10 @@ pub struct SchedulerCore<T> {
     lent: Vec<Lease>,
     reclaiming: u32,
     next: u64,
-    groups: BTreeMap<PlacementGroupId, ResourceSet>,
+    /// The waiting groups, with their tickets and the sums of their bundles.
+    groups: BTreeMap<PlacementGroupId, (u64, ResourceSet)>,
+    reservations: Reservations,
+    spare: SpareCpu,
 }
 
 impl<T> SchedulerCore<T> {
@@ -118,6 +134,8 @@ impl<T> SchedulerCore<T> {
             reclaiming: 0,
             next: 0,
             groups: BTreeMap::new(),
+            reservations: Reservations::default(),
+            spare: SpareCpu::default(),
         };
         for _ in 0..whole {
             let lease = core.placement.allocate_on(node, &one_cpu());
@@ -170,6 +188,7 @@ impl<T> SchedulerCore<T> {
     pub fn on_finished(&mut self, grant: u64, tasks_wait: bool, effects: &mut Vec<SchedulerEffect<T>>) {
         let Some(granted) = self.grants.remove(&grant) else { return };
         self.lacking.remove(&grant);
+        self.spare.blocked.remove(&grant);
         for lease in granted.cpu.into_iter().chain([granted.rest]) {
             self.release(lease, effects);
         }
@@ -182,6 +201,9 @@ impl<T> SchedulerCore<T> {
     pub fn on_blocked(&mut self, grant: u64, effects: &mut Vec<SchedulerEffect<T>>) {
         let Some(granted) = self.grants.get_mut(&grant) else { return };
         granted.waiting += 1;
+        if granted.pool != Pool::Node && !granted.cpu_demand.is_empty() {
+            self.spare.blocked.insert(grant);
+        }
         self.lacking.remove(&grant);
         if let Some(lease) = granted.cpu.take() {
             self.release(lease, effects);
@@ -196,6 +218,7 @@ impl<T> SchedulerCore<T> {
         if granted.waiting > 0 || granted.cpu.is_some() || granted.cpu_demand.is_empty() {
             return;
         }
+        self.spare.blocked.remove(&grant);
         self.lacking.insert(grant);
         self.return_cpus(grant);
     }
@@ -216,7 +239,11 @@ impl<T> SchedulerCore<T> {
     }
 
     /// The run queue has returned CPUs.
-    pub fn on_permits_returned(&mut self, count: u32, effects: &mut Vec<SchedulerEffect<T>>) {
+    pub fn on_permits_returned(&mut self, mut count: u32, effects: &mut Vec<SchedulerEffect<T>>) {
+        if count > 0 && std::mem::take(&mut self.spare.is_reclaimed) {
+            self.spare.is_lent = false;
+            count -= 1;
+        }
         self.reclaiming = self.reclaiming.saturating_sub(count);
         for _ in 0..count {
             if let Some(lease) = self.lent.pop() {
@@ -239,15 +266,15 @@ impl<T> SchedulerCore<T> {
         request.bundles.iter().for_each(|bundle| sum.add(bundle));
         let mut placed = Vec::new();
         self.placement.create(request, &mut placed)?;
-        self.groups.insert(id, sum);
+        let ticket = self.number();
+        self.groups.insert(id, (ticket, sum));
         self.pass_on(placed, effects);
         Ok(())
     }
 
     /// Removes a placement group.
     pub fn on_remove_group(&mut self, group: PlacementGroupId, effects: &mut Vec<SchedulerEffect<T>>) {
-        self.groups.remove(&group);
-        self.due.insert(group);
+        self.end_wait_of(group);
         let mut placed = Vec::new();
         self.placement.remove_group(group, false, &mut placed);
         self.pass_on(placed, effects);
@@ -280,6 +307,7 @@ impl<T> SchedulerCore<T> {
         }
         let cpus_lacking = self.cpus_that_grants_lack() + self.cpus_that_groups_lack() + self.cpus_that_tasks_lack();
         self.balance(cpus_lacking, effects);
+        self.balance_spare(effects);
     }
 
     /// The oldest task of a pool after `ticket` that may fit.
@@ -288,17 +316,25 @@ impl<T> SchedulerCore<T> {
             Pool::Node => self.placement.node(self.node).map(|node| node.free().clone()),
             Pool::Group(group, bundle) => self.placement.free_in_group(group, bundle),
         };
-        self.waiting.get(&pool)?.first_within(ticket + 1, free.as_ref())
+        let waiting = self.waiting.get(&pool)?;
+        let first = waiting.first_within(ticket + 1, free.as_ref())?;
+        match free.filter(|_| pool == Pool::Node).and_then(|free| self.reservations.limit(&free)) {
+            Some((starving, left)) if first > starving => waiting.first_within(first, Some(&left)),
+            _ => Some(first),
+        }
     }
 
     /// Starts the task with this ticket, if it is the oldest of its class and fits.
     fn try_start(&mut self, ticket: u64, pool: Pool, effects: &mut Vec<SchedulerEffect<T>>) {
         let demand = self.waiting.get(&pool).and_then(|waiting| waiting.demand(ticket)).cloned();
-        let Some(demand) = demand else { return };
+        let Some(demand) = demand.filter(|demand| pool != Pool::Node || !self.is_held_back(ticket, demand)) else {
+            return;
+        };
         let granted = self.grant(&demand, pool);
         let Some(waiting) = self.waiting.get_mut(&pool) else { return };
         match granted {
             Ok((grant, gpus)) => {
+                self.reservations.on_served(ticket);
                 effects.extend(waiting.pop(ticket).map(|task| SchedulerEffect::Start { task, grant, gpus }));
             }
             Err(Refusal::Busy { .. } | Refusal::NotPlaced(_)) => {}
@@ -356,11 +392,18 @@ impl<T> SchedulerCore<T> {
     fn pass_on(&mut self, placed: Vec<PlacementEffect>, effects: &mut Vec<SchedulerEffect<T>>) {
         for effect in placed {
             if let PlacementEffect::Placed { group, .. } = effect {
-                self.groups.remove(&group);
-                self.due.insert(group);
+                self.end_wait_of(group);
                 effects.push(SchedulerEffect::Placed(group));
             }
         }
+    }
+
+    /// A group was placed or removed.
+    fn end_wait_of(&mut self, group: PlacementGroupId) {
+        if let Some((ticket, _)) = self.groups.remove(&group) {
+            self.reservations.on_served(ticket);
+        }
+        self.due.insert(group);
     }
 
     fn free_cpus(&self) -> Quantity {
@@ -403,8 +446,8 @@ impl<T> SchedulerCore<T> {
         }
         let (available, free) = (self.free(), self.free_cpus());
         let oldest = self.placement.waiting_groups().take(PlacementCore::TRIES_MAX);
-        let fitting = oldest.filter_map(|group| self.groups.get(&group)).filter(|sum| available.covers(sum));
-        fitting.map(|sum| lacking(sum.of(CPU), free)).max().unwrap_or(0)
+        let fitting = oldest.filter_map(|group| self.groups.get(&group)).filter(|(_, sum)| available.covers(sum));
+        fitting.map(|(_, sum)| lacking(sum.of(CPU), free)).max().unwrap_or(0)
     }
 
     /// Lends unused CPUs to the run queue, and reclaims missing ones.
@@ -419,6 +462,15 @@ impl<T> SchedulerCore<T> {
                 self.reclaiming += more;
                 effects.push(SchedulerEffect::Reclaim(more));
             }
+        }
+    }
+
+    fn balance_spare(&mut self, effects: &mut Vec<SchedulerEffect<T>>) {
+        let is_needed = !self.spare.blocked.is_empty() && self.lent.is_empty();
+        if is_needed && !std::mem::replace(&mut self.spare.is_lent, true) {
+            effects.push(SchedulerEffect::Lend(1));
+        } else if !is_needed && self.spare.is_lent && !std::mem::replace(&mut self.spare.is_reclaimed, true) {
+            effects.push(SchedulerEffect::Reclaim(1));
         }
     }
 

@@ -105,6 +105,14 @@ pub(crate) fn name(number: u32) -> String {
     format!("account-{number}-{}", super::run_number())
 }
 
+/// The states of all actors with a name, for the text of a fault.
+pub(super) fn named() -> String {
+    let all = Runtime::current().ok().and_then(|rt| rt.list_actors().ok()).unwrap_or_default();
+    let named = all.iter().filter(|info| info.spec.name.is_some());
+    let texts = named.map(|info| format!("{:?}", (&info.spec.name, info.state, info.spec.owner, info.location)));
+    texts.collect::<Vec<_>>().join(", ")
+}
+
 /// Creates an actor and returns its handle.
 #[remote]
 fn create_in_task(new: New) -> Result<AccountHandle, String> {

@@ -386,3 +386,74 @@ pub(crate) fn own_kills(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(runs_none).collect()
 }
+
+#[remote]
+fn one_after(duration_ms: u64) -> u64 {
+    std::thread::sleep(Duration::from_millis(duration_ms));
+    1
+}
+
+/// The first of them must start while the flow goes on.
+pub(crate) fn wide_tasks(count: u64) -> Vec<ObjectRef<u64>> {
+    let narrow = |number: u64| one_after.options().resource("licence", 0.5).remote(3 + number % 5);
+    let mut flow: std::collections::VecDeque<_> = (0..count.min(1) * 12).map(narrow).collect();
+    let wide: Vec<_> = (0..count).map(|_| one.options().resource("licence", 2.0).remote()).collect();
+    for number in (0..).take_while(|_| wide.first().is_some_and(|first| !first.is_ready())) {
+        flow.pop_front().unwrap().get().unwrap();
+        flow.push_back(narrow(number));
+    }
+    wide
+}
+
+#[remote(max_restarts = 1, checkpoint_every = 4, replay_calls = true)]
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Replayed(u64);
+
+#[remote]
+impl Replayed {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn add(&mut self, crashes: bool) {
+        self.0 += 1;
+        assert!(!crashes, "on purpose");
+    }
+
+    fn has(&self, calls: u64) -> u64 {
+        u64::from(self.0 == calls)
+    }
+}
+
+pub(crate) fn replayed_calls(count: u64) -> Vec<ObjectRef<u64>> {
+    let keeps_all = |calls| {
+        let actor = Replayed::remote();
+        (0..=calls).for_each(|number| drop(actor.add(number == calls)));
+        actor.has(calls)
+    };
+    (0..count).map(keeps_all).collect()
+}
+
+#[remote]
+fn numbers_below(end: u64) -> impl Iterator<Item = u64> {
+    0..end
+}
+
+/// Gives 1 for each stream with the right items. Every second one is dropped before its end.
+pub(crate) fn streams_with_demands(count: u64) -> Vec<ObjectRef<u64>> {
+    let is_right = |length: u64| {
+        let options = numbers_below.options().resource("licence", 0.5).backpressure(1 + length as usize % 3);
+        let items = options.remote(length + 9 * (length % 2)).take(length as usize + 1);
+        actinic::put(u64::from(items.map(|item| item.get().unwrap()).eq(0..length + length % 2))).unwrap()
+    };
+    (0..count).map(is_right).collect()
+}
+
+#[remote]
+fn share_name(name: String) -> Result<u64, actinic::Error> {
+    Fragile::options().name(name).get_if_exists(true).try_remote().map(|_| 1)
+}
+
+pub(crate) fn shared_names(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|number| share_name.options().num_cpus(0.25).remote(format!("shared {}", number % 2))).collect()
+}

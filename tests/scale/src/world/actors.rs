@@ -203,8 +203,8 @@ impl World {
                 ActorRequest::Down { actor, lease, reason, exit } => {
                     core.on_down(actor, lease, &reason, exit, &mut effects);
                 }
-                ActorRequest::Checkpoint { actor, lease, calls, state, answers } => {
-                    core.on_checkpoint(actor, lease, (calls, state), answers, &mut effects);
+                ActorRequest::Checkpoint { actor, lease, calls, updates, answers } => {
+                    core.on_checkpoint(actor, lease, (calls, updates), answers, &mut effects);
                 }
             },
         });

@@ -19,6 +19,8 @@ use crate::{
 
 /// Size limit of a part, and of the parts in one write.
 const PART_BYTES_MAX: usize = 512 << 10;
+/// The part number of an actor's first logged call. Each call is one part.
+const FIRST_CALL: u64 = 1 << 62;
 /// The part number of an actor's first answer. Each answer is one part.
 const FIRST_ANSWER: u64 = 1 << 63;
 
@@ -38,12 +40,16 @@ struct PartNumbers {
     checkpoint: Option<Range<u64>>,
     /// Counted from [`FIRST_ANSWER`].
     answers: Range<u64>,
+    /// Counted from [`FIRST_CALL`].
+    #[serde(default)]
+    log: Range<u64>,
 }
 
 impl PartNumbers {
     fn contains(&self, number: u64) -> bool {
         match number.checked_sub(FIRST_ANSWER) {
             Some(answer) => self.answers.contains(&answer),
+            None if number >= FIRST_CALL => self.log.contains(&(number - FIRST_CALL)),
             None => self.checkpoint.iter().chain([&self.creation]).any(|range| range.contains(&number)),
         }
     }
@@ -54,7 +60,7 @@ impl PartNumbers {
 pub(super) struct Unsaved {
     /// The lease of a host that has built the actor's state. Callers learn of the host afterwards.
     pub(super) up: Option<LeaseId>,
-    /// A new checkpoint: the lease of its host, and its number of calls.
+    /// A new checkpoint or logged call: the lease of its host, and its number of calls.
     pub(super) checkpoint: Option<(LeaseId, u64)>,
     /// Whether this is the actor's first save on this node.
     pub(super) is_first: bool,
@@ -64,10 +70,14 @@ pub(super) struct Unsaved {
 #[derive(Default)]
 pub(super) struct Journal {
     parts: PartNumbers,
-    /// The number of the next part that is no answer.
+    /// The number of the next part that is no answer and no call.
     next: u64,
     /// The number of answers since the creation of the actor.
     answers: u64,
+    /// The number of logged calls since then.
+    calls: u64,
+    /// Whether the checkpoint has changed since the last save began.
+    is_state_new: bool,
     /// Parts of an interrupted save.
     unused: Vec<u64>,
     due: Option<Unsaved>,
@@ -105,14 +115,17 @@ impl LoadedActor {
         for number in root.parts.answers.clone() {
             answers.add(decode(parts.get(&FIRST_ANSWER.checked_add(number)?)?).ok()?);
         }
+        let log = root.parts.log.clone().map(|number| parts.get(&FIRST_CALL.checked_add(number)?).cloned());
+        let log = log.collect::<Option<Vec<Bytes>>>()?;
         let journal = Journal {
-            next: parts.range(..FIRST_ANSWER).next_back().map_or(0, |(number, _)| number + 1),
+            calls: root.parts.log.end,
+            next: parts.range(..FIRST_CALL).next_back().map_or(0, |(number, _)| number + 1),
             answers: root.parts.answers.end,
             unused: parts.keys().copied().filter(|number| !root.parts.contains(*number)).collect(),
             parts: root.parts.clone(),
             ..Journal::default()
         };
-        Some(Self { new, args, root, saved: SavedState { checkpoint, answers, journal: Some(Box::new(journal)) } })
+        Some(Self { new, args, root, saved: SavedState { checkpoint, log, answers, journal: Some(Box::new(journal)) } })
     }
 }
 
@@ -124,6 +137,14 @@ impl Journal {
 
     pub(super) fn on_answers(&mut self, count: usize) {
         self.answers += count as u64;
+    }
+
+    pub(super) fn on_state(&mut self) {
+        self.is_state_new = true;
+    }
+
+    pub(super) fn on_call(&mut self) {
+        self.calls += 1;
     }
 
     /// The save under way has ended. Returns what has waited for it.
@@ -149,14 +170,14 @@ fn encoded(value: &impl Serialize) -> Bytes {
 /// The writes of the next save, if one is due and none is under way.
 pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let host = record.built_host();
-    let SavedState { checkpoint, answers, journal } = &mut record.saved;
+    let SavedState { checkpoint, log, answers, journal } = &mut record.saved;
     let journal = journal.as_mut().filter(|journal| journal.under_way.is_none())?;
     let due = journal.due.take()?;
     let (mut added, mut deleted) = (Vec::new(), std::mem::take(&mut journal.unused));
     if journal.parts.creation.is_empty() {
         journal.parts.creation = journal.add(&encoded(&(&record.new, &record.args)), &mut added);
     }
-    if let Some(state) = checkpoint.as_ref().filter(|_| due.checkpoint.is_some()) {
+    if let Some(state) = checkpoint.as_ref().filter(|_| std::mem::take(&mut journal.is_state_new)) {
         let numbers = journal.add(state, &mut added);
         deleted.extend(journal.parts.checkpoint.replace(numbers).into_iter().flatten());
     }
@@ -165,7 +186,12 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let latest = kept.clone().rev().zip(answers.iter().rev()).take_while(|(number, _)| *number >= former.end);
     added.extend(latest.map(|(number, answer)| (FIRST_ANSWER + number, Some(encoded(answer)))));
     deleted.extend((former.start..former.end.min(kept.start)).map(|number| FIRST_ANSWER + number));
-    // An interrupted save may have used the numbers of new answers.
+    let kept = journal.calls - log.len() as u64..journal.calls;
+    let former = std::mem::replace(&mut journal.parts.log, kept.clone());
+    let latest = kept.clone().rev().zip(log.iter().rev()).take_while(|(number, _)| *number >= former.end);
+    added.extend(latest.map(|(number, call)| (FIRST_CALL + number, Some(call.clone()))));
+    deleted.extend((former.start..former.end.min(kept.start)).map(|number| FIRST_CALL + number));
+    // An interrupted save may have used the numbers of new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
     let root = Root { code: record.code.clone(), host, parts: journal.parts.clone() };
     journal.under_way = Some(due);

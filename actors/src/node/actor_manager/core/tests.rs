@@ -202,7 +202,13 @@ fn an_actor_restarts_from_a_checkpoint_of_any_size() {
     let lease = world.grant(5)[0];
     world.take();
     let state = Bytes::from(vec![7; 1 << 20]);
-    world.core.on_checkpoint(ActorId(1), lease, (1, state.clone()), Vec::new(), &mut world.effects);
+    world.core.on_checkpoint(
+        ActorId(1),
+        lease,
+        (1, vec![StateUpdate::Checkpoint(state.clone())]),
+        Vec::new(),
+        &mut world.effects,
+    );
     world.core.on_process_died(Millis(10), process(HERE, 5), "killed", &mut world.effects);
     world.core.on_time(Millis(20), &mut world.effects);
     world.grant(6);
@@ -223,7 +229,13 @@ fn a_checkpoint_without_room_in_a_message_does_not_replace_the_last_one() {
     let lease = world.grant(5)[0];
     let largest = Bytes::from(vec![7; VALUES_BYTES_MAX - (1 << 20)]);
     for state in [largest.clone(), Bytes::from(vec![8; VALUES_BYTES_MAX])] {
-        world.core.on_checkpoint(ActorId(1), lease, (1, state), Vec::new(), &mut world.effects);
+        world.core.on_checkpoint(
+            ActorId(1),
+            lease,
+            (1, vec![StateUpdate::Checkpoint(state)]),
+            Vec::new(),
+            &mut world.effects,
+        );
     }
     world.core.on_process_died(Millis(10), process(HERE, 5), "killed", &mut world.effects);
     world.core.on_time(Millis(20), &mut world.effects);
@@ -463,7 +475,7 @@ fn the_next_host_gets_the_results_of_the_latest_calls() {
     world.take();
     let answer = |call: u128| SavedAnswer { call: TaskId(call), outcomes: Bytes::from(vec![0; 1_000]) };
     for call in 0..5_000_u64 {
-        let state = (call + 1, Bytes::from_static(b"state"));
+        let state = (call + 1, vec![StateUpdate::Checkpoint(Bytes::from_static(b"state"))]);
         world.core.on_checkpoint(ActorId(1), lease, state, vec![answer(call.into())], &mut world.effects);
     }
     let saved = world.take().into_iter().filter(|effect| matches!(effect, ActorManagerEffect::Saved { .. }));

@@ -11,7 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
 
-use super::{room::RoomRequest, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect};
+use super::{
+    room::{Claimant, RoomRequest},
+    ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
+};
 use crate::{
     options::SchedulingStrategy,
     placement::{GroupRequest, Lease, PlacementStrategy, GROUP_REMOVED},
@@ -82,7 +85,7 @@ impl LocalSchedulerCore {
             PlacementGroupMessage::Where(site) => {
                 // Its node sends no location after the removal of a group. So only the connection to that node was lost.
                 self.groups.gone.remove(&site.group);
-                self.groups.room.take_if(|request| request.group == site.group);
+                self.groups.room.take_if(|request| request.claimant == Claimant::Group(site.group));
                 self.groups.sites.insert(site.group, site);
             }
             PlacementGroupMessage::Gone(group) => self.group_removed(group, effects),
@@ -121,7 +124,7 @@ impl LocalSchedulerCore {
     /// The group was removed: waiting demands fail, and its leases end.
     fn group_removed(&mut self, group: PlacementGroupId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.groups.sites.remove(&group);
-        self.groups.room.take_if(|request| request.group == group);
+        self.groups.room.take_if(|request| request.claimant == Claimant::Group(group));
         self.groups.gone.insert(group, ());
         self.revoke(group, effects);
         let of_it = self.wanted.iter().filter(|(_, wanted)| group_of(wanted).is_some_and(|(of, _)| of == group));

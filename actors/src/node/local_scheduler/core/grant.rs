@@ -13,8 +13,8 @@ use std::{
 use actinic_gcs::{resources::CPU, Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{
-    bundles::group_of, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, AWAITED_MAX,
-    RECALL_AFTER_MS, SHORT_AGAIN_MS,
+    bundles::group_of, room::Claimant, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect,
+    AWAITED_MAX, RECALL_AFTER_MS, SHORT_AGAIN_MS,
 };
 use crate::{
     options::SchedulingStrategy,
@@ -101,7 +101,7 @@ impl LocalSchedulerCore {
         // Actors do not come back again and again.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
-        if (is_on_loan && !self.loans.may_grant(now, job)) || (group.is_none() && self.is_held_back(&demand)) {
+        if (is_on_loan && !self.loans.may_grant(now, job)) || (group.is_none() && self.is_held_back(key, &demand)) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
@@ -121,6 +121,7 @@ impl LocalSchedulerCore {
         };
         let Some(rest) = take(&rest) else { return false };
         let cpus = if cpu_demand.is_empty() { None } else { take(&cpu_demand) };
+        self.groups.room.take_if(|request| request.claimant == Claimant::Demand(key));
         if is_on_loan {
             self.loans.on_grant(now, job, self.total_cpus());
         }

@@ -1,21 +1,32 @@
-//! Frees resources for a placement group that waits behind tasks.
+//! Frees resources for a placement group that waits behind tasks, or for a demand that smaller ones keep from starting.
 //!
 //! An owner keeps its leases as long as it has tasks, so their resources would never be reported as free. On request, the node recalls
 //! leases, and keeps the resources from other demands until the group is placed.
 //!
 //! A running task may wait for one that is held back. So after [`HOLD_MS_MIN`], and each time that the waiting time has doubled,
-//! one pass grants leases as usual.
+//! one pass grants leases as usual. For a demand, [`starvation`] decides when resources are kept.
 
 use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
 
-use super::{GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
+use super::{bundles::group_of, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
+use crate::placement::starvation;
 
 /// A request expires if it is not repeated within this time.
 const REPEAT_MS_MAX: u64 = 200;
 const HOLD_MS_MIN: u64 = 2_000;
 
+/// The number of the oldest starving demands that a pass examines.
+const CANDIDATES_MAX: usize = 4;
+
+/// What the resources are kept for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Claimant {
+    Group(PlacementGroupId),
+    Demand(DemandKey),
+}
+
 pub(super) struct RoomRequest {
-    pub(super) group: PlacementGroupId,
+    pub(super) claimant: Claimant,
     resources: ResourceSet,
     since: Millis,
     pub(super) expires: Millis,
@@ -28,13 +39,48 @@ impl LocalSchedulerCore {
     /// The node serves one request at a time.
     pub(super) fn on_room_request(&mut self, now: Millis, group: PlacementGroupId, resources: ResourceSet) {
         let (expires, next_exception) = (now.after(REPEAT_MS_MAX), now.after(HOLD_MS_MIN));
+        let claimant = Claimant::Group(group);
         match &mut self.groups.room {
-            Some(request) if request.group == group => (request.resources, request.expires) = (resources, expires),
-            Some(_) => {}
-            none => {
-                *none = Some(RoomRequest { group, resources, since: now, expires, next_exception, is_ignored: false })
+            Some(request) if request.claimant == claimant => {
+                (request.resources, request.expires) = (resources, expires)
+            }
+            Some(RoomRequest { claimant: Claimant::Group(_), .. }) => {}
+            room => {
+                *room =
+                    Some(RoomRequest { claimant, resources, since: now, expires, next_exception, is_ignored: false })
             }
         }
+    }
+
+    /// A request for the oldest demand without a lease that would fit if smaller leases ended.
+    fn starving_demand(&self, now: Millis) -> Option<RoomRequest> {
+        let waiting = self.wanted.active().filter(|(_, wanted)| wanted.held == 0 && wanted.unmet() > 0);
+        let mut due: Vec<_> = waiting
+            .filter_map(|(key, wanted)| {
+                let since = wanted.unmet_since.filter(|_| group_of(wanted).is_none())?;
+                let begin = since.after(starvation::reserved_since(now.since(since))?);
+                self.is_for_here(now, key, wanted).then_some((since, *key, begin, &wanted.spec.demand))
+            })
+            .collect();
+        due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
+        due.truncate(CANDIDATES_MAX);
+        let (since, key, _, demand) =
+            due.into_iter().find(|(_, _, begin, demand)| self.is_overtaken(demand, *begin))?;
+        let expires = since.after(starvation::next_change(now.since(since)));
+        let (claimant, resources) = (Claimant::Demand(key), demand.clone());
+        Some(RoomRequest { claimant, resources, since, expires, next_exception: expires, is_ignored: false })
+    }
+
+    /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
+    fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
+        let (mut held, mut has_smaller) = (ResourceSet::new(), false);
+        for (_, lease, other) in self.recallable_leases() {
+            if lease.recalled.is_none_or(|at| at >= begin) {
+                held.add(other);
+                has_smaller |= !other.covers(demand);
+            }
+        }
+        has_smaller && held.covers(&self.lacking(demand))
     }
 
     /// The resources that would be free after a recall of all leases.
@@ -52,9 +98,10 @@ impl LocalSchedulerCore {
         leases.filter_map(|(number, lease)| Some((*number, lease, &self.wanted.get(&lease.key)?.spec.demand)))
     }
 
-    /// Whether a demand would take resources that are kept for a group.
-    pub(super) fn is_held_back(&self, demand: &ResourceSet) -> bool {
-        let Some(request) = self.groups.room.as_ref().filter(|request| !request.is_ignored) else { return false };
+    /// Whether a demand would take resources that are kept for a group or for another demand.
+    pub(super) fn is_held_back(&self, key: DemandKey, demand: &ResourceSet) -> bool {
+        let applies = |request: &&RoomRequest| !request.is_ignored && request.claimant != Claimant::Demand(key);
+        let Some(request) = self.groups.room.as_ref().filter(applies) else { return false };
         let mut both = request.resources.clone();
         both.add(demand);
         self.lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero())
@@ -62,7 +109,10 @@ impl LocalSchedulerCore {
 
     /// Recalls as many leases as the request needs. Those that were recalled long ago do not count: they may have long tasks.
     pub(super) fn make_room(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        self.groups.room.take_if(|request| now >= request.expires);
+        self.groups.room.take_if(|request| now >= request.expires || matches!(request.claimant, Claimant::Demand(_)));
+        if self.groups.room.is_none() {
+            self.groups.room = self.starving_demand(now);
+        }
         let Some(request) = &mut self.groups.room else { return };
         request.is_ignored = now >= request.next_exception;
         if request.is_ignored {

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     node::global_scheduler::core::cost::fetch_us,
     options::SchedulingStrategy,
+    placement::starvation,
     protocol::{ClassSpec, SpilledDemand},
 };
 
@@ -228,6 +229,9 @@ impl LocalSchedulerCore {
                     // Also the time after which this node serves a demand that prefers another one.
                     at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));
                     next_recall.into_iter().for_each(|next| at(next.0));
+                    if !self.recalls.candidates().is_empty() {
+                        at(since.0 + starvation::next_change(now.since(since)));
+                    }
                 }
             }
             if let Some(update) = wanted.spilled.next_update() {

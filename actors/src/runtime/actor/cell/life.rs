@@ -8,12 +8,13 @@ use std::{
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{ActorCell, AnyActor, Call, Inner, OnGone};
+use super::{call_log, ActorCell, AnyActor, Call, Inner, OnGone};
 use crate::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
     options::{ActorOptions, Lifetime},
     panics::{self, Contained, Panic},
+    runtime::actor::names,
     runtime::{
         actor::{
             mailbox::{Access, ActorPhase},
@@ -29,6 +30,9 @@ use crate::{
 
 /// The reason in the errors of calls that a restart interrupts.
 const RESTARTING: &str = "it is being restarted";
+
+/// Marks the attempt of a constructor while it replays calls.
+const REPLAY_ATTEMPTS: u32 = 1 << 30;
 
 /// The minimum time between two log lines about constructors that fail.
 const FAILURE_LINE_EVERY: Duration = Duration::from_secs(10);
@@ -51,7 +55,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let _ = self.head.claim();
         self.node.wait_for_predecessor(&self.options);
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
-        let failure = self.build().err();
+        let built = self.build();
+        // Another attempt would load the same checkpoint, or replay the same calls.
+        let is_final = has_checkpoint || built.is_ok();
+        let failure = built.and_then(|()| self.replay()).err();
         self.head.finish();
         let counts = {
             let mut inner = self.inner.lock();
@@ -69,7 +76,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
             Some(reason) => {
                 self.report_constructor_failure();
-                if has_checkpoint {
+                if is_final {
                     self.node.supervisor.cannot_start(self.id, reason);
                 } else {
                     self.report_exit(reason);
@@ -98,6 +105,19 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             .map_err(|error| format!("its constructor failed: {error}"))?;
         *self.state.write() = Some(state);
         Ok(())
+    }
+
+    /// Runs the calls again that have followed the last checkpoint, if they are logged.
+    fn replay(self: &Arc<Self>) -> Result<(), String> {
+        let Some(checkpoints) = self.checkpoints.as_ref().filter(|_| self.options.replay_calls) else { return Ok(()) };
+        self.running.set_only(self.head.id);
+        // What the calls create must not have the ids of what the constructor has created.
+        self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
+        let replay = || call_log::replaying(self.head.id, || checkpoints.replay(&self.state));
+        let replayed = self.framed(self.clone(), replay);
+        self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
+        self.running.clear_only();
+        replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
     /// Reports why the actor does not start. If it restarts without limit, no caller gets an error.
@@ -140,7 +160,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
         let state = self.state.write().take();
-        panics::contain_drop(state);
+        names::dropping(self.id, || panics::contain_drop(state));
     }
 
     pub(super) fn discard(&self) {
@@ -363,13 +383,13 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn take_down(self: Arc<Self>) -> bool {
-        let (ended, wake) = {
+        let (ended, wake, is_ending) = {
             let mut inner = self.inner.lock();
             let ended = inner.core.stop();
             self.signals.set_taken_down(true);
-            (ended, inner.core.wants_turn())
+            (ended, inner.core.wants_turn(), inner.core.is_ending())
         };
-        self.running.abandon(RESTARTING);
+        self.running.abandon(if is_ending { "it is being ended" } else { RESTARTING });
         if wake {
             self.queue_turn(None);
         }

@@ -4,11 +4,13 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use actinic_gcs::{resources::CPU, TaskId};
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::{ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
+use super::{call_log, checkpoints::Due, ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
 use crate::{
     error::TaskErrorKind,
+    protocol::StateUpdate,
     runtime::{
         actor::{
             inflight::{End, Inflight},
@@ -204,6 +206,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             self.fail_dead(call.as_ref(), "it ended when the call started");
             return Ran::Done;
         };
+        self.log_start(call);
         let ran = self.framed(call.clone(), || call.clone().run(state));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(call.head().id, Some(state));
@@ -222,6 +225,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if call.head().claim() {
             let state = self.state.read();
             if let Some(state) = state.as_ref() {
+                self.log_start(call);
                 ran = self.framed(call.clone(), || call.clone().run_shared(state));
                 if matches!(ran, Ran::Done) {
                     self.count_and_checkpoint(call.head().id, Some(state));
@@ -268,6 +272,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if !call.head().claim() {
             return self.end_call(&mut self.inner.lock(), &call, access, group);
         }
+        self.log_start(&call);
         let future = call.clone().start(self.state.clone());
         let actor = self.clone();
         let ended = call.clone();
@@ -328,18 +333,31 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
     }
 
+    /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
+    #[inline]
+    fn log_start(&self, call: &Arc<dyn Call<A>>) {
+        if let Some(checkpoints) = &self.checkpoints {
+            let encode = || self.rules.runs_alone(call.method()).then(|| call_log::encode(&**call)).flatten();
+            checkpoints.on_start(call.head().id, encode);
+        }
+    }
+
     /// A call has ended. Saves the state if that is due; there is none if another call changes it.
     pub(super) fn count_and_checkpoint(&self, call: TaskId, state: Option<&A>) {
         let Some(checkpoints) = &self.checkpoints else { return };
-        let (done, is_due) = checkpoints.on_call();
-        let state = state.filter(|_| is_due);
-        let cluster = self.node.managing_worker(self.id);
+        let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id));
+        let state = state.filter(|_| matches!(due, Due::Checkpoint));
         if let Some(cluster) = cluster {
-            cluster.hosted_call_ended(self.id, call, state.map(|_| done));
+            let is_saved = state.is_some() || matches!(due, Due::Entry(_));
+            cluster.hosted_call_ended(self.id, call, is_saved.then_some(done));
+            if let Due::Entry(entry) = due {
+                // Only a state can be too large.
+                let _ = cluster.hosted_checkpoint(self.id, done, entry);
+            }
         }
         let Some(state) = state else { return };
-        let record = |bytes: &[u8]| match cluster {
-            Some(cluster) => cluster.hosted_checkpoint(self.id, done, bytes),
+        let record = |bytes: &Bytes| match cluster {
+            Some(cluster) => cluster.hosted_checkpoint(self.id, done, StateUpdate::Checkpoint(bytes.clone())),
             None => {
                 self.node.gcs.checkpoint(self.id, done, bytes);
                 Ok(())

@@ -225,3 +225,30 @@ fn cancelled_tasks_leave_the_queue_while_their_resource_is_busy() {
     assert!(discarded.len() < 20, "each search is worth its cost: {discarded:?}");
     assert_eq!(started(&finish(&mut core, holder[0].1, false))[0].0, TASKS, "the last task was not cancelled");
 }
+
+#[test]
+fn later_tasks_leave_resources_to_a_starving_one() {
+    let mut core = core(2.0, 2.0);
+    let mut running: Vec<u64> = (0..2).map(|task| started(&submit(&mut core, task, gpu(1.0)))[0].1).collect();
+    submit(&mut core, 100, gpu(2.0));
+    let starts_at = (0..2_000).step_by(20).find(|now| {
+        core.on_time(actinic_gcs::Millis(*now));
+        let mut effects = submit(&mut core, 2, gpu(1.0));
+        effects.extend(finish(&mut core, running.remove(0), false));
+        running.extend(started(&effects).iter().map(|(_, grant, _)| grant));
+        started(&effects).iter().any(|(task, ..)| *task == 100)
+    });
+    assert_eq!(starts_at, Some(500));
+}
+
+#[test]
+fn nothing_is_reserved_for_a_task_behind_an_earlier_one() {
+    let mut core = core(2.0, 2.0);
+    submit(&mut core, 0, gpu(1.0));
+    submit(&mut core, 100, gpu(2.0));
+    for now in (0..2_000).step_by(20) {
+        core.on_time(actinic_gcs::Millis(now));
+        let grant = started(&submit(&mut core, 1, gpu(1.0)))[0].1;
+        finish(&mut core, grant, false);
+    }
+}

@@ -115,7 +115,7 @@ proptest! {
                 0..=2 => {
                     calls += 1;
                     let answer = SavedAnswer { call: TaskId(calls.into()), outcomes: vec![0; bytes / 4].into() };
-                    let state = (calls.into(), vec![calls; bytes + 1].into());
+                    let state = (calls.into(), vec![StateUpdate::Checkpoint(vec![calls; bytes + 1].into())]);
                     world.core.on_checkpoint(ACTOR, lease, state, vec![answer], &mut world.effects);
                     stored.take(&mut world)
                 }
@@ -135,6 +135,42 @@ proptest! {
             let saved = state.first().copied().unwrap_or(0);
             prop_assert!(u64::from(saved) >= acknowledged && state.last().is_none_or(|last| *last == saved));
             prop_assert_eq!(answers.iter().last().map_or(0, |answer| answer.call.0), u128::from(saved));
+        }
+    }
+
+    #[test]
+    fn a_record_keeps_each_acknowledged_call_once(steps in prop::collection::vec(0..10_u8, 0..60)) {
+        let (mut world, mut stored, lease) = started(None);
+        // The host: its number of calls, the length of its log, and what it repeats after a takeover.
+        let (mut calls, mut position, mut unsaved, mut acknowledged) = (0_u8, 0, Vec::<(u8, StateUpdate)>::new(), 0);
+        for step in steps {
+            if step == 5 {
+                world = stored.take_over(HERE);
+            } else if step < 5 {
+                calls += 1;
+                let call = Bytes::from(vec![calls]);
+                if step == 0 {
+                    (position, unsaved) = (0, vec![(calls, StateUpdate::Checkpoint(call))]);
+                } else {
+                    unsaved.push((calls, StateUpdate::Call { position, call }));
+                    position += 1;
+                }
+            }
+            let first = if step == 5 { 0 } else { unsaved.len().saturating_sub(1) };
+            if step <= 5 && !unsaved.is_empty() {
+                let updates = unsaved[first..].iter().map(|(_, update)| update.clone()).collect();
+                world.core.on_checkpoint(ACTOR, lease, (calls.into(), updates), Vec::new(), &mut world.effects);
+            }
+            for effect in if step <= 5 { stored.take(&mut world) } else { stored.apply(&mut world) } {
+                if let ActorManagerEffect::Saved { calls, .. } = effect {
+                    acknowledged = calls as u8;
+                    unsaved.retain(|(number, _)| *number > acknowledged);
+                }
+            }
+            let SavedState { checkpoint, log, .. } = stored.load().saved;
+            let first = checkpoint.map_or(0, |state| state[0]);
+            prop_assert!(log.iter().map(|call| call[0]).eq(first + 1..=first + log.len() as u8));
+            prop_assert!(first + log.len() as u8 >= acknowledged);
         }
     }
 }

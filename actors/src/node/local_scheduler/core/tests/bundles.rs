@@ -223,3 +223,18 @@ fn a_waiting_group_does_not_hold_tasks_back_for_ever() {
     });
     assert_eq!(granted_at, Some(2_000), "the running task may wait for a queued one");
 }
+
+#[test]
+fn returned_leases_are_kept_for_a_starving_demand() {
+    let (mut kit, mut leases) = busy_node();
+    kit.demand(0, 2, 2.0, 1);
+    // One task ends at a time, and its owner needs more leases.
+    let granted_at = (20..2_000).step_by(20).find(|now| {
+        kit.core.on_return(leases.remove(0), LeaseEnd::Idle, &mut kit.effects);
+        let Some(new) = needed(&kit.pass(*now)).into_iter().map(lease).next() else { return false };
+        kit.core.on_worker(new, process(1, 100 + *now as u32), &mut kit.effects);
+        leases.push(new);
+        kit.core.leases[&new.number].cpu_demand == cpus(2.0)
+    });
+    assert_eq!(granted_at, Some(500));
+}

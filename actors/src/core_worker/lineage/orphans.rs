@@ -1,0 +1,337 @@
+//! Recovers *orphans*: objects of an owner that has ended.
+//!
+//! A task that returns references to its children makes its worker their owner. The task's own owner remembers this *origin* of each
+//! reference. When the worker is lost, it runs the task again, and reads each orphan through the matching reference of the new result.
+//!
+//! ```text
+//!  reader              lender               owner of the task
+//!    │ ── FetchOrphan ──►│ ── FetchOrphan ──────►│ runs the task again, once for all its orphans
+//!    │                   │                       │ fetches the value of the new child
+//!    │◄───── Orphan ──── │◄──────── Orphan ───── │
+//! ```
+//!
+//! A request follows the way of the reference backwards. Each process on that way still has its reference, since it has lent it.
+//!
+//! Invariants:
+//!
+//! - An origin keeps the recipe of its task, and exists as long as this process needs or has lent one of its references.
+//! - Each request is answered once.
+//! - No value is dropped and no callback runs while a lock is held.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actinic_gcs::{ObjectId, TaskId};
+use parking_lot::Mutex;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::{
+    fingerprints::{outline_of, refs_of},
+    pairing::{pair, ValueOutline},
+    CoreWorker, CountedResult,
+};
+use crate::{
+    core_worker::{disconnected, MAX_RETRIES_DEFAULT},
+    error::{TaskError, TaskErrorKind},
+    protocol::{ProcessId, WireOutcome, WorkerToWorker},
+    runtime::{
+        recursion,
+        references::{BorrowedRef, OnFetched},
+        task::{TaskHead, TaskKind},
+        WireForm,
+    },
+};
+
+/// A reference has an origin if it is nested in at most so many objects.
+const DEPTH_MAX: u32 = 32;
+
+/// Why an orphan without an origin cannot be recovered.
+const NO_ORIGIN: &str =
+    "only references that a task with retries has returned are recovered, not those of a driver or an actor";
+
+/// Called with the values of a new run, or with the reason why there is none.
+pub(super) type OnRerun = Box<dyn FnOnce(Result<Vec<WireForm>, String>) + Send>;
+
+/// The references that replace those of an origin, by position.
+type Replacements = Result<Arc<[Option<Arc<BorrowedRef>>]>, String>;
+
+type OnReplaced = Box<dyn FnOnce(Replacements) + Send>;
+
+/// The value in which references have reached this process.
+struct Origin {
+    source: OriginSource,
+    /// The function of the task.
+    name: &'static str,
+    depth: u32,
+    outline: ValueOutline,
+    rerun: Mutex<Rerun>,
+}
+
+enum OriginSource {
+    /// The results of a task of this process.
+    Task { task: TaskId, retries_max: u32, _counted: CountedResult },
+    /// The value of an object that has an origin itself.
+    Object(RefOrigin),
+}
+
+enum Rerun {
+    NotNeeded,
+    UnderWay(Vec<OnReplaced>),
+    Done(Replacements),
+}
+
+/// One reference of an origin.
+#[derive(Clone)]
+struct RefOrigin {
+    origin: Arc<Origin>,
+    position: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Orphans {
+    origins: Mutex<FxHashMap<ObjectId, RefOrigin>>,
+    /// Orphans that were requested from their lenders.
+    requested: Mutex<BTreeMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
+}
+
+/// The objects to which received values refer, and that this process has not known before.
+#[derive(Default)]
+pub(in crate::core_worker) struct NewRefs(FxHashSet<ObjectId>);
+
+fn owner_died(object: ObjectId, reason: String) -> TaskError {
+    TaskErrorKind::OwnerDied { object: object.to_string(), reason }.into()
+}
+
+/// The reason of the loss, if the error is that of an orphan.
+pub(super) fn loss_of_owner(error: &TaskError) -> Option<String> {
+    match error.kind() {
+        TaskErrorKind::OwnerDied { reason, .. } => Some(reason.clone()),
+        _ => None,
+    }
+}
+
+impl Orphans {
+    fn insert(&self, source: OriginSource, (name, depth): (&'static str, u32), values: &[&WireForm], new: &NewRefs) {
+        let (outline, rerun) = (outline_of(values), Mutex::new(Rerun::NotNeeded));
+        let origin = Arc::new(Origin { source, name, depth, outline, rerun });
+        let mut origins = self.origins.lock();
+        for (position, inner) in refs_of(values).enumerate() {
+            let object = (**inner).downcast_ref::<BorrowedRef>().map(|inner| inner.wire().id);
+            if let Some(object) = object.filter(|object| new.0.contains(object)) {
+                origins.entry(object).or_insert_with(|| RefOrigin { origin: origin.clone(), position });
+            }
+        }
+    }
+
+    /// This process has no reference to the object any more.
+    pub(super) fn forget(&self, object: ObjectId) {
+        let origin = self.origins.lock().remove(&object);
+        if let Some(origin) = origin {
+            // Its recipe can keep objects that have origins, in a chain of any length.
+            recursion::bounded(move || drop(origin));
+        }
+    }
+}
+
+impl CoreWorker {
+    // --- origins -----------------------------------------------------------------------------------------------------
+
+    /// Call it before the values are imported. A task that only returns references of its arguments cannot recover them.
+    pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome]) -> NewRefs {
+        let mut new = NewRefs::default();
+        for value in outcomes.iter().flatten().filter(|value| value.refs.len() > value.actors.len()) {
+            let others = value.refs.iter().filter(|wire| wire.owner != self.me());
+            new.0.extend(others.map(|wire| wire.id).filter(|object| !self.references.has_entry(*object)));
+        }
+        new
+    }
+
+    /// Enters the results of a task as the origin of new references. Returns whether there are any.
+    pub(super) fn enter_origin(
+        &self,
+        head: &TaskHead,
+        outcomes: &[Result<WireForm, TaskError>],
+        new: &NewRefs,
+    ) -> bool {
+        if new.0.is_empty() || head.kind != TaskKind::Function {
+            return false;
+        }
+        let retries_max = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
+        let values: Result<Vec<&WireForm>, _> = outcomes.iter().map(Result::as_ref).collect();
+        let (Ok(values), true) = (values, retries_max > 0) else { return false };
+        let lineage = &self.objects.lineage;
+        lineage.state.lock().core.on_stored(head.id);
+        let _counted = CountedResult { lineage: lineage.clone(), object: ObjectId::of_return(head.id, 0) };
+        lineage.orphans.insert(
+            OriginSource::Task { task: head.id, retries_max, _counted },
+            (head.name, 1),
+            &values,
+            new,
+        );
+        true
+    }
+
+    /// The owner of an object has sent its value.
+    pub(in crate::core_worker) fn on_object(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
+        let (orphans, new) = (&self.objects.lineage.orphans, self.new_refs(std::slice::from_ref(&outcome)));
+        let outcome = outcome.map(|value| self.import(from, value));
+        if let (Ok(value), false) = (&outcome, new.0.is_empty()) {
+            let outer = orphans.origins.lock().get(&object).cloned();
+            if let Some(outer) = outer.filter(|outer| outer.origin.depth < DEPTH_MAX) {
+                let place = (outer.origin.name, outer.origin.depth + 1);
+                orphans.insert(OriginSource::Object(outer), place, &[value], &new);
+            }
+        }
+        self.references.on_value(object, &outcome);
+    }
+
+    // --- recovery ----------------------------------------------------------------------------------------------------
+
+    /// Recovers the value of an orphan. `sender` has sent its locator, and `loss` says why the owner has ended.
+    pub(in crate::core_worker) fn recover_orphan(
+        self: &Arc<Self>,
+        object: ObjectId,
+        sender: Option<ProcessId>,
+        loss: String,
+        then: OnFetched,
+    ) {
+        self.run_user_code(move |core| {
+            let lender = core.references.lender_of(object).or(sender);
+            let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != core.me()) else {
+                let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));
+                return core.recover_from_origin(object, &loss, error, then);
+            };
+            // The lender first: its task is a part of the task that this process would run again.
+            let this = core.clone();
+            let answered = move |outcome: Result<WireForm, TaskError>| match outcome {
+                Err(error) if loss_of_owner(&error).is_some() => {
+                    this.run_user_code(move |core| core.recover_from_origin(object, &loss, error, then));
+                }
+                outcome => then(outcome),
+            };
+            core.request_orphan(lender, object, Box::new(answered));
+        });
+    }
+
+    /// `error` is the outcome if the object has no origin.
+    fn recover_from_origin(self: &Arc<Self>, object: ObjectId, loss: &str, error: TaskError, then: OnFetched) {
+        let origin = self.objects.lineage.orphans.origins.lock().get(&object).cloned();
+        let Some(origin) = origin else { return then(Err(error)) };
+        let failure = format!("{loss}; task `{}` cannot compute it again", origin.origin.name);
+        self.with_replacement(origin, move |replacement| match replacement {
+            Ok(new) if new.wire().id != object => new.fetch(then),
+            Ok(_) => then(Err(owner_died(object, format!("{failure}: it has returned the same reference")))),
+            Err(reason) => then(Err(owner_died(object, format!("{failure}: {reason}")))),
+        });
+    }
+
+    /// Passes the reference to `then` that replaces this one.
+    fn with_replacement(
+        self: &Arc<Self>,
+        RefOrigin { origin, position }: RefOrigin,
+        then: impl FnOnce(Result<Arc<BorrowedRef>, String>) + Send + 'static,
+    ) {
+        let then: OnReplaced = Box::new(move |replacements| {
+            let missing = || "it is not deterministic, and has created other objects in its new run".to_owned();
+            then(replacements.and_then(|all| all.get(position).cloned().flatten().ok_or_else(missing)));
+        });
+        let mut rerun = origin.rerun.lock();
+        match &mut *rerun {
+            Rerun::Done(replacements) => {
+                let replacements = replacements.clone();
+                drop(rerun);
+                return then(replacements);
+            }
+            Rerun::UnderWay(waiting) => return waiting.push(then),
+            Rerun::NotNeeded => *rerun = Rerun::UnderWay(vec![then]),
+        }
+        drop(rerun);
+        self.rerun_origin(&origin);
+    }
+
+    fn rerun_origin(self: &Arc<Self>, origin: &Arc<Origin>) {
+        let waiting = origin.clone();
+        let done: OnRerun = Box::new(move |values| waiting.on_rerun(values));
+        match &origin.source {
+            OriginSource::Task { task, retries_max, .. } => self.rerun_task(*task, *retries_max, done),
+            OriginSource::Object(outer) => self.with_replacement(outer.clone(), move |outer| match outer {
+                Ok(outer) => outer.fetch(Box::new(move |value| {
+                    done(value.map(|value| vec![value]).map_err(|error| error.to_string()));
+                })),
+                Err(reason) => done(Err(reason)),
+            }),
+        }
+    }
+
+    // --- requests ----------------------------------------------------------------------------------------------------
+
+    fn request_orphan(self: &Arc<Self>, lender: ProcessId, object: ObjectId, then: OnFetched) {
+        let mut requested = self.objects.lineage.orphans.requested.lock();
+        let waiting = requested.entry((lender, object)).or_default();
+        waiting.push(then);
+        let is_first = waiting.len() == 1;
+        drop(requested);
+        // Checked after the insertion: `fail_orphan_requests` fails only what was inserted before it.
+        if self.is_gone()
+            || (is_first && self.to_process_soon(lender, &WorkerToWorker::FetchOrphan(object), true).is_err())
+        {
+            self.orphan_answered(lender, object, &Err(disconnected()));
+        }
+    }
+
+    /// Another process has received a reference or a locator from this one, and has lost the owner.
+    pub(in crate::core_worker) fn recover_orphan_for(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
+        let core = self.clone();
+        let then = Box::new(move |outcome: Result<WireForm, TaskError>| {
+            let outcome = outcome.and_then(|value| core.export_value(from, value));
+            let _ = core.to_process_soon(from, &WorkerToWorker::Orphan { id: object, outcome }, true);
+        });
+        self.recover_orphan(object, None, "it has ended".to_owned(), then);
+    }
+
+    /// A lender has answered.
+    pub(in crate::core_worker) fn on_orphan(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
+        self.orphan_answered(from, object, &outcome.map(|value| self.import(from, value)));
+    }
+
+    fn orphan_answered(&self, lender: ProcessId, object: ObjectId, outcome: &Result<WireForm, TaskError>) {
+        let waiting = self.objects.lineage.orphans.requested.lock().remove(&(lender, object));
+        waiting.into_iter().flatten().for_each(|then| then(outcome.clone()));
+    }
+
+    fn requested_orphans(&self, is_lender: impl Fn(ProcessId) -> bool) -> Vec<(ProcessId, ObjectId)> {
+        self.objects.lineage.orphans.requested.lock().keys().filter(|(lender, _)| is_lender(*lender)).copied().collect()
+    }
+
+    /// The connection to a living lender was replaced, and requests or answers may be lost.
+    pub(super) fn repeat_orphan_requests(self: &Arc<Self>, lender: ProcessId) {
+        for (_, object) in self.requested_orphans(|other| other == lender) {
+            let _ = self.to_process(lender, &WorkerToWorker::FetchOrphan(object));
+        }
+    }
+
+    /// No lender for which `is_lost` holds can answer any more.
+    pub(super) fn fail_orphan_requests(
+        &self,
+        is_lost: impl Fn(ProcessId) -> bool,
+        error: impl Fn(ObjectId) -> TaskError,
+    ) {
+        for (lender, object) in self.requested_orphans(is_lost) {
+            self.orphan_answered(lender, object, &Err(error(object)));
+        }
+    }
+}
+
+impl Origin {
+    fn on_rerun(&self, values: Result<Vec<WireForm>, String>) {
+        let replacements: Replacements = values.map(|values| {
+            let values: Vec<&WireForm> = values.iter().collect();
+            let refs: Vec<_> = refs_of(&values).collect();
+            let replacement = |position: Option<usize>| refs[position?].clone().downcast::<BorrowedRef>().ok();
+            pair(&self.outline, &outline_of(&values)).into_iter().map(replacement).collect()
+        });
+        let before = std::mem::replace(&mut *self.rerun.lock(), Rerun::Done(replacements.clone()));
+        if let Rerun::UnderWay(waiting) = before {
+            waiting.into_iter().for_each(|then| then(replacements.clone()));
+        }
+    }
+}

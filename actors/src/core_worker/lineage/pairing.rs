@@ -1,0 +1,89 @@
+//! Decides which reference in a recomputed value replaces which one in the original. A core.
+//!
+//! The position is not enough: a task that iterates over a `HashMap` submits its children in another order in each run.
+//!
+//! Invariant: a reference is never paired with one that is known to come from another function or from other arguments.
+
+use std::collections::BTreeMap;
+
+use crate::protocol::Fingerprint;
+
+/// What is compared of the values of two runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ValueOutline {
+    /// The hash of the value without its references.
+    pub(super) hash: u64,
+    /// The references in their order. `None` for a handle, and for an object of this process.
+    pub(super) refs: Vec<Option<Fingerprint>>,
+}
+
+impl ValueOutline {
+    /// The positions of the complete fingerprints. `None` for one that occurs several times.
+    fn positions(&self) -> BTreeMap<Fingerprint, Option<usize>> {
+        let mut positions = BTreeMap::new();
+        for (position, fingerprint) in self.refs.iter().enumerate() {
+            if let Some(fingerprint) = fingerprint.filter(|fingerprint| fingerprint.is_complete()) {
+                positions.entry(fingerprint).and_modify(|known| *known = None).or_insert(Some(position));
+            }
+        }
+        positions
+    }
+}
+
+fn may_be_equal(one: Option<Fingerprint>, other: Option<Fingerprint>) -> bool {
+    match (one, other) {
+        (Some(one), Some(other)) if one.is_complete() && other.is_complete() => one == other,
+        (Some(one), Some(other)) => one.function == other.function,
+        (one, other) => one.is_none() && other.is_none(),
+    }
+}
+
+/// For each reference of `before`, the position of its replacement in `after`.
+pub(super) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
+    let is_same = before.hash == after.hash
+        && before.refs.len() == after.refs.len()
+        && before.refs.iter().zip(&after.refs).all(|(one, other)| may_be_equal(*one, *other));
+    if is_same {
+        return (0..before.refs.len()).map(Some).collect();
+    }
+    let (former, new) = (before.positions(), after.positions());
+    let replacement = |fingerprint: &Option<Fingerprint>| {
+        let fingerprint = fingerprint.as_ref()?;
+        former.get(fingerprint).copied().flatten().and(*new.get(fingerprint)?)
+    };
+    before.refs.iter().map(replacement).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// References to calls of one function. Zero stands for unknown arguments.
+    fn outline(hash: u64, arguments: &[u32]) -> ValueOutline {
+        let refs = arguments.iter().map(|arguments| Some(Fingerprint { function: 1, arguments: *arguments }));
+        ValueOutline { hash, refs: refs.collect() }
+    }
+
+    #[test]
+    fn equal_values_are_paired_by_position() {
+        assert_eq!(pair(&outline(1, &[5, 5, 0]), &outline(1, &[5, 0, 7])), [Some(0), Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn children_in_another_order_are_paired_by_their_arguments() {
+        assert_eq!(pair(&outline(1, &[5, 6, 7]), &outline(1, &[7, 5, 6])), [Some(1), Some(2), Some(0)]);
+    }
+
+    #[test]
+    fn other_children_replace_nothing() {
+        assert_eq!(pair(&outline(1, &[5, 6]), &outline(1, &[5, 8])), [Some(0), None]);
+        assert_eq!(pair(&outline(1, &[5, 6]), &outline(1, &[6])), [None, Some(0)]);
+        let other = ValueOutline { hash: 1, refs: vec![Some(Fingerprint { function: 2, arguments: 0 })] };
+        assert_eq!(pair(&outline(1, &[0]), &other), [None]);
+    }
+
+    #[test]
+    fn ambiguous_children_of_another_value_replace_nothing() {
+        assert_eq!(pair(&outline(1, &[5, 5, 0, 6]), &outline(2, &[5, 5, 0, 6])), [None, None, None, Some(3)]);
+    }
+}

@@ -1,0 +1,56 @@
+//! Withdraws the calls that wait in the mailboxes of other processes when a runtime is shut down.
+//!
+//! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
+//! the actors have to drop their states.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{atomic::Ordering, Arc},
+};
+
+use actinic_gcs::{ActorId, TaskId};
+
+use super::{task_replies::ReplyTo, CoreWorker};
+use crate::{
+    protocol::{ActorStatus, WorkerToWorker},
+    runtime::{
+        shutdown,
+        task::{TaskKind, TaskState},
+        task_registry,
+    },
+};
+
+/// The number of calls in one message.
+const CALLS_MAX: usize = 65_536;
+
+impl CoreWorker {
+    pub(super) fn withdraw_calls(self: &Arc<Self>) {
+        let Some(engine) = self.engine() else { return };
+        let mut sent: BTreeMap<ActorId, Vec<TaskId>> = BTreeMap::new();
+        for task in task_registry::snapshot(engine.tag) {
+            // A running task may wait for the result.
+            if let (TaskKind::Method(actor), TaskState::Running, false) =
+                (task.head().kind, task.head().state(), task.is_awaited())
+            {
+                sent.entry(actor).or_default().push(task.head().id);
+            }
+        }
+        for (actor, calls) in sent {
+            let Some(ActorStatus::Alive { process, .. }) = self.actors.find(actor).map(|actor| actor.place()) else {
+                continue;
+            };
+            for calls in calls.chunks(CALLS_MAX) {
+                let _ = self.to_process_soon(process, &WorkerToWorker::WithdrawCalls(actor, calls.to_vec()), true);
+            }
+        }
+    }
+
+    pub(super) fn on_calls_withdrawn(&self, actor: ActorId, calls: &[TaskId]) {
+        let mut calls: Vec<_> =
+            calls.iter().filter_map(|call| self.receiver.task(*call, ReplyTo::Call(actor))).collect();
+        // The last one first, so that no call starts after an earlier one was dropped.
+        calls.sort_by_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed)));
+        calls.iter().for_each(|call| shutdown::end_if_unstarted(&**call, None));
+    }
+}

@@ -1,0 +1,42 @@
+//! Decides when resources are reserved for a *starving* demand: one that smaller demands keep overtaking.
+//!
+//! A reservation leaves resources idle, and a running task may wait for one that it holds back. So reservations take only a third
+//! of the time. Each is twice as long as the one before, until one outlasts the running tasks.
+
+/// The first reservation begins after this wait.
+pub const STARVING_MS: u64 = 480;
+
+/// The latest reservation of a demand that has waited so long, as waiting times. `None` before the first one.
+fn latest(waited_ms: u64) -> Option<std::ops::Range<u64>> {
+    let start = STARVING_MS << (waited_ms / STARVING_MS).checked_ilog2()?;
+    Some(start..start.saturating_add(start / 3))
+}
+
+/// The waiting time at which the present reservation has begun. `None` between reservations.
+#[must_use]
+pub fn reserved_since(waited_ms: u64) -> Option<u64> {
+    latest(waited_ms).filter(|period| period.contains(&waited_ms)).map(|period| period.start)
+}
+
+/// The waiting time at which the next reservation begins, or the present one ends.
+#[must_use]
+pub fn next_change(waited_ms: u64) -> u64 {
+    match latest(waited_ms) {
+        None => STARVING_MS,
+        Some(period) if waited_ms < period.end => period.end,
+        Some(period) => period.start.saturating_mul(2),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reservations_double_and_take_a_third_of_the_time() {
+        let changes: Vec<u64> = std::iter::successors(Some(0), |at| Some(next_change(*at))).take(6).collect();
+        assert_eq!(changes, [0, 480, 640, 960, 1_280, 1_920]);
+        let reserved: Vec<Option<u64>> = changes.into_iter().map(reserved_since).collect();
+        assert_eq!(reserved, [None, Some(480), None, Some(960), None, Some(1_920)]);
+    }
+}

@@ -1,0 +1,149 @@
+//! The calls that an actor has completed since its last checkpoint (option `replay_calls`).
+//!
+//! A restart runs them again on the state of the checkpoint, in their order, and discards their results (Ray's paper, section 4.2.3).
+//! A call that cannot be logged is followed by a checkpoint instead.
+//!
+//! Invariant: a call is appended only if the checkpoint and the log contain every earlier change of the state.
+
+use std::cell::Cell;
+
+use actinic_gcs::{FunctionId, TaskId};
+use bytes::Bytes;
+
+use crate::{
+    error::{TaskError, TaskErrorKind},
+    protocol::{StateUpdate, WireArg, WireValue, LOG_BYTES_MAX},
+    runtime::{
+        context,
+        task::{Task, TaskEncoder},
+        WireForm,
+    },
+};
+
+/// Calls with larger arguments are not logged.
+const CALL_BYTES_MAX: usize = 100 << 10;
+
+#[derive(Default)]
+pub(super) struct CallLog {
+    calls: Vec<Bytes>,
+    bytes: usize,
+    /// The encoded call that runs alone.
+    running: Option<(TaskId, Bytes)>,
+    /// Whether the state may have a change that is saved nowhere.
+    has_gap: bool,
+}
+
+impl CallLog {
+    /// Continues the log of an earlier host.
+    pub(super) fn of(calls: Vec<Bytes>) -> Self {
+        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, ..Self::default() }
+    }
+
+    pub(super) fn calls(&self) -> &[Bytes] {
+        &self.calls
+    }
+
+    /// A call starts. `encoded` is `None` if it cannot be logged.
+    pub(super) fn on_start(&mut self, call: TaskId, encoded: Option<Bytes>) {
+        // An earlier call was interrupted, perhaps after a change.
+        self.has_gap |= self.running.is_some() || encoded.is_none();
+        self.running = encoded.map(|encoded| (call, encoded));
+    }
+
+    /// A call has ended. Returns its entry, or `None` if a checkpoint is due instead. `every` is zero for no limit.
+    pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> Option<StateUpdate> {
+        let position = self.calls.len();
+        let has_room = |encoded: &Bytes| {
+            self.bytes + encoded.len() <= LOG_BYTES_MAX && (every == 0 || position as u64 + 1 < every)
+        };
+        let entry = self.running.take().filter(|(id, encoded)| *id == call && !self.has_gap && has_room(encoded));
+        self.has_gap = entry.is_none();
+        let (_, call) = entry?;
+        self.bytes += call.len();
+        self.calls.push(call.clone());
+        Some(StateUpdate::Call { position: position as u32, call })
+    }
+
+    /// A checkpoint contains all calls. If it is not recorded outside of this process, later calls cannot be appended there.
+    pub(super) fn on_checkpoint(&mut self, is_recorded: bool) {
+        *self = Self { has_gap: !is_recorded, ..Self::default() };
+    }
+}
+
+/// Encodes small values without references, since a log keeps no object alive.
+struct LogEncoder;
+
+impl TaskEncoder for LogEncoder {
+    fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
+        match value {
+            WireForm::Inline(parts) if parts.refs.is_empty() => {
+                Ok(WireValue { meta: parts.meta, buffers: parts.buffers, ..WireValue::default() })
+            }
+            _ => Err(TaskErrorKind::codec("an argument", "it cannot be logged".to_owned())),
+        }
+    }
+}
+
+/// Encodes a call that has not started. This runs user code.
+pub(super) fn encode(call: &dyn Task) -> Option<Bytes> {
+    let run = call.export(&LogEncoder)?.ok()?;
+    let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
+    (bytes <= CALL_BYTES_MAX).then(|| rmp_serde::to_vec(&(run.function, run.args)).ok())?.map(Bytes::from)
+}
+
+/// The method and the arguments of a logged call.
+pub(super) fn decode(call: &Bytes) -> Result<(FunctionId, Vec<WireArg>), String> {
+    crate::net::frame::decode(call).map_err(|error| error.to_string())
+}
+
+thread_local! {
+    /// The constructor that replays calls on this thread.
+    static REPLAYING: Cell<Option<TaskId>> = const { Cell::new(None) };
+}
+
+/// Runs `replay`, which must not panic, in the frame of a constructor.
+pub(super) fn replaying<R>(constructor: TaskId, replay: impl FnOnce() -> R) -> R {
+    let outer = REPLAYING.replace(Some(constructor));
+    let result = replay();
+    REPLAYING.set(outer);
+    result
+}
+
+/// Whether the current method runs again to rebuild the state of its actor.
+#[must_use]
+pub fn is_replaying() -> bool {
+    REPLAYING.get().is_some_and(|constructor| context::current_task().is_some_and(|task| task.head().id == constructor))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a call with arguments of this size. Returns its position in the log.
+    fn run(log: &mut CallLog, bytes: Option<usize>, every: u64) -> Option<u32> {
+        log.on_start(TaskId(1), bytes.map(|bytes| vec![0; bytes].into()));
+        match log.on_end(TaskId(1), every)? {
+            StateUpdate::Call { position, .. } => Some(position),
+            StateUpdate::Checkpoint(_) => None,
+        }
+    }
+
+    #[test]
+    fn a_full_log_is_followed_by_a_checkpoint() {
+        let mut log = CallLog::default();
+        assert_eq!([(); 3].map(|()| run(&mut log, Some(1), 3)), [Some(0), Some(1), None]);
+        log.on_checkpoint(true);
+        assert_eq!([(); 2].map(|()| run(&mut log, Some(LOG_BYTES_MAX), 0)), [Some(0), None]);
+    }
+
+    #[test]
+    fn no_call_is_logged_behind_a_change_that_is_not_saved() {
+        let mut log = CallLog::default();
+        assert_eq!([None, Some(1)].map(|bytes| run(&mut log, bytes, 0)), [None, None], "the checkpoint has failed");
+        log.on_checkpoint(false);
+        assert_eq!(run(&mut log, Some(1), 0), None, "the checkpoint is not recorded");
+        log.on_checkpoint(true);
+        log.on_start(TaskId(2), Some(Bytes::new()));
+        assert_eq!(run(&mut log, Some(1), 0), None, "a call was interrupted");
+    }
+}

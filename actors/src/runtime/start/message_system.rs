@@ -1,0 +1,106 @@
+//! The Actix system of message-style actors.
+//!
+//! It is not the system of the engine, since a handler may call `System::current().stop()`. That ends all message-style actors, as
+//! in Actix, and nothing else. The next such actor starts a new system.
+
+use std::{
+    cell::RefCell,
+    sync::{mpsc, Arc},
+    thread::{self, JoinHandle},
+    time::Instant,
+};
+
+use actix::prelude::*;
+use parking_lot::Mutex;
+
+use super::StartError;
+use crate::runtime::{context, engine::Engine, shutdown};
+
+thread_local! {
+    /// Counts the thread of an arbiter until it ends. By then it has dropped its actors.
+    static COUNTED: RefCell<Option<Arc<()>>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+pub(super) struct MessageSystem {
+    running: Mutex<Option<RunningSystem>>,
+    /// The thread of each arbiter has a clone.
+    threads: Arc<()>,
+}
+
+struct RunningSystem {
+    system: System,
+    thread: JoinHandle<()>,
+    /// The arbiters that actors share. Their handlers may block.
+    shared: Vec<ArbiterHandle>,
+    next: usize,
+}
+
+impl RunningSystem {
+    fn start(engine: &Arc<Engine>) -> Result<Self, StartError> {
+        let ((ready, started), engine) = (mpsc::sync_channel(1), engine.clone());
+        let thread = thread::Builder::new().name("actinic-messages".into()).spawn(move || {
+            let system = System::new();
+            // System services run on this thread, and may call actors.
+            context::attach(&engine);
+            let _ = ready.send(System::current());
+            let _ = system.run();
+        })?;
+        let system = started.recv().map_err(|_| StartError::System)?;
+        Ok(Self { system, thread, shared: Vec::new(), next: 0 })
+    }
+}
+
+impl MessageSystem {
+    /// The next of the shared arbiters, or a new one. A new one ends when it is stopped, or with the engine.
+    pub(super) fn arbiter(&self, engine: &Arc<Engine>, is_own: bool) -> Result<ArbiterHandle, StartError> {
+        let mut running = self.running.lock();
+        if engine.is_down() {
+            return Err(StartError::System);
+        }
+        let running = match &mut *running {
+            Some(system) if !system.thread.is_finished() => running.as_mut().ok_or(StartError::System)?,
+            _ => running.insert(RunningSystem::start(engine)?),
+        };
+        if is_own {
+            return self.start_arbiter(running.system.clone(), engine);
+        }
+        let place = running.next % engine.config.arbiters.max(1);
+        if place == running.shared.len() {
+            running.shared.push(self.start_arbiter(running.system.clone(), engine)?);
+        }
+        running.next += 1;
+        Ok(running.shared[place].clone())
+    }
+
+    fn start_arbiter(&self, system: System, engine: &Arc<Engine>) -> Result<ArbiterHandle, StartError> {
+        // An arbiter belongs to the Actix system of the thread that starts it, and the caller may have another one.
+        let start = move || {
+            System::set_current(system);
+            Arbiter::try_new().map(|arbiter| arbiter.handle())
+        };
+        let starter = thread::Builder::new().name("actinic-start".into()).spawn(start)?;
+        let arbiter = starter.join().map_err(|_| StartError::System)??;
+        let (engine, counted) = (engine.clone(), self.threads.clone());
+        arbiter.spawn_fn(move || {
+            COUNTED.set(Some(counted));
+            // Timers and callbacks that run there may call actors.
+            context::attach(&engine);
+        });
+        Ok(arbiter)
+    }
+
+    /// Stops all actors after the engine's end. Waits until they have dropped their states, but not after `until`.
+    pub(super) fn stop(&self, until: Instant) {
+        let Some(running) = self.running.lock().take() else { return };
+        running.system.stop();
+        // A handler that shuts down cannot end meanwhile.
+        let is_counted =
+            |own: &RefCell<Option<Arc<()>>>| own.borrow().iter().any(|own| Arc::ptr_eq(own, &self.threads));
+        let left = 1 + usize::from(COUNTED.try_with(is_counted).unwrap_or(false));
+        let is_caller = running.thread.thread().id() == thread::current().id();
+        shutdown::wait_until(Some(until), || {
+            is_caller || (Arc::strong_count(&self.threads) <= left && running.thread.is_finished())
+        });
+    }
+}

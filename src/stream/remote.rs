@@ -1,0 +1,144 @@
+//! The two ends of a stream with a task in another process. The core worker carries items and credits between them.
+
+use std::{sync::Arc, task::Poll};
+
+use actinic_actors::{
+    error::TaskError,
+    protocol::StreamCredit,
+    runtime::{
+        slot::Stored,
+        task::{Object, RemoteStream, SendCredit, SendItem},
+        WireForm,
+    },
+};
+use actinic_gcs::ObjectId;
+use futures::future::poll_fn;
+
+use super::{wake, Inner, Streaming};
+use crate::{
+    borrowed::came,
+    data::Data,
+    object_ref::{ObjectCell, ObjectRef},
+};
+
+/// The end in the process of the consumer.
+pub(super) struct ConsumerEnd {
+    send: SendCredit,
+    room: u32,
+    /// The limit in the latest credit.
+    limit: u32,
+}
+
+/// The end in the worker.
+pub(super) struct ProducerEnd {
+    /// `None` before the first credit.
+    send: Option<SendItem>,
+    limit: u32,
+    /// The result of the task for its owner.
+    done: Arc<ObjectCell<()>>,
+}
+
+/// A credit that is sent without the lock.
+#[must_use]
+pub(super) struct DueCredit(Option<(SendCredit, StreamCredit)>);
+
+impl DueCredit {
+    pub(super) fn send(self) {
+        if let Some((send, credit)) = self.0 {
+            send(credit);
+        }
+    }
+}
+
+impl<T> Inner<T> {
+    /// A credit is due if the task may be waiting for one, or if half of the room has become free.
+    pub(super) fn due_credit(&mut self) -> DueCredit {
+        let (delivered, is_over) = (self.delivered, self.is_over());
+        let Some(end) = self.consumer_end.as_mut().filter(|_| !self.closed) else { return DueCredit(None) };
+        let limit = delivered.saturating_sub(self.items.len() as u32).saturating_add(end.room);
+        let more = limit.saturating_sub(end.limit);
+        if !is_over && (more == 0 || (delivered < end.limit && more < end.room / 2)) {
+            return DueCredit(None);
+        }
+        end.limit = limit;
+        DueCredit(Some((end.send.clone(), StreamCredit { delivered, limit, is_over })))
+    }
+}
+
+impl<T: Data> Streaming<T> {
+    /// Makes this the end in the worker. Returns the result of the task.
+    pub(super) fn serve(&self) -> Arc<dyn Object> {
+        let done = ObjectCell::pending(ObjectId::of_return(self.producer, 0));
+        self.inner.lock().producer_end = Some(ProducerEnd { send: None, limit: 0, done: done.clone() });
+        done
+    }
+
+    /// In a worker, waits for the first credit.
+    pub(super) async fn connected(&self) {
+        let waits = || self.inner.lock().producer_end.as_ref().is_some_and(|end| end.send.is_none());
+        poll_fn(|_| if waits() { Poll::Pending } else { Poll::Ready(()) }).await;
+    }
+
+    /// Sends an item to the owner when there is room. Drops it if the consumer has ended.
+    pub(super) async fn send(&self, item: ObjectRef<T>) -> Result<(), TaskError> {
+        let turn = poll_fn(|_| {
+            let inner = &mut *self.inner.lock();
+            let Some(end) = inner.producer_end.as_ref().filter(|_| !inner.is_over()) else { return Poll::Ready(None) };
+            inner.is_paused = inner.delivered >= end.limit;
+            if inner.is_paused {
+                return Poll::Pending;
+            }
+            inner.delivered += 1;
+            Poll::Ready(end.send.clone().map(|send| (send, inner.delivered - 1)))
+        });
+        turn.await.map_or(Ok(()), |(send, index)| send(index, item.as_object()))
+    }
+
+    /// In a worker, reports the end of the task to its owner.
+    pub(super) fn finish(&self, result: Result<(), TaskError>) {
+        let done = self.inner.lock().producer_end.as_ref().map(|end| end.done.clone());
+        if let Some(done) = done {
+            done.fill(result.map(Stored::Live));
+        }
+    }
+}
+
+impl<T: Data> RemoteStream for Streaming<T> {
+    fn on_sent(&self, send: SendCredit) {
+        let mut inner = self.inner.lock();
+        let (room, delivered) = (u32::try_from(self.room).unwrap_or(u32::MAX), inner.delivered);
+        let limit = delivered.saturating_sub(inner.items.len() as u32).saturating_add(room);
+        inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
+        // Under the lock, since the first credit says where this attempt continues.
+        send(StreamCredit { delivered, limit, is_over: inner.is_over() });
+    }
+
+    fn on_item(&self, index: u32, value: WireForm) {
+        let item = ObjectRef::of(ObjectCell::filled(ObjectId::of_return(self.producer, index), Ok(came(value))));
+        let mut inner = self.inner.lock();
+        if inner.is_over() || index != inner.delivered {
+            return drop(inner);
+        }
+        inner.items.push_back(item);
+        inner.delivered += 1;
+        inner.is_paused = inner.items.len() >= self.room;
+        let (reader, credit) = (inner.take_reader(), inner.due_credit());
+        drop(inner);
+        credit.send();
+        reader.wake();
+    }
+
+    fn on_credit(&self, credit: StreamCredit, send: SendItem) {
+        let mut guard = self.inner.lock();
+        let inner = &mut *guard;
+        let Some(end) = &mut inner.producer_end else { return };
+        if end.send.replace(send).is_none() {
+            inner.delivered = credit.delivered;
+        }
+        end.limit = end.limit.max(credit.limit);
+        inner.abandoned |= credit.is_over;
+        let producer = inner.producer.take();
+        drop(guard);
+        wake(producer);
+    }
+}

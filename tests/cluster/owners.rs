@@ -1,0 +1,156 @@
+//! Tests of objects that are recovered after the loss of their owner.
+
+use std::{
+    collections::HashMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
+
+use crate::{
+    lineage::{note, runs, two_nodes},
+    processes::{connect, has_ended, signal, wait_until, PATIENCE},
+};
+
+type Chunks = Vec<ObjectRef<Vec<u64>>>;
+
+const SMALL: usize = 3;
+const LARGE: usize = 100_000;
+
+#[remote]
+fn filled(value: u64, length: usize) -> Vec<u64> {
+    vec![value; length]
+}
+
+/// Records a run, and the worker that owns what it creates.
+fn own(folder: &Path) {
+    note(folder, "parent");
+    fs::write(folder.join("owner"), std::process::id().to_string()).unwrap();
+}
+
+fn kill_owner(folder: &Path) {
+    let owner = fs::read_to_string(folder.join("owner")).unwrap().parse().unwrap();
+    signal("-KILL", owner);
+    wait_until("the owner has ended", || has_ended(owner));
+}
+
+/// Chunks of 0, 1, 2 and 3. The last one is stored with `put`.
+#[remote]
+fn split(folder: PathBuf, length: usize) -> Chunks {
+    own(&folder);
+    (0..3).map(|value| filled.remote(value, length)).chain(actinic::put(vec![3; length])).collect()
+}
+
+#[remote]
+fn head(chunk: Vec<u64>) -> u64 {
+    chunk[0]
+}
+
+#[remote]
+fn heads(chunks: Chunks) -> Result<Vec<u64>, TaskError> {
+    chunks.iter().map(|chunk| Ok(chunk.get()?[0])).collect()
+}
+
+fn one_node() -> (Cluster, Runtime, tempfile::TempDir) {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let rt = connect(cluster.address());
+    (cluster, rt, tempfile::tempdir().unwrap())
+}
+
+fn heads_here(rt: &Runtime, chunks: &Chunks) -> Vec<u64> {
+    rt.get_timeout(chunks, PATIENCE).unwrap().into_iter().map(|chunk| chunk[0]).collect()
+}
+
+#[test]
+fn objects_of_a_lost_worker_are_recovered_by_one_run() {
+    for length in [SMALL, LARGE] {
+        let (_cluster, rt, folder) = one_node();
+        let chunks = rt.get(split.remote(folder.path().to_owned(), length)).unwrap();
+        kill_owner(folder.path());
+        assert_eq!(rt.get_timeout(heads.remote(chunks.clone()), PATIENCE).unwrap(), [0, 1, 2, 3]);
+        assert_eq!(heads_here(&rt, &chunks), [0, 1, 2, 3]);
+        assert_eq!(runs(folder.path(), "parent"), 2);
+        drop(chunks);
+        wait_until("nothing is kept", || rt.stats().lineage_bytes == 0);
+    }
+}
+
+#[test]
+fn ready_objects_of_a_lost_node_are_recovered_for_tasks() {
+    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let chunks = rt.get(split.options().scheduling_strategy(there).remote(folder.path().to_owned(), LARGE)).unwrap();
+    // The driver has their locators from now on.
+    rt.wait(&chunks, chunks.len(), None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    let firsts: Vec<_> = chunks.iter().map(|chunk| head.remote(chunk)).collect();
+    assert_eq!(rt.get_timeout(&firsts, PATIENCE).unwrap(), [0, 1, 2, 3]);
+    assert_eq!(runs(folder.path(), "parent"), 2);
+}
+
+#[test]
+fn a_task_runs_again_for_lost_owners_within_its_retries() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(split.options().max_retries(2).remote(folder.path().to_owned(), SMALL)).unwrap();
+    for (value, chunk) in (0..2).zip(&chunks) {
+        kill_owner(folder.path());
+        assert_eq!(rt.get_timeout(chunk, PATIENCE).unwrap()[0], value);
+    }
+    kill_owner(folder.path());
+    let error = rt.get_timeout(&chunks[2], PATIENCE).unwrap_err();
+    assert!(matches!(error.kind(), TaskErrorKind::OwnerDied { .. }), "{error}");
+    assert!(error.to_string().contains("max_retries(2)"), "{error}");
+}
+
+#[remote]
+fn split_twice(folder: PathBuf) -> Vec<ObjectRef<Chunks>> {
+    own(&folder);
+    vec![actinic::put((0..4).map(|value| filled.remote(value, SMALL)).collect::<Chunks>()).unwrap()]
+}
+
+#[test]
+fn references_within_objects_of_a_lost_worker_are_recovered() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(&rt.get(split_twice.remote(folder.path().to_owned())).unwrap()[0]).unwrap();
+    kill_owner(folder.path());
+    assert_eq!(heads_here(&rt, &chunks), [0, 1, 2, 3]);
+}
+
+#[remote]
+fn split_by_key(folder: PathBuf) -> HashMap<u64, ObjectRef<Vec<u64>>> {
+    own(&folder);
+    (0..20).map(|value| (value, filled.remote(value, SMALL))).collect()
+}
+
+#[test]
+fn children_in_another_order_are_recovered_correctly() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(split_by_key.remote(folder.path().to_owned())).unwrap();
+    kill_owner(folder.path());
+    chunks.iter().for_each(|(value, chunk)| assert_eq!(rt.get_timeout(chunk, PATIENCE).unwrap()[0], *value));
+}
+
+#[remote]
+fn split_by_chance(folder: PathBuf) -> Chunks {
+    own(&folder);
+    vec![filled.remote(u64::from(std::process::id()), SMALL)]
+}
+
+#[test]
+fn a_parent_with_other_children_gives_an_error() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(split_by_chance.remote(folder.path().to_owned())).unwrap();
+    kill_owner(folder.path());
+    let error = rt.get_timeout(&chunks, PATIENCE).unwrap_err().to_string();
+    assert!(error.contains("::split_by_chance`") && error.contains("not deterministic"), "{error}");
+}
+
+#[test]
+fn objects_of_a_task_without_retries_are_not_recovered() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(split.options().max_retries(0).remote(folder.path().to_owned(), SMALL)).unwrap();
+    kill_owner(folder.path());
+    let error = rt.get_timeout(heads.remote(chunks), PATIENCE).unwrap_err().to_string();
+    assert!(error.contains("a task with retries"), "{error}");
+    assert_eq!(runs(folder.path(), "parent"), 1);
+}

@@ -1,0 +1,104 @@
+//! Tests of streaming tasks that run at workers.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
+
+use crate::{
+    lineage::two_nodes,
+    parity::on_both,
+    processes::{connect, signal, wait_until},
+};
+
+/// Items with their process and GPUs. The folder has the number of items that were computed.
+#[remote]
+fn tokens(folder: PathBuf, count: u64) -> impl Iterator<Item = (u64, u32, Vec<u32>)> {
+    (0..count).map(move |number| {
+        fs::write(folder.join(number.to_string()), "").unwrap();
+        (number, std::process::id(), actinic::gpu_ids())
+    })
+}
+
+#[remote]
+fn blocks(count: u64, fails: bool) -> impl futures::Stream<Item = Vec<u64>> {
+    futures::stream::iter((0..=count).filter_map(move |number| {
+        assert!(number < count || !fails, "on purpose");
+        (number < count).then(|| vec![number; if number % 2 == 0 { 1 } else { 50_000 }])
+    }))
+}
+
+fn computed(folder: &Path) -> usize {
+    fs::read_dir(folder).unwrap().count()
+}
+
+fn are_free(rt: &Runtime) -> bool {
+    rt.available_resources() == rt.cluster_resources()
+}
+
+#[test]
+fn a_stream_with_a_gpu_runs_on_the_node_that_has_one() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 2.0), ("GPU", 1.0)]]).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let streams = [300, 5].map(|count| tokens.options().num_gpus(1).remote(folder.path().to_owned(), count));
+    for (stream, count) in streams.into_iter().zip([300, 5]) {
+        let items = rt.get(stream.collect::<Vec<_>>()).unwrap();
+        assert!(items.iter().map(|item| item.0).eq(0..count));
+        assert!(items.iter().all(|(_, process, gpus)| *process != std::process::id() && gpus == &[0]));
+    }
+}
+
+#[test]
+fn a_stream_with_a_demand_obeys_back_pressure_and_drop() {
+    on_both(|rt, folder| {
+        let mut stream = tokens.options().num_cpus(2).backpressure(3).remote(folder.to_owned(), 1_000);
+        for taken in 0..5 {
+            // One more item waits for room.
+            wait_until("the task runs ahead", || computed(folder) >= taken + 4);
+            assert_eq!(computed(folder), taken + 4);
+            assert_eq!(rt.get(stream.next().unwrap()).unwrap().0, taken as u64);
+        }
+        drop(stream);
+        wait_until("the task has ended", || are_free(&rt));
+        assert!(computed(folder) <= 9);
+    });
+}
+
+#[test]
+fn a_stream_with_a_demand_has_large_items_and_a_last_error() {
+    on_both(|rt, _| {
+        let mut items: Vec<_> = blocks.options().num_cpus(2).remote(6, true).collect();
+        assert!(rt.get(items.pop().unwrap()).unwrap_err().to_string().contains("on purpose"));
+        assert!(rt.get(&items).unwrap().iter().map(|block| block[0]).eq(0..6));
+        assert_eq!(blocks.options().num_cpus(2).remote(0, false).count(), 0);
+    });
+}
+
+#[test]
+fn a_stream_continues_after_the_loss_of_its_producer() {
+    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let stream = tokens.options().scheduling_strategy(there).backpressure(4).remote(folder.path().to_owned(), 100);
+    let mut count = 0;
+    for item in stream {
+        let (number, process, _) = rt.get(item).unwrap();
+        assert_eq!(number, count);
+        match number {
+            20 => signal("-KILL", process),
+            60 => cluster.nodes()[1].kill().unwrap(),
+            _ => {}
+        }
+        count += 1;
+    }
+    assert_eq!(count, 100);
+}
+
+#[test]
+fn a_lost_stream_without_retries_ends_with_an_error() {
+    let ((_cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let mut stream = tokens.options().scheduling_strategy(there).max_retries(0).remote(folder.path().to_owned(), 1_000);
+    signal("-KILL", rt.get(stream.next().unwrap()).unwrap().1);
+    let error = rt.get(stream.last().unwrap()).unwrap_err();
+    assert!(matches!(error.kind(), TaskErrorKind::WorkerLost { .. }), "{error}");
+}
