@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -55,7 +55,10 @@ sim: setup ## The replicated control store under 10,000 seeds of faults; SEEDS=n
 sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=n, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
 	$(CARGO) run --release -p actinic-scale -- --seed $(or $(SEED),1) --nodes $(or $(NODES),1000) --seeds $(or $(SEEDS),1000)
 
-chaos: setup ## Kills, pauses and cuts under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
+sim-recovery: ## Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
+	$(CARGO) run --release -p actinic-scale -- recovery --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
+
+chaos: setup ## Kills, pauses, cuts and a full disk under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
 	@scripts/setup.sh network
 	ACTINIC_CHAOS_SECONDS=$(or $(FOR),600) ACTINIC_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test --release \
 		--test cluster hosts::chaos:: -- --nocapture

@@ -24,9 +24,12 @@ use actinic_actors::{
     data::codec,
     error::{TaskError, TaskErrorKind},
     options::Lifetime,
+    protocol::LinkedActor,
     runtime::{
         actor::{ActorCell, AnyActor, CheckpointFns, TimerHandle},
-        blocking, context,
+        blocking,
+        cluster_port::disconnected,
+        context,
         task::TaskKind,
     },
     supervision::Exit,
@@ -222,15 +225,30 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         self.id().map_err(|_| Arc::as_ptr(&self.shared) as usize)
     }
 
-    /// The actor, if it is in this process and can be linked.
-    fn here(&self) -> Result<&Arc<ActorCell<A>>> {
+    /// The actor as the end of a link on a cluster.
+    fn linked(&self, core: &CoreWorker) -> Result<LinkedActor> {
         match self.place()? {
-            Place::Here(cell) => Ok(cell),
-            Place::There(remote) => Err(Error::Unsupported(format!(
-                "actor `{}` is in another process, and only actors of one process can be linked; use on_death",
-                remote.wire().label
-            ))),
+            Place::There(remote) => Ok(remote.linked()),
+            Place::Here(cell) => core.linked_hosted(cell.id()).ok_or_else(|| {
+                Error::Unsupported(format!("actor `{}` belongs to another runtime, or has ended", cell.label()))
+            }),
         }
+    }
+
+    fn set_link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>, is_linked: bool) -> Result<()> {
+        let (ids, core) = match self.place()? {
+            Place::Here(cell) => ((cell.id(), other.id()?), CoreWorker::of(cell.node()).ok_or(cell.node())),
+            Place::There(remote) => ((remote.id(), other.id()?), Ok(remote.core().ok_or_else(disconnected)?)),
+        };
+        match core {
+            Err(node) => node.supervisor.link(ids.0, ids.1, is_linked),
+            Ok(core) if ids.0 != ids.1 => {
+                let ends = [self.linked(&core)?, other.linked(&core)?];
+                core.link_actors(ends, is_linked).map_err(|NoAnswer| disconnected())?;
+            }
+            Ok(_) => {}
+        }
+        Ok(())
     }
 
     /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
@@ -327,22 +345,20 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Links two actors: if one fails, the other one is stopped, and restarts or ends by its own policy.
     ///
+    /// On a cluster, this waits for the nodes that manage the two actors. The link does not depend on this process.
+    ///
     /// # Errors
-    /// If one of the two could not be created, or is in another process.
+    /// If one of the two could not be created, or the cluster does not answer.
     pub fn link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>) -> Result<()> {
-        let (one, other) = (self.here()?, other.here()?);
-        one.node().supervisor.link(one.id(), other.id(), true);
-        Ok(())
+        self.set_link(other, true)
     }
 
     /// Removes the link of [`ActorHandle::link`].
     ///
     /// # Errors
-    /// If one of the two could not be created, or is in another process.
+    /// If one of the two could not be created, or the cluster does not answer.
     pub fn unlink<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>) -> Result<()> {
-        let (one, other) = (self.here()?, other.here()?);
-        one.node().supervisor.link(one.id(), other.id(), false);
-        Ok(())
+        self.set_link(other, false)
     }
 
     /// The number of waiting and of running calls. For an actor in another process: the calls of this process that were not sent,
@@ -512,10 +528,7 @@ impl Runtime {
             let is_here = lives && &*info.spec.namespace == namespace;
             info.spec.name.filter(|_| is_here).map(|name| name.to_string())
         };
-        let mut names: Vec<String> = self.list_actors().unwrap_or_default().into_iter().filter_map(named).collect();
-        // Those of supervised actors are known only here.
-        names.extend(self.node.actors.names(namespace));
-        names
+        self.list_actors().unwrap_or_default().into_iter().filter_map(named).collect()
     }
 
     /// The number of living actors in this process.

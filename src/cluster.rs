@@ -4,6 +4,7 @@
 //! run as a worker or a node. In that case the environment names the role, and the process takes it before `main`, which then never
 //! runs.
 
+mod drain;
 mod local;
 mod role;
 
@@ -29,6 +30,7 @@ pub use actinic_gcs::Quantity;
 
 pub(crate) use self::role::{functions, LINEAGE_VARIABLE};
 pub use self::{
+    drain::{drain_node, DrainError},
     local::{run_node, spawn_node, Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},
     role::play_role,
 };

@@ -219,7 +219,8 @@ macro_rules! __actor_options {
                 self.creation.options.strategy = group_.strategy(bundle_.into());
                 self
             }
-            /// Saves the state after every `calls_` calls. A restart continues from the last saved state.
+            /// Saves the state after every `calls_` calls. A restart continues from the last saved state. The state can contain
+            /// references and handles.
             pub fn checkpoint_every(mut self, calls_: u64) -> Self
             where
                 for<'any> $class: $crate::__private::Serialize + $crate::__private::DeserializeOwned,

@@ -38,12 +38,14 @@
 pub mod actor_client;
 mod actor_timers;
 mod actors;
+mod checkpoints;
 pub mod connect;
 mod dispatch;
 mod ended_parents;
-mod held_answers;
+pub mod held_answers;
 mod idle_monitor;
 pub mod lineage;
+mod links;
 mod log_output;
 mod next_work;
 mod node_link;
@@ -104,7 +106,7 @@ use self::{
     user_code::{is_node_reader, runs_user_code},
 };
 pub use self::{
-    actors::{ActorImporter, CallImporter, Classes},
+    actors::{ActorImporter, CallImporter, Classes, StateSaver},
     connect::{ask, node_of, ConnectError, DriverInfo, NodeConnection},
     placement_groups::OnPlaced,
     queries::NoAnswer,
@@ -112,10 +114,11 @@ pub use self::{
     serialize::{PeerEncoder, ReceivedTask},
 };
 use crate::{
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     protocol::{
-        ClusterStatus, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateUpdate, WireArg, WorkerToNode,
-        WorkerToWorker,
+        ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateUpdate,
+        SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
     },
     runtime::{
         cluster_port::{ClusterPort, ConnectionPoller},
@@ -128,6 +131,7 @@ use crate::{
     },
     supervision::Exit,
 };
+use bytes::Bytes;
 
 /// Retries of a task after the loss of its worker, unless its options set another number (as in Ray).
 pub const MAX_RETRIES_DEFAULT: u32 = 3;
@@ -252,8 +256,24 @@ impl ClusterPort for CoreWorker {
         Self::hosted_restarting(self, actor);
     }
 
-    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String> {
-        Self::hosted_checkpoint(self, actor, calls, update)
+    fn hosted_exited(&self, actor: ActorId, exit: ExitReport) {
+        self.tell_actor_manager(actor, |lease| ActorRequest::Exited { actor, lease, exit });
+    }
+
+    fn supervise(&self, actor: ActorId, command: SupervisorCommand) {
+        self.to_actor_manager(self.me().node, ActorRequest::Supervise(actor, command));
+    }
+
+    fn export_checkpoint(self: Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+        Self::export_checkpoint(&self, actor, state)
+    }
+
+    fn discard_checkpoint(self: Arc<Self>, checkpoint: &Bytes) {
+        Self::discard_checkpoint(&self, checkpoint);
+    }
+
+    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
+        Self::hosted_checkpoint(self, actor, calls, update);
     }
 
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {

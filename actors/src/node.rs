@@ -11,6 +11,7 @@
 //! | `sessions` | resumes broken connections to other nodes |
 //! | `members` | the node's lease in the control store, and the list of nodes |
 //! | `takeover` | continues detached actors after the loss of their managing node |
+//! | `drainer` | moves actors and objects away before the node ends |
 //! | `gcs_membership` | the node's replica of the control store |
 //! | [`restart`] | the folder from which a node starts again |
 //!
@@ -31,6 +32,7 @@ mod cluster_view;
 pub mod credentials;
 mod detect;
 mod dispatch;
+mod drainer;
 pub mod error;
 pub mod executables;
 mod fence;
@@ -50,7 +52,7 @@ pub mod restart;
 pub mod router;
 mod sessions;
 pub mod settings;
-mod takeover;
+pub mod takeover;
 pub mod worker_pool;
 
 use std::{io, net::TcpListener, sync::Arc};

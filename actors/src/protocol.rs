@@ -20,6 +20,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 mod actor;
+mod checkpoint;
 pub mod compact;
 pub mod hello;
 mod label_match;
@@ -34,11 +35,13 @@ pub mod workload;
 pub use self::objects::{Locator, StoredId};
 pub use self::{
     actor::{
-        checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, NewActor, SavedAnswer, SavedAnswers, StateUpdate,
-        ANSWERS_BYTES_MAX, ANSWERS_MAX, LOG_BYTES_MAX,
+        checkpoint_bytes_max, ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor,
+        NewActor, SavedAnswer, SavedAnswers, StateUpdate, SupervisorCommand, ANSWERS_BYTES_MAX, ANSWERS_MAX,
+        LOG_BYTES_MAX,
     },
+    checkpoint::CheckpointHeader,
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE},
-    node::{ClusterStatus, GcsStatus, NodeLoad, NodeStatus, NodeToNode, SpilledDemand},
+    node::{Adoption, ClusterStatus, DrainMessage, GcsStatus, NodeLoad, NodeStatus, NodeToNode, SpilledDemand},
     output::WorkerOutput,
     value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
@@ -408,6 +411,9 @@ pub enum NodeToWorker {
     },
     /// End the detached actor with this lease without answers to its callers, since it may restart elsewhere.
     AbandonActor(LeaseId),
+    ActorNotice(ActorId, ActorNotice),
+    /// To an actor manager: the node of this lease is drained, so its actor must move.
+    Vacate(LeaseId),
 }
 
 /// Unsent bytes to a process or node, beyond which the output of workers is dropped. It must not displace other messages.

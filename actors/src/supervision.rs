@@ -32,6 +32,6 @@ pub use self::{
     core::SupervisionCore,
     dead_letters::{DeadLetter, DeadLetterReason, DeadLetters},
     effect::{Cause, Effect, SupervisionError, SupervisorId},
-    policy::{ActorSpec, Backoff, Exit, RestartLimit, RestartPolicy, Strategy, SupervisorSpec},
+    policy::{ActorSpec, Backoff, Exit, RestartLimit, RestartPolicy, Role, Strategy, SupervisorSpec},
     record::{RestartCounter, RestartStreak},
 };

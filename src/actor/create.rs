@@ -51,13 +51,13 @@ impl<A> Default for Creation<A> {
     }
 }
 
-/// Saves and loads a state as MessagePack.
+/// Saves and loads a state like the value of an object.
 #[must_use]
 pub fn checkpoint_fns<A: Serialize + DeserializeOwned + 'static>(every: u64) -> CheckpointFns<A> {
     CheckpointFns {
         every,
-        save: |state| codec::to_vec(state).map_err(|error| sentence(&error)),
-        load: |bytes| codec::from_slice(bytes).map_err(|error| sentence(&error)),
+        save: |state| codec::encode(state).map(Into::into).map_err(|error| sentence(&error)),
+        load: |parts| codec::decode(parts).map_err(|error| sentence(&error)),
         replay: super::replay::replay::<A>,
     }
 }
@@ -106,9 +106,7 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
                 }
             }
         }
-        // A supervision tree belongs to one process.
-        if let Some(core) = CoreWorker::of(node).filter(|_| creation.options.supervisor.is_none()) {
-            check_own_names(node, &creation.options)?;
+        if let Some(core) = CoreWorker::of(node) {
             return remote::create::<A>(&core, thread, args, &creation);
         }
         let Creation { mut options, checkpoints } = creation;
@@ -151,18 +149,6 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         running.start_actor(cell, thread);
         Ok(A::Handle::from_raw(handle))
     })?
-}
-
-/// Checks that no supervised actor of this process has the name. On a cluster, the control store does not know such names.
-fn check_own_names(node: &Arc<Engine>, options: &ActorOptions) -> Result<()> {
-    let Some(name) = &options.name else { return Ok(()) };
-    let namespace = options.namespace.as_ref().unwrap_or(&node.config.namespace);
-    match node.actors.find(namespace, name) {
-        Some(holder) if !node.wait_for_end(&*holder) => {
-            Err(Error::NameTaken { name: name.clone(), namespace: namespace.clone() })
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.
@@ -236,7 +222,8 @@ pub(super) fn spec_of<A: ActorClass>(
             Lifetime::Detached => spec::Lifetime::Detached,
         },
         max_restarts: match (options.restarts.max, options.restarts.window) {
-            (Some(times), None) => Limit::AtMost(times),
+            // A restart with its group does not count towards the actor's own limit.
+            (Some(times), None) if options.supervisor.is_none() => Limit::AtMost(times),
             _ => Limit::Unlimited,
         },
         max_task_retries: match options.max_task_retries {
@@ -264,43 +251,17 @@ fn register<A: ActorClass>(
     options: &ActorOptions,
     checkpoint_every: Option<u64>,
 ) -> Result<Option<A::Handle>> {
-    let mut spec = spec_of::<A>(node, id, creation_task, options, checkpoint_every);
+    let spec = spec_of::<A>(node, id, creation_task, options, checkpoint_every);
     if spec.name.is_none() {
         return node.gcs.register_actor(spec, IfExists::Fail).map(|_| None).map_err(Error::Gcs);
     }
     let namespace = options.namespace.clone().unwrap_or_default();
-    // On a cluster, only this process can call the actor and report its death. So its name is known only here.
-    let own_name = if node.config.cluster.is_some() { spec.name.take() } else { None };
-    let patience = if own_name.is_some() { NAME_PATIENCE } else { DEATH_PATIENCE };
-    let mut until = Instant::now() + patience;
+    let mut until = Instant::now() + DEATH_PATIENCE;
     loop {
-        let claimed = own_name.as_ref().map_or(Ok(()), |name| node.actors.claim_name(&namespace, name, id));
-        // The other actors of the cluster are in the control store.
-        let elsewhere = match (&claimed, &own_name) {
-            (Ok(()), Some(name)) => {
-                node.gcs.find_actor(&namespace, name).inspect_err(|_| node.actors.free_name(&namespace, name))?
-            }
-            _ => None,
-        };
-        let claimed = match (elsewhere, &own_name) {
-            (Some(info), Some(name)) => {
-                node.actors.free_name(&namespace, name);
-                let holder = info.spec.id;
-                let core = CoreWorker::of(node).filter(|_| options.get_if_exists);
-                if let Some(found) = core.map(|core| remote::found::<A>(&core, info)).transpose()?.flatten() {
-                    return Ok(Some(found));
-                }
-                Err(holder)
-            }
-            _ => claimed,
-        };
-        let (name, holder) = match (claimed, &own_name) {
-            (Err(holder), Some(name)) => (name.to_string(), holder),
-            _ => match node.gcs.register_actor(spec.clone(), IfExists::Fail) {
-                Ok(_) => return Ok(None),
-                Err(GcsError::Refused(TableError::NameTaken { name, holder, .. })) => (name, holder),
-                Err(error) => return Err(Error::Gcs(error)),
-            },
+        let (name, holder) = match node.gcs.register_actor(spec.clone(), IfExists::Fail) {
+            Ok(_) => return Ok(None),
+            Err(GcsError::Refused(TableError::NameTaken { name, holder, .. })) => (name, holder),
+            Err(error) => return Err(Error::Gcs(error)),
         };
         let is_taken = match node.actors.get(holder) {
             Some(cell) => {
@@ -310,10 +271,10 @@ fn register<A: ActorClass>(
                     return Ok(Some(found));
                 }
                 let has_ended = node.wait_for_end(&*cell);
-                until = Instant::now() + patience;
+                until = Instant::now() + DEATH_PATIENCE;
                 !has_ended
             }
-            // It has just ended, or another thread is creating it. On a cluster it may be in another process.
+            // It has just ended, or another thread is creating it.
             None => {
                 let _ = node.actors.wait_until(holder, true, Duration::from_millis(1));
                 Instant::now() >= until

@@ -16,6 +16,7 @@ use actinic_actors::{
     core_worker::{
         actor_client::RemoteActor, disconnected, ActorImporter, CallImporter, Classes, CoreWorker, ReceivedArgs,
     },
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     gcs::client::{GcsError, GcsPort},
     options::{ActorOptions, Lifetime, OverflowPolicy, RestartOptions, SchedulingStrategy},
@@ -23,7 +24,7 @@ use actinic_actors::{
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::task::TaskEncoder,
     runtime::{
-        actor::{cell::ActorParts, is_dropping_here, ActorCell, CheckpointFns},
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, CheckpointFns, Factory},
         context::{self, ThreadState},
         counters::Count,
         slot::{Dependent, Waiter},
@@ -140,8 +141,13 @@ pub(super) fn create<A: ActorClass>(
     let every = creation.checkpoints.as_ref().map(|fns| fns.every);
     let (parent, task) = context::next_child(node);
     let id = ActorId::of_creation(task);
-    let owner = core.owner_of_new(options.lifetime == Lifetime::Detached);
+    // A child ends with the process of its supervisor.
+    let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
+    let owner = core.owner_of_new(is_detached);
     let mut spec = spec_of::<A>(node, id, task, &options, every);
+    if !is_detached {
+        spec.lifetime = spec::Lifetime::Job(node.config.job);
+    }
     spec.owner = Some(ActorLocation { node: owner.node, worker: owner.worker });
     if options.name.is_some() {
         let register = |patience| register::<A>(core, &node.gcs, &spec, options.get_if_exists, patience);
@@ -158,7 +164,7 @@ pub(super) fn create<A: ActorClass>(
         }
     }
     let wire = wire_of::<A>(&spec);
-    let actor = core.declare(NewActor { spec, owner, parent, options }, wire);
+    let actor = core.declare(NewActor { spec, owner, parent, options, is_movable: A::checkpoints(0).is_some() }, wire);
     thread.counters.add(Count::ActorsCreated, 1);
     // The arguments of a detached actor are sent with the request, because it outlives this process.
     let args = if actor.wire().detached { args } else { args.promoted(thread) };
@@ -334,8 +340,8 @@ fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<Remot
 /// If the number of arguments is wrong.
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
     let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
-    let NewActor { spec, parent, options, owner } = new;
-    core.describe_hosted(wire_of::<A>(&spec), owner);
+    let NewActor { spec, parent, options, owner, .. } = new;
+    core.describe_hosted(wire_of::<A>(&spec), owner, save_for_move::<A>);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
     let args = A::Args::import(ReceivedArgs::new(core, ProcessId::manager(managing_node), args))?;
@@ -351,7 +357,11 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(A::checkpoints);
     let options = hosted(&spec, options, restarts_left);
-    let factory = factory::<A>(args, is_built_once(&options));
+    let mut checkpoint = checkpoint.map(|bytes| core.import_checkpoint(managing_node, &bytes)).transpose()?;
+    let mut factory = factory::<A>(args, is_built_once(&options));
+    if let Some(moved) = checkpoint.take_if(|_| checkpoints.is_none()) {
+        factory = continuing(moved, factory);
+    }
     let parts = ActorParts {
         id: spec.id,
         class: A::NAME,
@@ -374,6 +384,24 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     })?
 }
 
+fn save_for_move<A: ActorClass>(actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
+    let (cell, fns) =
+        actor.into_any().downcast::<ActorCell<A>>().ok().zip(A::checkpoints(0)).ok_or("it cannot be encoded")?;
+    cell.save_for_move(fns.save)
+}
+
+/// The first life of an actor without checkpoints continues with the state that it had before a move.
+fn continuing<A: ActorClass>(moved: Parts, later: Factory<A>) -> Factory<A> {
+    let moved = Mutex::new(Some(moved));
+    Box::new(move || {
+        let moved = moved.lock().take();
+        match moved.zip(A::checkpoints(0)) {
+            Some((state, fns)) => (fns.load)(&state).map_err(|message| TaskErrorKind::codec(A::NAME, message)),
+            None => later(),
+        }
+    })
+}
+
 /// The options for a hosted actor: its resources belong to its lease, and its managing node counts the handles.
 fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u32>) -> ActorOptions {
     // The caller's process limits its calls, since this one cannot make a caller of another process wait.
@@ -391,7 +419,6 @@ fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u
         restarts: RestartOptions { max: restarts_left, ..options.restarts },
         max_pending_calls,
         overflow,
-        supervisor: None,
         ..options
     }
 }

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, io::Write as _, net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use actinic::cluster::{
-    ask, check_name, check_resource, check_text, find, has_saved_node, node_of, run_folder, run_node, spawn_node,
-    Caller, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
+    ask, check_name, check_resource, check_text, drain_node, find, has_saved_node, node_of, run_folder, run_node,
+    spawn_node, Caller, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT,
+    MAJORITY_WAIT_MAX,
 };
 use actinic_actors::{
     error::sentence,
@@ -41,6 +42,19 @@ enum What {
         /// Stops the nodes of all clusters of this user.
         #[arg(long)]
         all: bool,
+    },
+    /// Moves the actors and objects of a node to other nodes, lets its tasks end, and stops it. Nothing is lost.
+    Drain {
+        /// The address of the node, or the beginning of its id. It may run on another machine.
+        node: String,
+        #[command(flatten)]
+        which: Which,
+        /// Exits with 1 if the node has not ended after this time. The drain goes on.
+        #[arg(long, default_value = "60", value_name = "SECONDS")]
+        timeout: u64,
+        /// Cancels a drain, so that the node takes work again.
+        #[arg(long, conflicts_with = "timeout")]
+        cancel: bool,
     },
     /// Shows the cluster that runs on this machine. Exits with 1 if no node runs or answers.
     Status {
@@ -177,6 +191,7 @@ fn main() -> ExitCode {
     let outcome = match Command::parse().what {
         What::Start(start) => begin(*start),
         What::Stop { which, all } => stop(&which, all),
+        What::Drain { node, which, timeout, cancel } => drain(&node, &which, Duration::from_secs(timeout), cancel),
         What::Status { which, json } => status(&which, json),
         What::Token(which) => token(&which),
     };
@@ -305,16 +320,48 @@ fn addresses(clusters: &[Vec<Found>]) -> String {
     addresses.join(", ")
 }
 
-fn token(which: &Which) -> Outcome {
-    let clusters = which.clusters()?;
-    let found = match &clusters[..] {
-        [] => return Err(which.none().into()),
-        [nodes] => &nodes[0],
-        several => {
-            let addresses = addresses(several);
-            return Err(format!("several clusters run here; choose one by --address: {addresses}").into());
-        }
+/// A node of the selected cluster on this machine.
+fn any_node(which: &Which) -> Result<Found, Box<dyn std::error::Error>> {
+    match &which.clusters()?[..] {
+        [] => Err(which.none().into()),
+        [nodes] => Ok(nodes[0].clone()),
+        several => Err(format!("several clusters run here; choose one by --address: {}", addresses(several)).into()),
+    }
+}
+
+fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome {
+    let via = any_node(which)?;
+    let nodes = ask(&via, Caller::Status)?.nodes.into_iter().map(|node| node.spec);
+    let named: Vec<_> = nodes.filter(|spec| spec.address == name || spec.id.to_string().starts_with(name)).collect();
+    let node = match &named[..] {
+        [spec] if !name.is_empty() => spec.id,
+        [] => return Err(format!("the cluster has no node '{name}'; `actinic status` lists them").into()),
+        _ => return Err(format!("several ids begin with '{name}'; `actinic status` lists them").into()),
     };
+    let short = &node.to_string()[..8];
+    if cancel {
+        ask(&via, Caller::Drain { node, is_on: false })?;
+        say!("node {short} takes work again");
+        return Ok(());
+    }
+    say!("draining node {short}");
+    let mut shown = std::collections::BTreeSet::new();
+    let show = |all: &[String]| {
+        all.iter().filter(|text| shown.insert((*text).clone())).for_each(|text| say!("  {}", status::plain(text)));
+    };
+    match drain_node(&via, node, timeout, show) {
+        Ok(()) => say!("node {short} has ended"),
+        Err(error @ DrainError::Blocked(_)) => {
+            let error = status::plain(error);
+            return Err(format!("{error}. The drain goes on; `actinic drain --cancel {short}` cancels it").into());
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+fn token(which: &Which) -> Outcome {
+    let found = any_node(which)?;
     if found.card.token.is_empty() {
         return Err("this cluster has no token: its nodes authenticate with certificates (--tls-ca)".into());
     }

@@ -24,7 +24,7 @@ use actinic_actors::{
     protocol::run_dir::NodeCard,
 };
 
-use super::{ask, node_of, Caller};
+use super::{ask, drain_node, node_of, Caller, DrainError};
 
 /// After this time, a new cluster is returned although it lacks replicas. Its nodes log the reason.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -77,6 +77,18 @@ impl LocalNode {
             std::thread::sleep(Duration::from_millis(10));
         }
         let _ = self.kill();
+    }
+
+    /// Moves the node's actors and objects to other nodes, and waits until it has ended. See [`drain_node`].
+    ///
+    /// # Errors
+    /// [`DrainError`].
+    pub fn drain(&mut self, timeout: Duration) -> Result<(), DrainError> {
+        let found = node_of(&self.card.address)?;
+        let own = ask(&found, Caller::Status)?.nodes.first().map(|node| node.spec.id);
+        own.map_or(Ok(()), |node| drain_node(&found, node, timeout, |_| ()))?;
+        self.stop();
+        Ok(())
     }
 
     /// The process id.

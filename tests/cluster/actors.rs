@@ -194,8 +194,6 @@ fn a_panic_reaches_the_caller_and_the_actor_restarts() {
     assert!(matches!(error.kind(), TaskErrorKind::Panicked { .. }), "{error}");
     assert_eq!(rt.get(&counter.value()).unwrap(), 3);
     wait_until("the control store has the restart", || rt.actor_restarts() == 1);
-    let error = counter.raw().link(Counter::remote(0).raw()).unwrap_err().to_string();
-    assert!(error.contains("only actors of one process can be linked"), "{error}");
 }
 
 #[test]

@@ -206,3 +206,17 @@ fn a_hung_node_is_reported_and_drivers_use_another_one() {
     machine.run("status").fails_with(Duration::from_secs(60), &["has sent nothing for", "kill -CONT"]);
     processes::signal("-CONT", head.pid);
 }
+
+#[test]
+fn a_node_is_drained_by_the_beginning_of_its_id() {
+    let machine = Machine::new();
+    let head = machine.start("--head --num-cpus 1 --gcs-replicas 1");
+    let second = machine.start(&format!("--join {} --num-cpus 1", head.address));
+    machine.run("drain nowhere").fails_with(processes::PATIENCE, &["has no node 'nowhere'"]);
+    let refused = machine.run(&format!("drain {} --timeout 2", head.address));
+    refused.fails_with(processes::PATIENCE, &["control store", "--cancel"]);
+    machine.run("status").succeeds_with(&["draining: the control store"]);
+    machine.run(&format!("drain --cancel {}", head.name)).succeeds_with(&["takes work again"]);
+    machine.run(&format!("drain {}", second.name)).succeeds_with(&["has ended"]);
+    wait_until("its process ends", || processes::has_ended(second.pid));
+}

@@ -5,10 +5,14 @@
 
 mod chaos;
 mod delay;
+mod disk;
 pub(crate) mod network;
 mod sessions;
 
-use std::time::{Duration, Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use actinic::{
     cluster::{spawn_node, LocalNode},
@@ -80,6 +84,17 @@ impl Hosts {
 }
 
 fn start_node(network: &Network, host: u8, head: Option<&LocalNode>, delay: Option<Duration>) -> LocalNode {
+    start_node_in(network, host, head, delay, None)
+}
+
+/// Starts a node of a cluster with three replicas of the control store, if it has a folder.
+fn start_node_in(
+    network: &Network,
+    host: u8,
+    head: Option<&LocalNode>,
+    delay: Option<Duration>,
+    folder: Option<PathBuf>,
+) -> LocalNode {
     let ip = network.address(host);
     let (listen, advertise) = match delay {
         None => (format!("{ip}:0"), None),
@@ -93,6 +108,9 @@ fn start_node(network: &Network, host: u8, head: Option<&LocalNode>, delay: Opti
     let mut settings = node_settings(join, token);
     (settings.listen, settings.advertise, settings.apart) = (listen.parse().unwrap(), advertise, true);
     settings.resources.insert(format!("host{host}"), 10.0);
+    if folder.is_some() {
+        (settings.gcs_folder, settings.gcs_replicas) = (folder, 3);
+    }
     network.at(host, || spawn_node(settings, None)).unwrap()
 }
 

@@ -19,10 +19,12 @@ mod actors;
 mod cancels;
 #[cfg(feature = "chaos")]
 mod chaos;
+mod checkpoints;
 #[cfg(feature = "cli")]
 mod cli;
 mod control;
 mod demands;
+mod drain;
 mod errors;
 mod guards;
 #[path = "../support/handles.rs"]
@@ -52,6 +54,7 @@ mod replay;
 mod restart;
 mod scheduling;
 mod streams;
+mod supervision;
 mod takeover;
 mod tls;
 mod user_code;

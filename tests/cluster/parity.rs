@@ -546,7 +546,7 @@ fn a_timer_goes_on_while_its_async_calls_run() {
 }
 
 #[test]
-fn the_name_of_a_supervised_actor_is_taken_in_its_process() {
+fn the_name_of_a_supervised_actor_is_taken() {
     on_both(|rt, folder| {
         let supervisor = rt.supervisor().start().unwrap();
         let _first = Slow::options().supervisor(&supervisor).name("db").remote(folder.to_owned());

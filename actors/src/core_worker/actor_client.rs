@@ -222,6 +222,12 @@ impl RemoteActor {
         &self.wire
     }
 
+    /// The core worker of this process, while it is connected.
+    #[must_use]
+    pub fn core(&self) -> Option<Arc<CoreWorker>> {
+        self.core.upgrade()
+    }
+
     pub(crate) fn object(&self) -> ObjectId {
         self.object
     }
@@ -406,6 +412,7 @@ impl RemoteActor {
                 None => "it has not started yet".to_owned(),
             },
             ActorStatus::Alive { process, .. } => format!("it is in worker {process}"),
+            ActorStatus::Moving { .. } => "it moves to another node".to_owned(),
             ActorStatus::Unavailable { reason } => format!("it is unavailable ({reason}) and is being restarted"),
             ActorStatus::Dead { reason, .. } => format!("it is dead ({reason})"),
         };
@@ -433,12 +440,27 @@ impl RemoteActor {
     fn on_answer(self: &Arc<Self>, call: TaskId) -> Option<PendingCall> {
         let mut inner = self.inner.lock();
         let (answered, is_next_alone) = (inner.core.on_answer(call), inner.core.is_next_alone());
-        drop(inner);
+        self.report_pause(inner);
         if let Some(core) = is_next_alone.then(|| self.core.upgrade()).flatten() {
             let actor = self.clone();
             core.on_worker_thread(move |_| actor.decide(ActorCallCore::send_alone));
         }
         answered
+    }
+
+    /// The actor is about to move.
+    pub(super) fn on_moving(&self, managing_node: NodeId, round: u32) {
+        let mut inner = self.inner.lock();
+        inner.core.on_place(ActorStatus::Moving { managing_node, round }, &mut Vec::new());
+        self.report_pause(inner);
+    }
+
+    fn report_pause(&self, mut inner: MutexGuard<'_, Inner>) {
+        let Some((managing_node, round)) = inner.core.take_pause() else { return };
+        drop(inner);
+        if let Some(core) = self.core.upgrade() {
+            core.to_actor_manager(managing_node, ActorRequest::Paused { actor: self.id(), round });
+        }
     }
 
     /// The host has not run a call, because the actor had ended.

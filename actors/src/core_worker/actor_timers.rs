@@ -113,6 +113,11 @@ impl ActorTimers {
         self.by_actor.lock().contains_key(&actor)
     }
 
+    /// Whether a timer for the actor runs.
+    pub(super) fn runs_for(&self, actor: ActorId) -> bool {
+        self.by_actor.lock().get(&actor).is_some_and(|timed| !timed.timers.is_empty())
+    }
+
     pub(super) fn ids(&self) -> Vec<ActorId> {
         self.by_actor.lock().keys().copied().collect()
     }

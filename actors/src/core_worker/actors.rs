@@ -35,13 +35,14 @@ pub(super) use self::hosted::HostedActors;
 use super::{held_answers::core::HeldAnswers, task_replies::ReplyTo, CoreWorker, NoAnswer, ReceivedArgs, ReceivedTask};
 use crate::{
     core_worker::actor_client::{RemoteActor, WeakRemoteActor},
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     gcs::client::{GcsError, GcsPort},
     net::connection::SendError,
-    options::SchedulingStrategy,
+    options::{Lifetime, SchedulingStrategy},
     protocol::{
         checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, LeaseId, NewActor, ProcessId, Query, QueryResult,
-        RunTask, SavedAnswers, StateUpdate, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
+        RunTask, SavedAnswers, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
     },
     runtime::{
         actor::{is_dropping_here, AnyActor},
@@ -59,6 +60,9 @@ const RELAYED_BYTES_MIN: usize = 1 << 10;
 pub type ActorImporter = fn(&Arc<CoreWorker>, HostActor) -> Result<(), TaskError>;
 /// Decodes a received call of one method and offers it to the actor.
 pub type CallImporter = fn(ReceivedArgs<'_>, Arc<dyn AnyActor>, RunTask) -> Result<ReceivedTask, TaskError>;
+
+/// Encodes the state of an actor of one class for a move.
+pub type StateSaver = fn(Arc<dyn AnyActor>) -> Result<Parts, String>;
 
 /// The actor classes of this executable.
 #[derive(Default)]
@@ -135,6 +139,7 @@ impl CoreWorker {
 
     /// Registers a new actor with its managing node. The arguments follow with [`CoreWorker::construct`].
     pub fn declare(self: &Arc<Self>, new: NewActor, wire: WireActor) -> Arc<RemoteActor> {
+        let supervised = new.options.supervisor.map(|_| new.options.clone());
         let (object, owner) = (object_of(new.spec.id), new.owner);
         let group = match new.options.strategy {
             SchedulingStrategy::PlacementGroup { group, .. } => Some(group),
@@ -145,7 +150,9 @@ impl CoreWorker {
         if owner == self.me() {
             self.actors.on_owned(&actor);
         }
-        if new.options.restarts.max == Some(0) {
+        if supervised.is_some() {
+            self.actors.on_supervised(&actor, new.options.lifetime == Lifetime::Detached);
+        } else if new.options.restarts.max == Some(0) {
             actor.set_built_once();
         }
         if self.is_gone() {
@@ -154,6 +161,10 @@ impl CoreWorker {
             self.actors.on_start_over(actor.id());
         } else {
             self.to_actor_manager(actor.managing_node(), ActorRequest::Declare(Box::new(new)));
+            // Only now, since commands of the supervisor must follow the declaration.
+            if let Some((options, engine)) = supervised.zip(self.engine()) {
+                engine.supervisor.added_remote(actor.id(), &options);
+            }
         }
         actor
     }
@@ -432,8 +443,9 @@ impl CoreWorker {
 
     /// The status of an actor has changed.
     pub(super) fn update_actor(self: &Arc<Self>, actor: ActorId, place: ActorStatus) {
-        let exit = match &place {
-            ActorStatus::Dead { exit, .. } => Some(exit.clone()),
+        let exit = match place {
+            ActorStatus::Dead { ref exit, .. } => Some(exit.clone()),
+            ActorStatus::Moving { managing_node, round } => return self.pause_calls(actor, managing_node, round),
             _ => None,
         };
         if let Some(actor) = self.actors.find(actor) {
@@ -446,6 +458,19 @@ impl CoreWorker {
         if let Some(exit) = exit {
             self.notify_of_death(actor, &exit);
             self.end_timers(actor);
+            let Some(dependants) = self.actors.take_dependants(actor) else { return };
+            if let Some(engine) = self.engine().filter(|_| dependants.is_supervised) {
+                engine.supervisor.remote_dead(actor);
+            }
+            self.run_user_code(move |_| drop(dependants));
+        }
+    }
+
+    /// An actor is about to move.
+    fn pause_calls(self: &Arc<Self>, actor: ActorId, managing_node: NodeId, round: u32) {
+        match self.actors.find(actor) {
+            Some(actor) => actor.on_moving(managing_node, round),
+            None => self.to_actor_manager(managing_node, ActorRequest::Paused { actor, round }),
         }
     }
 
@@ -461,6 +486,7 @@ impl CoreWorker {
     /// A node was lost, and with it all actors that it managed, unless they are detached.
     pub(super) fn managing_node_died(self: &Arc<Self>, node: NodeId, reason: &str) {
         let reason = format!("its managing node was lost: {reason}");
+        self.queries.on_lost(|_, to| to == ProcessId::manager(node));
         for (actor, owner) in self.actors.owners() {
             if owner.is_manager() {
                 // The lost node may have taken the actor over, so the last request may be lost.
@@ -539,6 +565,14 @@ impl CoreWorker {
         self.abandon_hosted(|hosted| hosted.lease == lease, "its managing node was lost");
     }
 
+    /// A hosted actor continues in another process.
+    pub(super) fn abandon_moved(&self, actor: ActorId, lease: LeaseId) {
+        if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
+            self.hosted.abandon(actor);
+            self.end_hosted(actor, "it has moved to another node", false);
+        }
+    }
+
     /// Ends an actor of this process.
     pub(super) fn end_hosted(&self, actor: ActorId, reason: &str, drain: bool) {
         let Some(node) = self.engine() else { return };
@@ -599,9 +633,9 @@ impl CoreWorker {
     }
 
     /// Keeps what other processes need of a hosted actor to have a handle to it.
-    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId) {
+    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver) {
         if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
-            hosted.description = Some(Box::new((wire, owner)));
+            hosted.description = Some(Box::new((wire, owner, save)));
         }
     }
 
@@ -609,7 +643,7 @@ impl CoreWorker {
     /// the actor is not hosted for a managing node.
     #[must_use]
     pub fn share_hosted(self: &Arc<Self>, actor: ActorId) -> Option<Result<Arc<RemoteActor>, TaskError>> {
-        let (wire, owner) = *self.hosted.state.lock().hosted.get(&actor)?.description.clone()?;
+        let (wire, owner, _) = *self.hosted.state.lock().hosted.get(&actor)?.description.clone()?;
         let (actor, method, reason) = (wire.label.clone(), "a call".to_owned(), "no handle to it was left".to_owned());
         Some(self.found(wire, owner).ok_or_else(|| TaskErrorKind::ActorDied { actor, method, reason }.into()))
     }
@@ -620,7 +654,7 @@ impl CoreWorker {
         self.hosted.contains(actor)
     }
 
-    fn tell_actor_manager(&self, actor: ActorId, request: impl FnOnce(LeaseId) -> ActorRequest) {
+    pub(super) fn tell_actor_manager(&self, actor: ActorId, request: impl FnOnce(LeaseId) -> ActorRequest) {
         if let Some((managing_node, lease)) = self.hosted.lease_of(actor) {
             self.to_actor_manager(managing_node, request(lease));
         }
@@ -643,25 +677,6 @@ impl CoreWorker {
         self.hosted.set_starting(actor, true);
         self.submitter.wake();
         self.tell_actor_manager(actor, |lease| ActorRequest::Restarting(actor, lease));
-    }
-
-    /// A hosted actor has saved a checkpoint, or has logged a call.
-    ///
-    /// # Errors
-    /// The state is too large to be sent to another worker.
-    pub fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String> {
-        if let StateUpdate::Checkpoint(state) = &update {
-            if let Some(bytes_max) = self.hosted.checkpoint_bytes_max(actor).filter(|max| state.len() > *max) {
-                return Err(format!(
-                    "its {} bytes exceed the limit of {bytes_max} bytes on a cluster; a restart in another worker continues \
-                     from the last smaller checkpoint",
-                    state.len()
-                ));
-            }
-        }
-        let (answers, updates) = (self.hosted.on_checkpoint(actor, calls, &update), vec![update]);
-        self.tell_actor_manager(actor, |lease| ActorRequest::Checkpoint { actor, lease, calls, updates, answers });
-        Ok(())
     }
 
     /// A hosted actor leaves the directory of this process. Returns its lease.

@@ -409,7 +409,11 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::Actor { actor, place } => core.on_actor_status(actor, place),
                 NodeToWorker::TakeOver { actor, lease } => core.on_taken_over(actor, lease),
                 NodeToWorker::AbandonActor(lease) => core.abandon_actor(lease),
-                NodeToWorker::Accepted(_) | NodeToWorker::Refused(_) | NodeToWorker::Status(_) => {}
+                NodeToWorker::ActorNotice(actor, notice) => core.on_actor_notice(actor, notice),
+                NodeToWorker::Accepted(_)
+                | NodeToWorker::Refused(_)
+                | NodeToWorker::Status(_)
+                | NodeToWorker::Vacate(_) => {}
             }
         }
         core.peers.poller().flush();

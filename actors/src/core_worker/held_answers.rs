@@ -4,7 +4,7 @@
 //! has a checkpoint. The checkpoint also contains the results of these calls. If the host is lost before an answer has arrived, the
 //! caller repeats the call, and the next host sends the saved results instead of running the method again.
 
-pub(super) mod core;
+pub mod core;
 
 use std::sync::Arc;
 

@@ -114,6 +114,19 @@ impl CoreWorker {
         self.queries.close(first, queries.len())
     }
 
+    /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a
+    /// request. The loss of a node counts as an answer.
+    pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
+        let node = self.engine().filter(|_| !self.is_gone()).ok_or(NoAnswer)?;
+        let (asker, until) = (Latch::after(managers.len()), Instant::now() + Duration::from_millis(DELAY_MS_MAX));
+        let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
+        let first = self.queries.open(&queries, &asker);
+        (first..).take(managers.len()).enumerate().for_each(|(index, number)| send(index, number));
+        blocking::sleep_on(&node, &asker, Some(until));
+        self.queries.close(first, managers.len());
+        (Instant::now() < until).then_some(()).ok_or(NoAnswer)
+    }
+
     pub(super) fn query_answered(self: &Arc<Self>, from: ProcessId, number: u64, result: QueryResult) {
         if let Some(QueryResult::HeldActor(Some(object))) = self.queries.on_answer(number, result) {
             // Too late: the reference is not used.

@@ -96,7 +96,7 @@ impl PeerEncoder<'_> {
             (Some(shared), _) => shared.object.clone(),
             (_, Some(borrowed)) => return Ok(self.send(borrowed.wire())),
             _ => {
-                let message = "a handle to an actor of a supervision tree, or a stream, cannot leave its process";
+                let message = "a stream, or a handle of another runtime, cannot leave its process";
                 let type_name = "a handle".to_owned();
                 return Err(TaskErrorKind::Codec { type_name, message: message.to_owned() }.into());
             }

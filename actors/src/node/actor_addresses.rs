@@ -9,10 +9,11 @@ use actinic_gcs::WorkerId;
 use actix::prelude::*;
 
 use super::{
-    actor_manager::{ActorManager, ActorManagerEvent},
+    actor_manager::{ActorManager, ActorManagerEvent, Unsettled},
+    drainer::{Drainer, DrainerEvent, Survey},
     global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
-    local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Waiting},
-    object_manager::{BulkCaller, Figures, ObjectEvent, ObjectManager},
+    local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Vacate, Waiting},
+    object_manager::{BulkCaller, Figures, LastCopies, ObjectEvent, ObjectManager},
     takeover::{Takeover, TakeoverEvent},
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
@@ -27,6 +28,7 @@ pub(super) struct ActorAddresses {
     objects: OnceLock<Addr<ObjectManager>>,
     actors: OnceLock<Addr<ActorManager>>,
     takeover: OnceLock<Addr<Takeover>>,
+    drainer: OnceLock<Addr<Drainer>>,
 }
 
 fn send<A, E>(to: &OnceLock<Addr<A>>, event: E)
@@ -64,6 +66,24 @@ impl ActorAddresses {
         let _ = (self.local.set(local), self.global.set(global), self.pool.set(pool), self.actors.set(actors));
         let takeover = Takeover::new(shared.clone());
         let _ = self.takeover.set(Takeover::start_in_arbiter(processes, |_| takeover));
+        let drainer = Drainer::new(shared.clone());
+        let _ = self.drainer.set(Drainer::start_in_arbiter(processes, |_| drainer));
+    }
+
+    pub(super) fn drainer(&self, event: DrainerEvent) {
+        send(&self.drainer, event);
+    }
+
+    /// Requests the return of all leases, and collects what the actors still have. `None` once the node ends.
+    pub(super) async fn survey(&self) -> Option<Survey> {
+        // In the order in which work passes through them.
+        Some(Survey {
+            leases: self.local.get()?.send(Vacate).await.ok()?,
+            workers: self.pool.get()?.send(Processes).await.ok()?.len(),
+            objects: self.objects.get()?.send(LastCopies).await.ok()?,
+            actors: self.actors.get()?.send(Unsettled).await.ok()?,
+            ..Survey::default()
+        })
     }
 
     pub(super) fn takeover(&self, event: TakeoverEvent) {

@@ -20,8 +20,11 @@ use self::{
     core::{ActorManagerCore, ActorManagerEffect, LoadedActor},
     record_writer::{RecordWork, RecordWriter},
 };
-use super::{local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent, NodeShared};
-use crate::protocol::{ActorRequest, ActorStatus, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId};
+use super::{local_scheduler::LocalSchedulerEvent, takeover::TakeoverEvent, worker_pool::WorkerPoolEvent, NodeShared};
+use crate::protocol::{
+    ActorRequest, ActorStatus, DrainMessage, JobCode, LeaseEnd, LeaseId, LinkedActor, NodeToNode, NodeToWorker,
+    ProcessId,
+};
 
 /// Interval between checks for back-offs and timeouts.
 const LOOK: Duration = Duration::from_millis(20);
@@ -42,6 +45,8 @@ pub enum ActorManagerEvent {
     Node(NodeId),
     /// Another node disconnected.
     NodeDied(NodeId, String),
+    /// The drain of a node begins or is cancelled.
+    Draining(NodeId, bool),
     /// The record of a detached actor is saved.
     Saved(ActorId),
     /// The control store has refused the record of a detached actor, for this reason.
@@ -49,6 +54,11 @@ pub enum ActorManagerEvent {
     /// This node has taken over a detached actor.
     TakenOver(Box<(ActorInfo, LoadedActor)>),
 }
+
+/// Requests [`ActorManagerCore::unsettled`].
+#[derive(Message)]
+#[rtype(result = "usize")]
+pub struct Unsettled;
 
 pub struct ActorManager {
     shared: Arc<NodeShared>,
@@ -67,30 +77,9 @@ impl ActorManager {
     }
 
     fn on_request(&mut self, from: ProcessId, code: Option<Arc<JobCode>>, request: ActorRequest) {
-        let (now, effects) = (self.shared.now(), &mut self.effects);
-        match request {
-            ActorRequest::Declare(new) => {
-                let Some(code) = code else { return };
-                let is_detached = new.spec.lifetime == Lifetime::Detached;
-                let code = if is_detached { outliving(&code) } else { (*code).clone() };
-                self.core.on_declare(from, *new, code, effects);
-            }
-            ActorRequest::Construct { actor, args } => self.core.on_construct(actor, args, effects),
-            ActorRequest::CannotStart { actor, reason } => self.core.on_cannot_start(actor, &reason, effects),
-            ActorRequest::Watch(actor) => self.core.on_watch(now, actor, from, effects),
-            ActorRequest::End { actor, reason, drain } => self.core.on_end(actor, &reason, drain, effects),
-            ActorRequest::Up(actor, lease) => self.core.on_up(actor, lease, effects),
-            ActorRequest::ConstructorFailed { actor, lease, reason } => {
-                self.core.on_constructor_failed(actor, lease, reason, effects);
-            }
-            ActorRequest::Restarting(actor, lease) => self.core.on_restarting(now, actor, lease, effects),
-            ActorRequest::Down { actor, lease, reason, exit } => {
-                self.core.on_down(actor, lease, &reason, exit, effects)
-            }
-            ActorRequest::Checkpoint { actor, lease, calls, updates, answers } => {
-                self.core.on_checkpoint(actor, lease, (calls, updates), answers, effects);
-            }
-        }
+        let is_detached = matches!(&request, ActorRequest::Declare(new) if new.spec.lifetime == Lifetime::Detached);
+        let code = || code.map(|code| if is_detached { outliving(&code) } else { (*code).clone() });
+        self.core.on_request(self.shared.now(), from, request, code, &mut self.effects);
     }
 
     fn on_received(&mut self, frame: NodeToWorker) {
@@ -105,6 +94,7 @@ impl ActorManager {
                 tracing::info!(worker = %output.worker, name = output.name, text = output.text, "output of a detached actor's worker");
             }
             NodeToWorker::Recall(lease) => self.core.on_recalled(lease, effects),
+            NodeToWorker::Vacate(lease) => self.core.on_vacate(self.shared.now(), lease, effects),
             _ => {}
         }
     }
@@ -130,6 +120,13 @@ impl ActorManager {
                 }
                 ActorManagerEffect::Tell(to, actor, place) => {
                     shared.router.to_process(to, NodeToWorker::Actor { actor, place: seen_by(shared, to, place) });
+                }
+                ActorManagerEffect::Notify(to, actor, notice) => {
+                    shared.router.to_process(to, NodeToWorker::ActorNotice(actor, notice));
+                }
+                ActorManagerEffect::ToManager(other, request) => to_manager(shared, other, *request),
+                ActorManagerEffect::Stays(lease, why) => {
+                    shared.to_drainer(lease.node, DrainMessage::ActorStays(lease, why))
                 }
                 // The creator registers a named actor itself, because the name may be taken.
                 ActorManagerEffect::Register(new) if new.spec.name.is_some() => {}
@@ -170,6 +167,17 @@ fn give_back(shared: &NodeShared, lease: LeaseId) {
         shared.local(LocalSchedulerEvent::Return(lease, LeaseEnd::Idle));
     } else {
         shared.router.to_node(lease.node, &NodeToNode::Return(lease, LeaseEnd::Idle));
+    }
+}
+
+fn to_manager(shared: &NodeShared, LinkedActor { id, owner }: LinkedActor, request: ActorRequest) {
+    let from = ProcessId::manager(shared.spec.id);
+    if owner.node == from.node {
+        shared.actors(ActorManagerEvent::Request(from, None, request));
+    } else if shared.router.has_node(owner.node) {
+        shared.router.to_node(owner.node, &NodeToNode::Actor { from, code: None, request });
+    } else if owner.is_manager() {
+        shared.addresses.takeover(TakeoverEvent::Request(from, id, request));
     }
 }
 
@@ -229,6 +237,7 @@ impl Handler<ActorManagerEvent> for ActorManager {
             }
             ActorManagerEvent::Node(node) => self.core.on_node(node),
             ActorManagerEvent::NodeDied(node, reason) => self.core.on_node_died(now, node, &reason, &mut self.effects),
+            ActorManagerEvent::Draining(node, is_draining) => self.core.on_draining(node, is_draining),
             ActorManagerEvent::Saved(actor) => self.core.on_saved(actor, &mut self.effects),
             ActorManagerEvent::NotSaved(actor, why) => {
                 self.core.on_end(actor, &format!("its record cannot be saved: {why}"), false, &mut self.effects);
@@ -239,5 +248,13 @@ impl Handler<ActorManagerEvent> for ActorManager {
         if !std::mem::replace(&mut self.pass_due, true) {
             ctx.notify(Pass);
         }
+    }
+}
+
+impl Handler<Unsettled> for ActorManager {
+    type Result = usize;
+
+    fn handle(&mut self, _: Unsettled, _: &mut Context<Self>) -> usize {
+        self.core.unsettled()
     }
 }

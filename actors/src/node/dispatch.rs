@@ -10,7 +10,7 @@ use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{sessions, takeover::TakeoverEvent, NodeShared};
+use super::{drainer::DrainerEvent, sessions, takeover::TakeoverEvent, NodeShared};
 use crate::{
     gcs::server::{ConnectionSink, InboundConnection},
     net::{
@@ -54,7 +54,7 @@ impl WorkerHandler {
         }
         let actor = match request {
             ActorRequest::Declare(new) => new.spec.id,
-            ActorRequest::Watch(actor) => actor,
+            ActorRequest::Watch(actor) | ActorRequest::Link { actor, .. } => actor,
             _ => return,
         };
         let reason = format!("its managing node {managing_node} is not connected");
@@ -185,6 +185,7 @@ impl RemoteNodeHandler {
             NodeToNode::ExecutableChunk { exe, offset, bytes } => {
                 shared.pool(WorkerPoolEvent::Part(exe, offset, bytes))
             }
+            NodeToNode::Drain(message) => shared.addresses.drainer(DrainerEvent(self.spec.id, message)),
             NodeToNode::Object(frame) => shared.objects(ObjectEvent::Frame(self.spec.id, frame)),
         }
     }

@@ -27,7 +27,8 @@ use crate::{
     },
     node::worker_pool::WorkerPoolEvent,
     protocol::{
-        anonymous_namespace, Caller, ClusterStatus, ExecutableHash, Hello, HelloReply, JobCode, NodeToWorker, ProcessId,
+        anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
+        NodeToWorker, ProcessId,
     },
 };
 
@@ -94,6 +95,10 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
             Caller::Stop => {
                 reply(stream, NodeToWorker::Status(Box::default()));
                 return shared.lifecycle.stop();
+            }
+            Caller::Drain { node, is_on } => {
+                shared.to_drainer(node, DrainMessage::Request(is_on));
+                return reply(stream, NodeToWorker::Status(Box::default()));
             }
             Caller::Process(_) => Err("this is a node's socket, not a process's".to_owned()),
         },

@@ -71,7 +71,16 @@ pub enum LocalSchedulerEvent {
     NodeDied(NodeId),
     /// All nodes that were declared dead in the control store.
     DeclaredDead(BTreeSet<NodeId>),
+    /// The drain of a node begins or is cancelled.
+    Draining(NodeId, bool),
+    /// What the drain of this node waits for.
+    DrainObstacles(Vec<String>),
 }
+
+/// Requests [`LocalSchedulerCore::vacate`].
+#[derive(Message, Debug)]
+#[rtype(result = "Vec<(Option<LeaseId>, String)>")]
+pub struct Vacate;
 
 /// Requests the unmet demands, as texts for users.
 #[derive(Message, Debug)]
@@ -94,6 +103,7 @@ pub struct LocalScheduler {
     same: u32,
     /// The node that received the last report in turn.
     turn: Option<NodeId>,
+    drain_obstacles: Vec<String>,
 }
 
 impl LocalScheduler {
@@ -102,7 +112,18 @@ impl LocalScheduler {
         let resources = NodeResources::new(shared.spec.resources.clone());
         let core = LocalSchedulerCore::new(shared.spec.id, resources).with_labels(shared.spec.labels.clone());
         let (effects, reported) = (Vec::new(), NodeLoad::default());
-        Self { shared, core, effects, pass_due: false, timer: None, reported, reported_to: None, same: 0, turn: None }
+        Self {
+            shared,
+            core,
+            effects,
+            pass_due: false,
+            timer: None,
+            reported,
+            reported_to: None,
+            same: 0,
+            turn: None,
+            drain_obstacles: Vec::new(),
+        }
     }
 
     fn carry_out(&mut self) {
@@ -123,6 +144,9 @@ impl LocalScheduler {
                 LocalSchedulerEffect::Kill(worker, why) => self.shared.pool(WorkerPoolEvent::Kill(worker.worker, why)),
                 LocalSchedulerEffect::Recall(owner, lease) => {
                     self.shared.router.to_process(owner, NodeToWorker::Recall(lease))
+                }
+                LocalSchedulerEffect::Vacate(owner, lease) => {
+                    self.shared.router.to_process(owner, NodeToWorker::Vacate(lease));
                 }
                 LocalSchedulerEffect::ResourceShortage(owner, class, lacking) => {
                     let node = self.shared.spec.id;
@@ -199,7 +223,8 @@ impl LocalScheduler {
     /// Reports the load of this node: to the global scheduler in charge if it has changed, and to one other node in turn, which may
     /// have to take over. So the number of messages does not grow with the number of nodes.
     fn report(&mut self) {
-        let load = self.core.load(self.shared.processes.workers(), self.reported.revision);
+        let mut load = self.core.load(self.shared.processes.workers(), self.reported.revision);
+        load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
         let me = self.shared.spec.id;
         let in_charge = self.in_charge();
         let known = load == self.reported && self.reported_to == Some(in_charge);
@@ -278,6 +303,8 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             }
             LocalSchedulerEvent::NodeDied(node) => self.core.on_peer_died(now, node, &mut self.effects),
             LocalSchedulerEvent::DeclaredDead(dead) => self.core.on_declared_dead(dead),
+            LocalSchedulerEvent::Draining(node, is_draining) => self.core.on_draining(node, is_draining),
+            LocalSchedulerEvent::DrainObstacles(obstacles) => self.drain_obstacles = obstacles,
         }
         self.carry_out();
         if !std::mem::replace(&mut self.pass_due, true) {
@@ -299,5 +326,15 @@ impl Handler<Waiting> for LocalScheduler {
 
     fn handle(&mut self, _: Waiting, _: &mut Context<Self>) -> Vec<String> {
         self.core.waiting()
+    }
+}
+
+impl Handler<Vacate> for LocalScheduler {
+    type Result = MessageResult<Vacate>;
+
+    fn handle(&mut self, _: Vacate, _: &mut Context<Self>) -> MessageResult<Vacate> {
+        let left = self.core.vacate(self.shared.now(), &mut self.effects);
+        self.carry_out();
+        MessageResult(left)
     }
 }

@@ -37,7 +37,7 @@ use std::{
 use actinic_gcs::{Millis, NodeId};
 use actix::prelude::*;
 
-pub use self::events::{BulkCaller, Figures, ObjectEvent};
+pub use self::events::{BulkCaller, Figures, LastCopies, ObjectEvent};
 use self::{
     effects::{Effect, EffectQueue},
     events::{For, NoRoom, RoomFound, ViewFound, WaitingReservations},
@@ -55,7 +55,7 @@ use crate::{
     node::NodeShared,
     protocol::{
         objects::{GrantedReservation, ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation},
-        NodeToNode, NodeToWorker, ProcessId, StoredId,
+        Adoption, DrainMessage, NodeToNode, NodeToWorker, ProcessId, StoredId,
     },
     store::{
         maintenance::StoreMaintenance, Location, ObjectStore, ObjectWriter, Reservation, SharedView, StoreConfig,
@@ -201,6 +201,16 @@ impl ObjectManager {
             ObjectMessage::Return { stored, loan } => self.table.on_return(stored, loan, &mut effects),
             ObjectMessage::Lent { stored, from, number, place } => {
                 return self.lent(stored, MappingSource { node: from, number }, place, ctx);
+            }
+            ObjectMessage::Adopt { stored, owner, bytes } => {
+                let Some(by) = by else { return };
+                let reply = self.table.on_adopt(stored, (owner, bytes), &mut effects);
+                self.shared.to_drainer(by, DrainMessage::Adopted(stored, reply));
+                if reply == Adoption::Started {
+                    let mut pulling = Vec::new();
+                    self.pulls.on_copy_wanted(stored, owner, bytes, &mut pulling);
+                    self.carry_out(pulling, ctx);
+                }
             }
             ObjectMessage::Source { stored, from } => {
                 let mut pulling = Vec::new();

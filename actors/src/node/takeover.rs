@@ -8,7 +8,7 @@
 //!
 //! If the managing node lives, it restarts the actor elsewhere. The record then names no orphan any more, and this node ends it.
 
-mod core;
+pub mod core;
 
 use std::{sync::Arc, time::Duration};
 

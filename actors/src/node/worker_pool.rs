@@ -50,6 +50,8 @@ pub enum WorkerPoolEvent {
     /// The connection to a worker has closed, so its process must end.
     Lost(WorkerId),
     JobEnded(JobId),
+    /// The drain of this node begins or is cancelled.
+    Draining(bool),
     /// Another node connected.
     Node(NodeId),
     /// Another node disconnected.
@@ -271,6 +273,7 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
                 self.on_closed(worker);
             }
             WorkerPoolEvent::JobEnded(job) => self.core.on_job_ended(job, &mut self.effects),
+            WorkerPoolEvent::Draining(is_draining) => self.core.on_draining(is_draining),
             WorkerPoolEvent::Node(node) => self.core.on_node(node, &mut self.effects),
             WorkerPoolEvent::NodeDied(node) => self.core.on_node_died(node, &mut self.effects),
             WorkerPoolEvent::Keep(code) => {

@@ -22,6 +22,9 @@ pub struct NewActor {
     pub parent: TaskId,
     /// Options for placement and execution. Resources and name are in `spec`.
     pub options: ActorOptions,
+    /// Whether its state can be encoded, so that it can leave a node that is drained.
+    #[serde(default)]
+    pub is_movable: bool,
 }
 
 /// The information that a worker needs to run an actor.
@@ -123,6 +126,8 @@ pub enum ActorStatus {
         /// Addresses for a direct connection to that process.
         endpoints: Endpoints,
     },
+    /// About to move to another node. A caller holds new calls back, and sends [`ActorRequest::Paused`] when it has all answers.
+    Moving { managing_node: NodeId, round: u32 },
     /// Lost, or its constructor has failed; a restart is in progress.
     Unavailable { reason: String },
     /// Ended for good.
@@ -187,4 +192,98 @@ pub enum ActorRequest {
         /// The results of the last calls, which are sent when the managing node has the checkpoint.
         answers: Vec<SavedAnswer>,
     },
+    /// From the worker: the present life has ended.
+    Exited {
+        actor: ActorId,
+        lease: LeaseId,
+        exit: ExitReport,
+    },
+    /// From the owner: a decision of the actor's supervisor.
+    Supervise(ActorId, SupervisorCommand),
+    /// Adds or removes the link of `actor` to `other`. The manager of `other` gets the same request.
+    Link {
+        actor: ActorId,
+        other: LinkedActor,
+        is_linked: bool,
+        /// The number for [`ActorNotice::Linked`], if the sender waits for it.
+        number: Option<u64>,
+    },
+    /// From an actor manager: a failure has reached `actor` over a link.
+    LinkFailed(ActorId, Failure),
+    /// The reply of a caller to [`ActorStatus::Moving`].
+    Paused {
+        actor: ActorId,
+        round: u32,
+    },
+    /// The reply of the worker to [`ActorNotice::SaveState`]: a checkpoint, or why there is none.
+    StateSaved {
+        actor: ActorId,
+        round: u32,
+        state: Result<Bytes, String>,
+    },
+}
+
+/// The end of one life of an actor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitReport {
+    pub exit: Exit,
+    /// Whether it has completed a call since its last start.
+    pub has_served: bool,
+    /// Whether it follows an [`ActorNotice::Stop`].
+    pub is_requested: bool,
+}
+
+/// A decision of a supervisor about a child in another process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SupervisorCommand {
+    /// End the present life. One [`ActorNotice::Exited`] follows, unless it is under way already.
+    Stop,
+    /// Start the next life, unless the actor runs.
+    Restart,
+    /// End the actor for good.
+    End { reason: String, exit: Exit },
+}
+
+/// The other end of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LinkedActor {
+    pub id: ActorId,
+    /// The owner. Its node manages the actor, or did so before a takeover.
+    pub owner: ProcessId,
+}
+
+/// Identifies a failure while it spreads over links, so that it stops each actor once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The actor that has failed first.
+    pub origin: ActorId,
+    /// Its incarnation, or [`Failure::DEATH`].
+    pub life: u32,
+}
+
+impl Failure {
+    /// Marks the final death of the origin.
+    pub const DEATH: u32 = u32::MAX;
+}
+
+/// From an actor manager to a process, about one actor.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ActorNotice {
+    /// To the host: end the present life as a failure, because of this actor.
+    Stop(ActorId),
+    /// To the host of a supervised actor: start the next life.
+    Restart,
+    /// To the host: all callers have paused, so save the state for a move.
+    SaveState { round: u32 },
+    /// To the host: end the actor without a report to its callers, since it continues elsewhere.
+    Moved(LeaseId),
+    /// To the owner of a supervised actor: its present life has ended.
+    Exited(ExitReport),
+    /// To the owner of a supervised actor: its state is built.
+    Up,
+    /// To the owner: keep the references of a checkpoint that `host` has sent, instead of those of the former one. If the checkpoint
+    /// is not `current`, release them.
+    KeepRefs { host: ProcessId, refs: Box<WireValue>, is_current: bool },
+    /// To the sender of an [`ActorRequest::Link`] with this number.
+    Linked(u64),
 }

@@ -50,6 +50,8 @@ pub enum Caller {
     Status,
     /// A tool requests that the node ends.
     Stop,
+    /// A tool begins or cancels the drain of any node of the cluster.
+    Drain { node: NodeId, is_on: bool },
 }
 
 /// The first message on a Unix socket.

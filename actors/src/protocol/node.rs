@@ -25,6 +25,9 @@ pub struct NodeLoad {
     pub workers: u32,
     /// Jobs with workers that fail to start here, with the reason. Schedulers avoid this node for them for a while.
     pub start_failures: BTreeMap<JobId, String>,
+    /// Set while the node is drained: what it still waits for.
+    #[serde(default)]
+    pub draining: Option<Vec<String>>,
     /// The greater number is newer.
     pub revision: u64,
 }
@@ -99,6 +102,33 @@ pub enum NodeToNode {
         bytes: Result<Bytes, String>,
     },
     Object(ObjectMessage),
+    Drain(DrainMessage),
+}
+
+/// Between two nodes, about the drain of one of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DrainMessage {
+    /// Begins or cancels the drain of the receiver.
+    Request(bool),
+    /// Whether the sender is drained. It is repeated for nodes that join.
+    IsDraining(bool),
+    /// The reply to [`ObjectMessage::Adopt`].
+    Adopted(StoredId, Adoption),
+    /// The reply to [`NodeToWorker::Vacate`] while the actor stays, with the reason.
+    ActorStays(LeaseId, String),
+}
+
+/// The progress of an [`ObjectMessage::Adopt`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Adoption {
+    /// The request has started a pull.
+    Started,
+    /// A pull is in progress.
+    Pulling,
+    /// The node reads the object through a shared mapping, and cannot have a copy at the same time.
+    Mapped,
+    /// The node keeps a copy, or the object is no longer needed.
+    Done,
 }
 
 /// The state of the cluster, as one node sees it.

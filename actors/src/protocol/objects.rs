@@ -102,6 +102,8 @@ pub enum ObjectMessage {
     },
     /// Ends a shared mapping.
     Return { stored: StoredId, loan: SharedMapping },
+    /// A node that is drained requests the receiver to keep a copy. It is repeated until the copy is complete.
+    Adopt { stored: StoredId, owner: ProcessId, bytes: u64 },
 }
 
 impl ObjectMessage {

@@ -9,11 +9,13 @@ use std::{
 };
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
+use bytes::Bytes;
 
 use super::{engine::Engine, references::BorrowedRef, slot::Latch, task::Task, threads::leader::PollerState};
 use crate::{
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
-    protocol::{LeaseId, ProcessId, StateUpdate},
+    protocol::{ExitReport, LeaseId, ProcessId, StateUpdate, SupervisorCommand},
     supervision::Exit,
 };
 
@@ -90,11 +92,24 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// A hosted actor restarts.
     fn hosted_restarting(&self, actor: ActorId);
 
-    /// The state of a hosted actor after so many calls.
+    /// The present life of a hosted actor has ended.
+    fn hosted_exited(&self, actor: ActorId, exit: ExitReport);
+
+    /// Sends a decision of a supervisor of this process to the manager of its child.
+    fn supervise(&self, actor: ActorId, command: SupervisorCommand);
+
+    /// Encodes the state of a hosted actor for its managing node. This may run user code. The result must be passed to
+    /// [`ClusterPort::hosted_checkpoint`] or [`ClusterPort::discard_checkpoint`], since its references are counted.
     ///
     /// # Errors
-    /// The state is too large to be sent to another worker.
-    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) -> Result<(), String>;
+    /// The state is too large to be sent to another worker, or contains a stream.
+    fn export_checkpoint(self: Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String>;
+
+    /// An exported checkpoint is not sent.
+    fn discard_checkpoint(self: Arc<Self>, checkpoint: &Bytes);
+
+    /// The state of a hosted actor after so many calls.
+    fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate);
 
     /// A call of a hosted actor with checkpoints has ended. If a checkpoint with this number is taken now, its answer waits for it.
     fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>);

@@ -42,12 +42,29 @@ pub struct BorrowedRef {
     core: Weak<dyn ClusterPort>,
     fetch: Mutex<Fetch>,
     looked: AtomicBool,
+    /// Whether its value comes from a checkpoint.
+    is_restored: AtomicBool,
 }
 
 impl BorrowedRef {
     /// Creates a received reference. Its core worker has registered it.
     pub(crate) fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
-        Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::Not), looked: AtomicBool::new(false) })
+        let (looked, is_restored) = (AtomicBool::new(false), AtomicBool::new(false));
+        Arc::new(Self { wire, core, fetch: Mutex::new(Fetch::Not), looked, is_restored })
+    }
+
+    /// Sets the value from a checkpoint, since the owner may be lost.
+    pub(crate) fn restore(&self, value: WireForm) {
+        self.is_restored.store(true, Ordering::Relaxed);
+        self.fetched(Ok(value));
+    }
+
+    /// The value of [`BorrowedRef::restore`].
+    pub(crate) fn restored(&self) -> Option<WireForm> {
+        match &*self.fetch.lock() {
+            Fetch::Done(Ok(value)) if self.is_restored.load(Ordering::Relaxed) => Some(value.clone()),
+            _ => None,
+        }
     }
 
     /// The object and its owner.

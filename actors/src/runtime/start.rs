@@ -157,7 +157,7 @@ impl RunningEngine {
     pub fn start_actor(&self, cell: Arc<dyn AnyActor>, thread: &context::ThreadState) {
         let address = UserActor::start(cell.id(), &self.node, &self.user_actors);
         self.node.actors.insert(cell.clone(), address);
-        self.node.supervisor.added(cell.id(), cell.options());
+        self.node.supervisor.added(cell.id(), cell.options(), self.node.managing_worker(cell.id()).is_some());
         let creation = cell.creation();
         self.node.register(&creation, thread);
         if crate::runtime::dependencies::arm(&self.node, &creation) {

@@ -3,11 +3,14 @@
 //! It carries out the effects of the core on the actors of this process: restarts with back-off, dead letters, and callbacks about
 //! deaths and failures.
 //!
+//! On a cluster, the children of a supervisor run in other processes. The core has a *proxy* for each, and its effects on a proxy go to
+//! the actor manager as commands. The host of such a child reports each failure, and waits for the command.
+//!
 //! Invariant: no user code runs on the thread of the supervisor, neither callbacks nor the drop of a dead actor's state and
 //! arguments. Each runs on a worker thread ([`Engine::call_back`]).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicU64, Ordering},
         mpsc, Arc,
@@ -22,6 +25,7 @@ use parking_lot::Mutex;
 use crate::{
     event_queue::{Doorbell, EventQueue},
     options::{ActorOptions, RESTARTS_UNLIMITED},
+    protocol::{ActorNotice, ExitReport, SupervisorCommand},
     runtime::{
         actor::{
             user_actor::{Restart, Stop},
@@ -31,7 +35,7 @@ use crate::{
         task::TaskHead,
     },
     supervision::{
-        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, RestartLimit, SupervisionCore,
+        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, RestartLimit, Role, SupervisionCore,
         SupervisionError, SupervisorId, SupervisorSpec,
     },
 };
@@ -57,6 +61,11 @@ pub type OnFailure = Arc<dyn Fn(SupervisorFailure) + Send + Sync>;
 enum SupervisorEvent {
     Added(ActorId, Option<SupervisorId>, Box<ActorSpec>),
     Served(ActorId),
+    /// A child was created in another process.
+    AddedRemote(ActorId, Option<SupervisorId>, Box<ActorSpec>),
+    /// Such a child is dead for good.
+    RemoteDead(ActorId),
+    Notice(ActorId, ActorNotice),
     Exited(ActorId, Exit),
     CannotStart(ActorId, String),
     Alive(ActorId),
@@ -83,13 +92,42 @@ pub struct SupervisorPort {
     restarts: AtomicU64,
 }
 
+fn spec_of(options: &ActorOptions, role: Role) -> Box<ActorSpec> {
+    let restarts = &options.restarts;
+    let limit = RestartLimit { max_restarts: restarts.max, window: restarts.window };
+    Box::new(ActorSpec { policy: restarts.policy, limit, backoff: restarts.backoff, trap_exits: false, role })
+}
+
+/// Converts between the ids of a child and of its proxy. They differ, because the supervisor's process can also host the child.
+fn proxy_of(actor: ActorId) -> ActorId {
+    ActorId(!actor.0)
+}
+
 impl SupervisorPort {
-    /// An actor was created.
-    pub fn added(&self, actor: ActorId, options: &ActorOptions) {
-        let limit = RestartLimit { max_restarts: options.restarts.max, window: options.restarts.window };
-        let policy = options.restarts.policy;
-        let spec = ActorSpec { policy, limit, backoff: options.restarts.backoff, trap_exits: false };
-        self.events.push(SupervisorEvent::Added(actor, options.supervisor.map(SupervisorId), Box::new(spec)));
+    /// An actor was created. `is_hosted` tells whether a node manages it.
+    pub fn added(&self, actor: ActorId, options: &ActorOptions, is_hosted: bool) {
+        let (role, supervisor) = match (is_hosted, options.supervisor) {
+            (false, supervisor) => (Role::Alone, supervisor.map(SupervisorId)),
+            (true, None) => (Role::Reporting, None),
+            (true, Some(_)) => (Role::Delegating, None),
+        };
+        self.events.push(SupervisorEvent::Added(actor, supervisor, spec_of(options, role)));
+    }
+
+    /// A child of a supervisor of this process is created in another process.
+    pub fn added_remote(&self, actor: ActorId, options: &ActorOptions) {
+        let supervisor = options.supervisor.map(SupervisorId);
+        self.events.push(SupervisorEvent::AddedRemote(actor, supervisor, spec_of(options, Role::Alone)));
+    }
+
+    /// Such a child is dead for good.
+    pub fn remote_dead(&self, actor: ActorId) {
+        self.events.push(SupervisorEvent::RemoteDead(actor));
+    }
+
+    /// An actor manager has sent a notice about a hosted actor, or about a child in another process.
+    pub fn notice(&self, actor: ActorId, notice: ActorNotice) {
+        self.events.push(SupervisorEvent::Notice(actor, notice));
     }
 
     /// An actor that is about to exit has completed a call.
@@ -192,6 +230,9 @@ pub struct NodeSupervisor {
     next_watcher: u128,
     on_failure: BTreeMap<SupervisorId, OnFailure>,
     kill_reasons: BTreeMap<ActorId, String>,
+    proxies: BTreeSet<ActorId>,
+    /// The actor that is about to exit after a completed call.
+    served: Option<ActorId>,
     effects: Vec<Effect>,
 }
 
@@ -208,6 +249,8 @@ impl NodeSupervisor {
             next_watcher: 0,
             on_failure: BTreeMap::new(),
             kill_reasons: BTreeMap::new(),
+            proxies: BTreeSet::new(),
+            served: None,
             effects: Vec::new(),
         }
     }
@@ -220,20 +263,18 @@ impl NodeSupervisor {
         let now = self.now();
         let effects = &mut self.effects;
         match event {
-            SupervisorEvent::Added(actor, supervisor, spec) => {
-                // An actor of the cluster can return to a process in which it has ended.
-                if self.node.config.cluster.is_some() {
-                    let _ = self.core.remove(actor);
-                }
-                if let Err(error) = self.core.add_child(actor, supervisor, Arc::from(spec)) {
-                    tracing::error!(%error, "an actor cannot be supervised with these options and ends");
-                    if let Some(cell) = self.node.actors.get(actor) {
-                        let exit = Exit::Failed(error.to_string());
-                        bury(&self.node, cell, error.to_string(), exit);
-                    }
-                }
+            SupervisorEvent::Added(actor, supervisor, spec) => self.add(actor, supervisor, spec),
+            SupervisorEvent::AddedRemote(actor, supervisor, spec) => self.add_proxy(actor, supervisor, spec),
+            SupervisorEvent::RemoteDead(actor) => {
+                self.proxies.remove(&proxy_of(actor));
+                self.core.end(proxy_of(actor), effects);
+                self.core.on_exit(now, proxy_of(actor), Exit::Normal, effects);
             }
-            SupervisorEvent::Served(actor) => self.core.on_served(actor),
+            SupervisorEvent::Notice(actor, notice) => self.on_notice(actor, notice),
+            SupervisorEvent::Served(actor) => {
+                self.served = Some(actor);
+                self.core.on_served(actor);
+            }
             SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, actor, exit, effects),
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, actor, reason, effects) {
@@ -281,6 +322,53 @@ impl NodeSupervisor {
         }
     }
 
+    fn add(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Box<ActorSpec>) {
+        // An actor of the cluster can return to a process in which it has ended.
+        if self.node.config.cluster.is_some() {
+            let _ = self.core.remove(actor);
+        }
+        if let Err(error) = self.core.add_child(actor, supervisor, Arc::from(spec)) {
+            tracing::error!(%error, "an actor cannot be supervised with these options and ends");
+            // It ends below the root, so that watchers get the cause.
+            let _ = self.core.add_child(actor, None, Arc::default());
+            self.on_event(SupervisorEvent::CannotStart(actor, error.to_string()));
+        }
+    }
+
+    fn add_proxy(&mut self, actor: ActorId, supervisor: Option<SupervisorId>, spec: Box<ActorSpec>) {
+        let proxy = proxy_of(actor);
+        match self.core.add_child(proxy, supervisor, Arc::from(spec)) {
+            Ok(()) => drop(self.proxies.insert(proxy)),
+            Err(error) => {
+                tracing::error!(%error, "an actor cannot be supervised with these options and ends");
+                let reason = error.to_string();
+                self.command(proxy, SupervisorCommand::End { exit: Exit::Failed(reason.clone()), reason });
+            }
+        }
+    }
+
+    fn on_notice(&mut self, actor: ActorId, notice: ActorNotice) {
+        let (now, effects) = (self.now(), &mut self.effects);
+        match notice {
+            ActorNotice::Stop(origin) => self.core.stop_for(actor, origin, effects),
+            ActorNotice::Restart => self.core.start_again(now, actor, effects),
+            ActorNotice::Exited(ExitReport { exit, has_served, .. }) => {
+                if has_served {
+                    self.core.on_served(proxy_of(actor));
+                }
+                self.core.on_exit(now, proxy_of(actor), exit, effects);
+            }
+            ActorNotice::Up => self.core.on_restarted(proxy_of(actor)),
+            _ => {}
+        }
+    }
+
+    fn command(&self, proxy: ActorId, command: SupervisorCommand) {
+        if let Some(cluster) = &self.node.config.cluster {
+            cluster.supervise(proxy_of(proxy), command);
+        }
+    }
+
     fn watch(&mut self, actor: ActorId, on_death: OnDeath) {
         self.next_watcher += 1;
         let watcher = ActorId(self.next_watcher);
@@ -311,8 +399,34 @@ impl NodeSupervisor {
         }
     }
 
+    fn restart(&mut self, actor: ActorId) {
+        self.node.supervisor.restarts.fetch_add(1, Ordering::Relaxed);
+        match self.node.managing_worker(actor) {
+            Some(cluster) => cluster.hosted_restarting(actor),
+            None => self.node.gcs.actor_restarting(actor),
+        }
+        match self.node.actors.address(actor) {
+            Some(address) => address.do_send(Restart),
+            None => {
+                let now = self.now();
+                let gone = Exit::Failed("it has ended".to_owned());
+                self.core.on_exit(now, actor, gone, &mut self.effects);
+            }
+        }
+    }
+
     fn carry_out_one(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
+            Effect::Stop { actor } if self.proxies.contains(&actor) => self.command(actor, SupervisorCommand::Stop),
+            Effect::Restart { actor, .. } if self.proxies.contains(&actor) => {
+                self.command(actor, SupervisorCommand::Restart);
+            }
+            Effect::Report { actor, exit, is_requested } => {
+                let has_served = self.served.take() == Some(actor);
+                if let Some(cluster) = self.node.managing_worker(actor) {
+                    cluster.hosted_exited(actor, ExitReport { exit, has_served, is_requested });
+                }
+            }
             Effect::Stop { actor } => {
                 match self.node.actors.address(actor) {
                     // The `UserActor` reports the exit.
@@ -323,28 +437,16 @@ impl NodeSupervisor {
                     }
                 }
             }
-            Effect::Restart { actor, .. } => {
-                self.node.supervisor.restarts.fetch_add(1, Ordering::Relaxed);
-                match self.node.managing_worker(actor) {
-                    Some(cluster) => cluster.hosted_restarting(actor),
-                    None => self.node.gcs.actor_restarting(actor),
-                }
-                match self.node.actors.address(actor) {
-                    Some(address) => address.do_send(Restart),
-                    None => {
-                        let now = self.now();
-                        let gone = Exit::Failed("it has ended".to_owned());
-                        self.core.on_exit(now, actor, gone, &mut self.effects);
-                    }
-                }
-            }
+            Effect::Restart { actor, .. } => self.restart(actor),
             Effect::Dead { actor, cause, exit } => {
                 let why_now = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
                 let reason = match &exit {
                     Exit::Failed(failure) => format!("{failure}; {why_now}"),
                     Exit::Normal | Exit::Killed => why_now,
                 };
-                if let Some(cell) = self.node.actors.get(actor) {
+                if self.proxies.remove(&actor) {
+                    self.command(actor, SupervisorCommand::End { reason, exit });
+                } else if let Some(cell) = self.node.actors.get(actor) {
                     bury(&self.node, cell, reason, exit);
                 }
             }

@@ -5,7 +5,7 @@
 //! | queries | `restarts`, `is_alive`, `exit_of`, `next_timer` |
 //! | members | `add_supervisor`, `add_child`, `remove`, `link`, `unlink`, `watch`, `unwatch` |
 //! | events | `on_exit`, `on_restarted`, `on_timer` |
-//! | commands | `kill`, `end`, `stop_supervisor` |
+//! | commands | `kill`, `end`, `stop_supervisor`; from other processes: `stop_for`, `start_again` |
 //!
 //! An event costs O(log n) in the number of actors, plus its effects. An idle actor needs one table entry, and shares its spec with
 //! its class.
@@ -22,7 +22,7 @@ use actinic_gcs::ActorId;
 use super::{
     effect::{Cause, Effect, SupervisionError, SupervisorId},
     links::Pairs,
-    policy::{ActorSpec, Exit, SupervisorSpec},
+    policy::{ActorSpec, Exit, Role, SupervisorSpec},
     stop::Graveyard,
     tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
 };
@@ -299,6 +299,21 @@ impl SupervisionCore {
         }
         self.arm(effects);
         true
+    }
+
+    /// Stops `actor` because of `origin`, an actor of another process. It counts as failed.
+    pub fn stop_for(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<Effect>) {
+        if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
+            self.request_stop(actor, Fate::Linked(origin), effects);
+        }
+    }
+
+    /// A supervisor in another process restarts `actor`.
+    pub fn start_again(&mut self, now: Duration, actor: ActorId, effects: &mut Vec<Effect>) {
+        let member = self.tree.members.get(&actor).filter(|member| member.spec.role == Role::Delegating);
+        if member.is_some_and(|member| member.phase == Phase::Stopped) {
+            self.start(actor, now, effects);
+        }
     }
 
     /// Stops `actor` for ever because it is no longer needed. This is a normal end, so its links do not fire. Returns whether it

@@ -80,6 +80,13 @@ pub enum Effect {
         /// How it ended.
         exit: Exit,
     },
+    /// Report the end of a life to another process ([`Role`](super::Role)).
+    Report {
+        actor: ActorId,
+        exit: Exit,
+        /// Whether it was stopped because of another actor.
+        is_requested: bool,
+    },
     /// Notify `watcher` of the death of `watched`. Once for each watch.
     Notify {
         /// The watcher. It may be on another node.

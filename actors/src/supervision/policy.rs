@@ -180,6 +180,20 @@ pub struct ActorSpec {
     pub backoff: Backoff,
     /// Whether the actor is notified of a linked actor's failure instead of being stopped (OTP's `trap_exit`).
     pub trap_exits: bool,
+    /// Whether other processes take part in its supervision.
+    pub role: Role,
+}
+
+/// The part of a process in the supervision of one of its actors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// No other process takes part.
+    #[default]
+    Alone,
+    /// This process restarts the actor, and reports each failure for links to other processes.
+    Reporting,
+    /// This process reports each failure. A supervisor in another process decides what follows.
+    Delegating,
 }
 
 impl ActorSpec {

@@ -22,7 +22,7 @@ use actinic_gcs::ActorId;
 use super::{
     core::{SupervisionCore, Timer},
     effect::{Cause, Effect, SupervisorId},
-    policy::{Exit, RestartPolicy, Strategy},
+    policy::{Exit, RestartPolicy, Role, Strategy},
     tree::{Fate, Phase, Round},
 };
 
@@ -31,6 +31,13 @@ impl SupervisionCore {
     pub(super) fn fail(&mut self, now: Duration, actor: ActorId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let (spec, supervisor) = (Arc::clone(&member.spec), member.supervisor);
+        if spec.role != Role::Alone {
+            effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire });
+        }
+        if spec.role == Role::Delegating {
+            member.phase = Phase::Stopped;
+            return;
+        }
         if !spec.policy.restarts(&exit) {
             return self.bury(actor, Cause::Ended, exit, fire, effects);
         }

@@ -113,7 +113,7 @@ impl Shell {
 
 fn written(effect: &Effect) -> Option<String> {
     Some(match effect {
-        Effect::Stop { actor } => format!("stop {}", actor.0),
+        Effect::Stop { actor } | Effect::Report { actor, .. } => format!("stop {}", actor.0),
         Effect::Restart { actor, .. } => format!("restart {}", actor.0),
         Effect::Dead { actor, cause, .. } => format!("dead {} {cause:?}", actor.0),
         Effect::Notify { watcher, watched, .. } => format!("tell {} of {}", watcher.0, watched.0),

@@ -204,7 +204,8 @@ impl Tree {
         for (actor, member) in &self.members {
             let child = self.branches[&member.supervisor].children.get(&member.order);
             assert_eq!(child, Some(&Child::Actor(*actor)));
-            let covered = self.covering(member.supervisor, member.order).is_some();
+            let covered =
+                self.covering(member.supervisor, member.order).is_some() || member.spec.role == super::Role::Delegating;
             assert!(covered || member.phase != Phase::Stopped, "an actor that is down with its group is in a round");
         }
         for (id, branch) in &self.branches {

@@ -74,6 +74,8 @@ pub enum ActorStep {
     Restarting,
     /// The actor is dead, and its name is free.
     Dead(ActorDeath),
+    /// The actor continues in another process with its state. This does not count as a restart.
+    Moving,
 }
 
 /// A read of the actor directory.
@@ -106,7 +108,7 @@ impl ActorStep {
         match self {
             Self::PendingCreation => ActorState::PendingCreation,
             Self::Alive(_) => ActorState::Alive,
-            Self::Restarting => ActorState::Restarting,
+            Self::Restarting | Self::Moving => ActorState::Restarting,
             Self::Dead(_) => ActorState::Dead,
         }
     }
@@ -232,7 +234,7 @@ fn take_step(now: Millis, actor: ActorId, incarnation: u32, step: &ActorStep, tx
     info.since = now;
     info.location = None;
     match step {
-        ActorStep::PendingCreation => {}
+        ActorStep::PendingCreation | ActorStep::Moving => {}
         ActorStep::Alive(location) => info.location = Some(*location),
         ActorStep::Restarting => {
             if !info.spec.max_restarts.allows(info.incarnation) {

@@ -8,7 +8,7 @@ use actinic::cluster::{ClusterStatus, Found, GcsStatus, Quantity};
 use serde_json::{json, Value};
 
 /// Escapes control characters, and characters that change the text direction.
-fn plain(text: impl ToString) -> String {
+pub(crate) fn plain(text: impl ToString) -> String {
     let steers = |c: char| {
         c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -50,6 +50,9 @@ pub(crate) fn show(found: &Found, status: &ClusterStatus) {
             node.spec.labels.iter().map(|(key, value)| format!("{}={}", plain(key), plain(value))).collect();
         if !labels.is_empty() {
             say!("{:<10} labels: {}", "", labels.join(", "));
+        }
+        if let Some(obstacles) = &node.load.draining {
+            say!("{:<10} draining: {}", "", plain(obstacles.join("; ")));
         }
     }
     show_gcs(&status.gcs);
@@ -111,6 +114,7 @@ pub(crate) fn to_json(found: &Found, status: &ClusterStatus) -> Value {
                 "labels": node.spec.labels,
                 "resources": resources,
                 "workers": node.load.workers,
+                "drain_waits_for": node.load.draining,
             })
         })
         .collect();

@@ -1,6 +1,7 @@
-//! Kills, pauses and cuts at random, under nested tasks, large objects, streams and actors (`make chaos`).
+//! Kills, pauses, cuts and a full disk at random, under nested tasks, large objects, streams and actors (`make chaos`).
 //!
 //! `ACTINIC_CHAOS_SECONDS` sets the duration, and `ACTINIC_CHAOS_SEED` the faults. The driver's node is cut off, but not killed.
+//! Each node has a replica of the control store. A killed node starts again from its folder.
 
 use std::{
     fs,
@@ -9,11 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::{cluster::LocalNode, prelude::*};
+use actinic::{
+    cluster::{ask, node_of, Caller, LocalNode},
+    prelude::*,
+};
 use rustix::process::{kill_process, Pid, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::{start_node, Hosts, Network};
+use super::{disk::SmallDisk, network::passed_over, start_node_in, Hosts, Network};
 use crate::{
     objects::nothing_is_left,
     processes::{connect, has_ended, wait_until, PATIENCE},
@@ -97,6 +101,20 @@ enum Fault {
     PauseNode,
     Cut,
     Reset,
+    FillDisk,
+}
+
+/// The folders of the nodes. That of the second host is on a disk of its own.
+struct Folders {
+    disk: SmallDisk,
+    others: tempfile::TempDir,
+}
+
+impl Folders {
+    fn start_node(&self, network: &Network, host: u8, head: Option<&LocalNode>) -> LocalNode {
+        let folder = if host == 2 { self.disk.path("node") } else { self.others.path().join(host.to_string()) };
+        start_node_in(network, host, head, None, Some(folder))
+    }
 }
 
 fn workers_of(node: &LocalNode) -> Vec<u32> {
@@ -115,7 +133,13 @@ fn send(signal: Signal, process: u32) {
 }
 
 /// Causes faults for some time. Returns their number, and the workers that were seen.
-fn cause_faults(network: &Network, nodes: &mut [LocalNode], seed: u64, time: Duration) -> (usize, Vec<u32>) {
+fn cause_faults(
+    network: &Network,
+    folders: &Folders,
+    nodes: &mut [LocalNode],
+    seed: u64,
+    time: Duration,
+) -> (usize, Vec<u32>) {
     use Fault::*;
     let mut hasher = DefaultHasher::new();
     let mut below = |bound: usize| {
@@ -125,8 +149,12 @@ fn cause_faults(network: &Network, nodes: &mut [LocalNode], seed: u64, time: Dur
     let (began, mut count, mut seen) = (Instant::now(), 0, Vec::new());
     while began.elapsed() < time {
         thread::sleep(Duration::from_millis(1_500 + below(1_000) as u64));
-        let fault = [KillWorker, KillNode, KillNode, PauseWorker, PauseNode, Cut, Reset][below(7)];
-        let at = if matches!(fault, KillNode) { 1 + below(2) } else { below(3) };
+        let fault = [KillWorker, KillNode, KillNode, PauseWorker, PauseNode, Cut, Reset, FillDisk][below(8)];
+        let at = match fault {
+            KillNode => 1 + below(2),
+            FillDisk => 1,
+            _ => below(3),
+        };
         let (host, workers) = (at as u8 + 1, workers_of(&nodes[at]));
         let (worker, lasts) = (workers.get(below(workers.len())), Duration::from_millis(below(6_000) as u64));
         let pause = |process: &u32| {
@@ -139,7 +167,7 @@ fn cause_faults(network: &Network, nodes: &mut [LocalNode], seed: u64, time: Dur
             KillWorker => worker.into_iter().for_each(|worker| send(Signal::KILL, *worker)),
             KillNode => {
                 nodes[at].kill().unwrap();
-                nodes[at] = start_node(network, host, nodes.first(), None);
+                nodes[at] = folders.start_node(network, host, nodes.first());
             }
             PauseWorker => worker.into_iter().for_each(pause),
             PauseNode => pause(&nodes[at].pid()),
@@ -148,6 +176,7 @@ fn cause_faults(network: &Network, nodes: &mut [LocalNode], seed: u64, time: Dur
                 thread::sleep(lasts);
                 network.set_link(host, true);
             }
+            FillDisk => folders.disk.fill(|| thread::sleep(lasts)),
             Reset => network.reset_connections(host).unwrap_or_else(|why| println!("not supported: {why}")),
         }
         count += 1;
@@ -160,12 +189,24 @@ fn cause_faults(network: &Network, nodes: &mut [LocalNode], seed: u64, time: Dur
 fn results_are_right_under_kills_pauses_and_cuts() {
     let setting = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
     let (seconds, seed) = (setting("ACTINIC_CHAOS_SECONDS", 15), setting("ACTINIC_CHAOS_SEED", 1));
-    let Some(mut hosts) = Hosts::start("results_are_right_under_kills_pauses_and_cuts", 3, None) else { return };
+    let made =
+        Network::make(3).and_then(|network| Ok((network, SmallDisk::mount(512).ok_or("no tmpfs can be mounted")?)));
+    let (network, disk) = match made {
+        Ok(made) => made,
+        Err(why) => return passed_over("results_are_right_under_kills_pauses_and_cuts", &why),
+    };
+    let folders = Folders { disk, others: tempfile::tempdir().unwrap() };
+    let mut hosts = Hosts { nodes: Vec::new(), network };
+    for host in 1..=3 {
+        hosts.nodes.push(folders.start_node(&hosts.network, host, hosts.nodes.first()));
+    }
+    let head = node_of(&hosts.nodes[0].card.address).unwrap();
+    wait_until("there are three replicas", || ask(&head, Caller::Status).unwrap().gcs.survives_a_node);
     let (network, nodes) = (&hosts.network, &mut hosts.nodes);
     let workers = network.at(1, || {
         let rt = connect(&nodes[0].card.address);
         let (rounds, (faults, workers)) = thread::scope(|scope| {
-            let faults = scope.spawn(|| cause_faults(network, nodes, seed, Duration::from_secs(seconds)));
+            let faults = scope.spawn(|| cause_faults(network, &folders, nodes, seed, Duration::from_secs(seconds)));
             (work(&rt, || faults.is_finished()), faults.join().unwrap())
         });
         println!("seed {seed}: {rounds} rounds were right under {faults} faults");

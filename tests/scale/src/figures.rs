@@ -6,6 +6,7 @@ pub(crate) mod allreduce;
 pub(crate) mod control;
 pub(crate) mod empty_tasks;
 pub(crate) mod locality;
+pub(crate) mod recovery;
 pub(crate) mod spread;
 pub(crate) mod trouble;
 
@@ -26,6 +27,8 @@ pub enum Figure {
     Control,
     /// Lost nodes, processes and connections.
     Trouble,
+    /// Histories of actors and results of tasks under losses, with the control store; known bugs.
+    Recovery,
 }
 
 /// The options of all figures.
@@ -64,6 +67,9 @@ pub fn run(figures: &[Figure], options: &Options) -> Result<(), Box<dyn Error>> 
     }
     if wanted(Figure::Trouble) {
         trouble::figure(options)?;
+    }
+    if wanted(Figure::Recovery) {
+        recovery::figure(options)?;
     }
     Ok(())
 }

@@ -5,12 +5,15 @@
 //! makes no scheduling decisions, and its figures are not those of a real machine: the costs of everything outside of
 //! the cores are constants in [`model`], with the place where they were measured.
 //!
+//! [`recovery`] is a second simulation, with the control store, calls of actors and lineage.
+//!
 //! The same seed gives the same events. Only the processor time of the cores depends on this machine.
 
 mod figures;
 mod meter;
 mod model;
 mod plan;
+mod recovery;
 mod rng;
 mod show;
 mod world;

@@ -5,8 +5,9 @@ use crate::{
     figures::{
         allreduce, control,
         empty_tasks::{flat_within, linear_within, measure},
-        locality, spread, trouble,
+        locality, recovery, spread, trouble,
     },
+    recovery::Bug,
     world::LoadTo,
 };
 
@@ -104,5 +105,22 @@ fn random_faults_lose_no_task_and_no_lease() {
         if let Err(error) = trouble::one(seed) {
             panic!("seed {seed}: {error}; `make sim-scale SEED={seed} SEEDS=1` repeats it");
         }
+    }
+}
+
+#[test]
+fn histories_and_results_are_right_after_random_losses() {
+    for seed in 1..=300 {
+        if let Err(error) = recovery::one(seed, None) {
+            panic!("seed {seed}: {error}; `make sim-recovery SEED={seed} SEEDS=1` repeats it");
+        }
+    }
+    assert_eq!(recovery::one(7, None), recovery::one(7, None));
+}
+
+#[test]
+fn each_known_bug_of_recovery_is_found() {
+    for bug in Bug::ALL {
+        assert!(recovery::find(bug).is_some(), "{bug:?}");
     }
 }

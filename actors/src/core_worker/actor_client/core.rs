@@ -10,6 +10,7 @@
 //! - If the actor runs one call at a time, only the oldest of them has certainly started. For the others, the first loss does not count
 //!   as a retry. One of them may end the worker each time, so they are sent again one at a time.
 //! - When the actor has ended in a worker that lives, the worker answers the calls in flight.
+//! - While the actor is about to move, no call is sent.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
 //!
 //! Invariants:
@@ -24,7 +25,7 @@ mod in_flight;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use actinic_gcs::TaskId;
+use actinic_gcs::{NodeId, TaskId};
 
 use self::in_flight::{CallsInFlight, InFlight};
 use crate::{
@@ -137,6 +138,8 @@ pub struct ActorCallCore<T> {
     limits: CallLimits,
     /// The reason, once this process has killed the actor.
     ending: Option<String>,
+    /// Set while the actor is about to move: the managing node and the round, until the pause is reported.
+    moving: Option<Option<(NodeId, u32)>>,
 }
 
 impl<T: QueuedCall + Clone> ActorCallCore<T> {
@@ -155,6 +158,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             awaited: 0,
             limits,
             ending: None,
+            moving: None,
         }
     }
 
@@ -254,8 +258,18 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         removed
     }
 
+    /// Returns the managing node and the round of a move, once no call is in flight any more.
+    pub fn take_pause(&mut self) -> Option<(NodeId, u32)> {
+        self.moving.as_mut().filter(|_| self.under_way.is_empty())?.take()
+    }
+
     /// The actor's status has changed.
     pub fn on_place(&mut self, place: ActorStatus, effects: &mut Vec<ActorCallEffect<T>>) {
+        if let ActorStatus::Moving { managing_node, round } = place {
+            self.moving = Some(Some((managing_node, round)));
+            return;
+        }
+        self.moving = None;
         let host_answers = matches!(place, ActorStatus::Dead { host_answers: true, .. });
         if matches!(self.place, ActorStatus::Dead { .. }) {
             if matches!(place, ActorStatus::Dead { .. }) && !host_answers {
@@ -291,7 +305,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         let (reason, dead) = match place {
             ActorStatus::Dead { reason, .. } => (reason.as_str(), true),
             ActorStatus::Unavailable { reason } => (reason.as_str(), false),
-            ActorStatus::Pending | ActorStatus::Alive { .. } => ("it has moved to another process", false),
+            ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Alive { .. } => {
+                ("it has moved to another process", false)
+            }
         };
         self.lost = self.sent;
         self.flow.relayed_bytes = 0;
@@ -338,7 +354,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     }
 
     fn pump(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
-        let ActorStatus::Alive { process, .. } = &self.place else { return };
+        let (ActorStatus::Alive { process, .. }, None) = (&self.place, self.moving) else { return };
         let (process, mut batch) = (*process, 0);
         while !self.flow.is_paused && !self.waiting.is_empty() {
             let waits_for_answer =
@@ -354,7 +370,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// Sends the next call without a pause, if none is in flight. Call it after an answer, if [`ActorCallCore::is_next_alone`].
     pub fn send_alone(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
-        if let (ActorStatus::Alive { process, .. }, true) = (&self.place, self.under_way.is_empty()) {
+        if let (ActorStatus::Alive { process, .. }, true) =
+            (&self.place, self.under_way.is_empty() && self.moving.is_none())
+        {
             self.send_next(*process, effects);
         }
     }

@@ -29,7 +29,7 @@ impl KeptArgs {
         let is_needed = match status {
             ActorStatus::Alive { .. } => !self.until_alive,
             ActorStatus::Dead { .. } => false,
-            ActorStatus::Pending | ActorStatus::Unavailable { .. } => true,
+            ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => true,
         };
         self.args.take_if(|_| !is_needed)
     }

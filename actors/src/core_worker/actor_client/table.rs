@@ -15,6 +15,7 @@ use crate::{
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::Recent,
+    runtime::WireForm,
 };
 
 #[derive(Default)]
@@ -35,6 +36,18 @@ struct RemoteActors {
     owned: FxHashSet<ActorId>,
     /// Those of them that have not started. A constructor keeps its actor alive as a call does, since it may pass a handle on.
     starting: FxHashMap<ActorId, Arc<RemoteActor>>,
+    dependants: FxHashMap<ActorId, Dependants>,
+}
+
+/// What an owner keeps until its actor is dead.
+#[derive(Default)]
+pub(in crate::core_worker) struct Dependants {
+    /// Whether a supervisor of this process has the actor as its child.
+    pub(in crate::core_worker) is_supervised: bool,
+    /// A detached child lives without handles, as long as its supervisor.
+    handle: Option<Arc<RemoteActor>>,
+    /// The references in the actor's last checkpoint.
+    refs: Option<WireForm>,
 }
 
 /// Number of ended actors that are remembered.
@@ -120,6 +133,28 @@ impl ActorClient {
         state.starting.insert(actor.id(), actor.clone());
     }
 
+    pub(in crate::core_worker) fn on_supervised(&self, actor: &Arc<RemoteActor>, is_detached: bool) {
+        let handle = is_detached.then(|| actor.clone()).inspect(|actor| actor.add_handle());
+        self.state.lock().dependants.insert(actor.id(), Dependants { is_supervised: true, handle, refs: None });
+    }
+
+    /// Keeps the references of a checkpoint. Returns those that are no longer needed.
+    #[must_use]
+    pub(in crate::core_worker) fn keep_refs(&self, actor: ActorId, refs: WireForm) -> Option<WireForm> {
+        let mut state = self.state.lock();
+        if !state.owned.contains(&actor) {
+            return Some(refs);
+        }
+        state.dependants.entry(actor).or_default().refs.replace(refs)
+    }
+
+    #[must_use]
+    pub(in crate::core_worker) fn take_dependants(&self, actor: ActorId) -> Option<Dependants> {
+        let dependants = self.state.lock().dependants.remove(&actor)?;
+        dependants.handle.iter().for_each(|actor| actor.remove_handle());
+        Some(dependants)
+    }
+
     /// The constructor of an actor has ended, or cannot run for now.
     pub(in crate::core_worker) fn on_start_over(&self, actor: ActorId) {
         let starting = self.state.lock().starting.remove(&actor);
@@ -186,7 +221,7 @@ impl ActorClient {
         let is_uncertain = |actor: &Arc<RemoteActor>| match actor.place() {
             ActorStatus::Alive { process, .. } => process.node == node,
             ActorStatus::Dead { .. } => false,
-            ActorStatus::Pending | ActorStatus::Unavailable { .. } => true,
+            ActorStatus::Pending | ActorStatus::Moving { .. } | ActorStatus::Unavailable { .. } => true,
         };
         let outlives = |actor: &Arc<RemoteActor>| actor.wire.detached || actor.managing_node() != node;
         self.all().into_iter().filter(|actor| outlives(actor) && is_uncertain(actor)).collect()

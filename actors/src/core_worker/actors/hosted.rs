@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::Classes;
+use super::{Classes, StateSaver};
 use crate::{
     core_worker::held_answers::{core::HeldAnswers, Answer},
     protocol::{ActorRequest, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate, WireActor},
@@ -35,8 +35,8 @@ pub(super) struct Hosted {
     pub(super) answered: SavedAnswers,
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
-    /// The content of a handle, and the actor's owner.
-    pub(super) description: Option<Box<(WireActor, ProcessId)>>,
+    /// The content of a handle, the actor's owner, and how its state is saved for a move.
+    pub(super) description: Option<Box<(WireActor, ProcessId, StateSaver)>>,
 }
 
 /// The actors that this process hosts for managing nodes.
@@ -176,7 +176,12 @@ impl HostedActors {
     }
 
     /// A checkpoint is taken. Returns the results that belong to it.
-    pub(super) fn on_checkpoint(&self, actor: ActorId, checkpoint: u64, update: &StateUpdate) -> Vec<SavedAnswer> {
+    pub(in crate::core_worker) fn on_checkpoint(
+        &self,
+        actor: ActorId,
+        checkpoint: u64,
+        update: &StateUpdate,
+    ) -> Vec<SavedAnswer> {
         let mut answers = Vec::new();
         if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
             if matches!(update, StateUpdate::Checkpoint(_)) {
@@ -209,12 +214,19 @@ impl HostedActors {
     }
 
     /// The managing node, and the lease of the actor.
-    pub(super) fn lease_of(&self, actor: ActorId) -> Option<(NodeId, LeaseId)> {
+    pub(in crate::core_worker) fn lease_of(&self, actor: ActorId) -> Option<(NodeId, LeaseId)> {
         self.state.lock().hosted.get(&actor).map(|hosted| (hosted.managing_node, hosted.lease))
     }
 
-    pub(super) fn checkpoint_bytes_max(&self, actor: ActorId) -> Option<usize> {
-        self.state.lock().hosted.get(&actor).map(|hosted| hosted.checkpoint_bytes_max)
+    /// The actor's owner, and the size limit of a checkpoint.
+    pub(in crate::core_worker) fn checkpoint_terms(&self, actor: ActorId) -> Option<(ProcessId, usize)> {
+        let state = self.state.lock();
+        let hosted = state.hosted.get(&actor)?;
+        Some((hosted.description.as_ref()?.1, hosted.checkpoint_bytes_max))
+    }
+
+    pub(in crate::core_worker) fn saver_of(&self, actor: ActorId) -> Option<StateSaver> {
+        Some(self.state.lock().hosted.get(&actor)?.description.as_ref()?.2)
     }
 
     pub(super) fn all_with(&self, has: impl Fn(&Hosted) -> bool) -> Vec<ActorId> {

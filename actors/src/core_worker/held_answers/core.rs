@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::TaskId;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-pub(in crate::core_worker) struct HeldAnswers<T> {
+pub struct HeldAnswers<T> {
     /// Calls with results that are being encoded.
     ending: FxHashSet<TaskId>,
     /// The answers of calls that are about to end.
@@ -26,29 +26,31 @@ pub(in crate::core_worker) struct HeldAnswers<T> {
 }
 
 impl<T> HeldAnswers<T> {
-    pub(in crate::core_worker) fn new() -> Self {
+    #[must_use]
+    #[allow(clippy::new_without_default)]
+    pub fn new() -> Self {
         let (ending, new) = (FxHashSet::default(), FxHashMap::default());
         Self { ending, new, covered: BTreeMap::new(), unsaved: BTreeSet::new(), saved: 0 }
     }
 
     /// A call has its results. [`HeldAnswers::on_answer`] or [`HeldAnswers::on_not_run`] follows.
-    pub(in crate::core_worker) fn on_results(&mut self, call: TaskId) {
+    pub fn on_results(&mut self, call: TaskId) {
         self.ending.insert(call);
     }
 
     /// A call has not run, so its answer does not wait.
-    pub(in crate::core_worker) fn on_not_run(&mut self, call: TaskId) {
+    pub fn on_not_run(&mut self, call: TaskId) {
         self.ending.remove(&call);
     }
 
     /// The results of a call are encoded. [`HeldAnswers::on_call_ended`] follows.
-    pub(in crate::core_worker) fn on_answer(&mut self, call: TaskId, answer: T) {
+    pub fn on_answer(&mut self, call: TaskId, answer: T) {
         self.ending.remove(&call);
         self.new.insert(call, answer);
     }
 
     /// A call has ended. If a checkpoint with this number is taken now, the answer waits for it. Returns an answer that does not wait.
-    pub(in crate::core_worker) fn on_call_ended(&mut self, call: TaskId, checkpoint: Option<u64>) -> Option<T> {
+    pub fn on_call_ended(&mut self, call: TaskId, checkpoint: Option<u64>) -> Option<T> {
         let answer = self.new.remove(&call)?;
         let Some(number) = checkpoint.filter(|number| *number > self.saved) else { return Some(answer) };
         self.unsaved.insert(number);
@@ -56,7 +58,7 @@ impl<T> HeldAnswers<T> {
     }
 
     /// Passes the answers to `visit` that are to be saved with this checkpoint.
-    pub(in crate::core_worker) fn on_checkpoint(&mut self, checkpoint: u64, mut visit: impl FnMut(&T)) {
+    pub fn on_checkpoint(&mut self, checkpoint: u64, mut visit: impl FnMut(&T)) {
         let later = self.unsaved.split_off(&(checkpoint + 1));
         for number in std::mem::replace(&mut self.unsaved, later) {
             self.covered.get(&number).into_iter().for_each(|(_, answer)| visit(answer));
@@ -64,7 +66,7 @@ impl<T> HeldAnswers<T> {
     }
 
     /// The managing node has a checkpoint, or will never have it. Returns the answers that waited for it.
-    pub(in crate::core_worker) fn on_saved(&mut self, checkpoint: u64) -> Vec<T> {
+    pub fn on_saved(&mut self, checkpoint: u64) -> Vec<T> {
         self.saved = self.saved.max(checkpoint);
         let later = self.covered.split_off(&(checkpoint + 1));
         self.unsaved = self.unsaved.split_off(&(checkpoint + 1));
@@ -72,14 +74,15 @@ impl<T> HeldAnswers<T> {
     }
 
     /// The actor has ended: returns all answers.
-    pub(in crate::core_worker) fn take(&mut self) -> Vec<T> {
+    pub fn take(&mut self) -> Vec<T> {
         self.unsaved.clear();
         let covered = std::mem::take(&mut self.covered).into_values().map(|(_, answer)| answer);
         covered.chain(std::mem::take(&mut self.new).into_values()).collect()
     }
 
     /// Whether the call's answer waits.
-    pub(in crate::core_worker) fn contains(&self, call: TaskId) -> bool {
+    #[must_use]
+    pub fn contains(&self, call: TaskId) -> bool {
         let is_new = self.ending.contains(&call) || self.new.contains_key(&call);
         is_new || self.covered.values().any(|(covered, _)| *covered == call)
     }

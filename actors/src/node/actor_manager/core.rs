@@ -21,7 +21,11 @@
 mod detached;
 mod journal;
 mod loss;
+mod moves;
 mod phases;
+mod requests;
+mod saved;
+mod ties;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -30,16 +34,14 @@ use actinic_gcs::{
     tables::{ActorStep, RecordChange},
     ActorId, Millis, NodeId,
 };
-use bytes::Bytes;
 
 pub use self::journal::{LoadedActor, Root};
-use self::{journal::Journal, phases::Phases};
+use self::{moves::Move, phases::Phases, saved::SavedState, ties::Ties};
 use crate::{
     options::SchedulingStrategy,
     protocol::{
-        checkpoint_bytes_max, workload::Workload, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand, Endpoints,
-        ExecutableHash, HostActor, JobCode, LeaseId, NewActor, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
-        WireArg,
+        workload::Workload, ActorNotice, ActorRequest, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand,
+        Endpoints, ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
     },
     recent::Recent,
     supervision::{Exit, RestartStreak},
@@ -86,6 +88,11 @@ pub enum ActorManagerEffect {
     },
     /// Send the status of an actor to a process.
     Tell(ProcessId, ActorId, ActorStatus),
+    Notify(ProcessId, ActorId, ActorNotice),
+    /// Send a request to the manager of a linked actor.
+    ToManager(LinkedActor, Box<ActorRequest>),
+    /// Tell the node of a lease why its actor does not move.
+    Stays(LeaseId, String),
     /// Write a new actor to the control store.
     Register(Box<NewActor>),
     /// Write a change of an actor's state to the control store.
@@ -116,6 +123,8 @@ struct HostLease {
     is_built: bool,
     /// Whether the host builds the actor's state, for the first time or again.
     is_building: bool,
+    /// The round of a move, while callers must pause.
+    moving: Option<u32>,
 }
 
 enum HostingPhase {
@@ -149,36 +158,7 @@ struct Record {
     /// Whether the actor has ended in its host, which answers all calls.
     ended_in_host: bool,
     obstacle: Option<Obstacle>,
-}
-
-/// The last checkpoint of an actor, and the results of the calls before it.
-#[derive(Default)]
-struct SavedState {
-    checkpoint: Option<Bytes>,
-    /// The calls that have followed it.
-    log: Vec<Bytes>,
-    answers: SavedAnswers,
-    /// For a detached actor.
-    journal: Option<Box<Journal>>,
-}
-
-impl SavedState {
-    /// Returns false if the update is not kept: a state above `bytes_max`, or a call behind such a state.
-    fn update(&mut self, update: StateUpdate, bytes_max: usize) -> bool {
-        match update {
-            StateUpdate::Checkpoint(state) if state.len() > bytes_max => return false,
-            StateUpdate::Checkpoint(state) => {
-                (self.checkpoint, self.log) = (Some(state), Vec::new());
-                self.journal.iter_mut().for_each(|journal| journal.on_state());
-            }
-            StateUpdate::Call { position, call } if position as usize == self.log.len() => {
-                self.log.push(call);
-                self.journal.iter_mut().for_each(|journal| journal.on_call());
-            }
-            StateUpdate::Call { position, .. } => return (position as usize) < self.log.len(),
-        }
-        true
-    }
+    ties: Ties,
 }
 
 /// Why an actor has not started, as reported last.
@@ -227,6 +207,11 @@ pub struct ActorManagerCore {
     unknown: BTreeMap<ActorId, (Millis, BTreeSet<ProcessId>)>,
     /// The latest actors that were killed while this node did not manage them. A takeover may be under way.
     killed_early: Recent<ActorId, String, DEAD_MAX>,
+    /// Requests for links that have arrived before their actor.
+    early_links: Recent<ActorId, Vec<(LinkedActor, bool)>, DEAD_MAX>,
+    lost_nodes: Recent<NodeId, (), DEAD_MAX>,
+    moves: BTreeMap<ActorId, Move>,
+    /// Numbers scheduling classes and the rounds of moves.
     next_class: u32,
     revision: u64,
 }
@@ -248,6 +233,9 @@ impl ActorManagerCore {
             gone: DeadProcesses::default(),
             unknown: BTreeMap::new(),
             killed_early: Recent::default(),
+            early_links: Recent::default(),
+            lost_nodes: Recent::default(),
+            moves: BTreeMap::new(),
             next_class: 0,
             revision: 0,
         }
@@ -273,11 +261,12 @@ impl ActorManagerCore {
         if is_orphaned {
             self.on_end(actor, "its owner has ended", false, effects);
         }
-        self.end_if_killed_early(actor, effects);
+        self.apply_early_requests(actor, effects);
     }
 
-    /// Ends a new actor if the request for its end has arrived before it.
-    fn end_if_killed_early(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+    /// Applies the requests that have arrived before a new actor: for links, and for its end.
+    fn apply_early_requests(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        self.link_early(actor, effects);
         if let Some(reason) = self.killed_early.get(&actor).cloned() {
             self.killed_early.remove(&actor);
             self.on_end(actor, &reason, false, effects);
@@ -311,6 +300,7 @@ impl ActorManagerCore {
             drain: false,
             ended_in_host: false,
             obstacle: None,
+            ties: Ties::default(),
         }
     }
 
@@ -394,7 +384,7 @@ impl ActorManagerCore {
         // With a window, the earlier restarts do not count for ever.
         let used = if restarts.window.is_some() { 0 } else { record.restarts.len() as u32 };
         let restarts_left = restarts.max.map(|max| max.saturating_sub(used));
-        let held = HostLease { lease, host, endpoints, up: false, is_built: false, is_building: true };
+        let held = HostLease { lease, host, endpoints, up: false, is_built: false, is_building: true, moving: None };
         self.phases.turn(actor, record, HostingPhase::Held(held));
         let hosted = HostActor {
             new: record.new.clone(),
@@ -409,6 +399,9 @@ impl ActorManagerCore {
             answers: record.saved.answers.to_vec(),
         };
         effects.push(ActorManagerEffect::Host(host, Box::new(hosted)));
+        record.ties.is_down = false;
+        let stopped_by = record.ties.stopped_by.take();
+        effects.extend(stopped_by.map(|origin| ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))));
         if record.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::Unschedulable)).is_some() {
             // Replaces the warning while the constructor runs.
             effects.push(ActorManagerEffect::Tell(record.declared_by, actor, place_of(record)));
@@ -441,6 +434,8 @@ impl ActorManagerCore {
         held.up |= record.saved.journal.is_none();
         let location = ActorLocation { node: held.host.node, worker: held.host.worker };
         effects.push(ActorManagerEffect::Step(actor, incarnation, ActorStep::Alive(location)));
+        record.notify_supervisor(ActorNotice::Up, effects);
+        record.forget_moved_state(effects);
         if first && !record.save(|unsaved| unsaved.up = Some(lease), effects) {
             notify_all_watchers(actor, record, effects);
         }
@@ -473,6 +468,7 @@ impl ActorManagerCore {
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
         record.count_restart(now);
+        record.ties.is_down = false;
         if let HostingPhase::Held(held) = &mut record.phase {
             held.is_building = true;
         }
@@ -489,34 +485,13 @@ impl ActorManagerCore {
     ) {
         let Some(record) = self.held(actor, lease) else { return };
         record.ended_in_host = true;
+        let (reason, exit) = record.ties.verdict.as_deref().cloned().unwrap_or_else(|| (reason.to_owned(), exit));
         let death = match &exit {
             Exit::Normal => death_of(record.drain),
             Exit::Killed => ActorDeath::Killed,
             Exit::Failed(message) => ActorDeath::RestartsSpent { message: message.clone() },
         };
-        self.bury(actor, reason, exit, death, effects);
-    }
-
-    /// The host saved the actor's state after so many calls. Unless the actor is detached, it is kept in memory only, because
-    /// the actor ends with this node. A state that is too large to be sent to the next host does not replace the last one.
-    pub fn on_checkpoint(
-        &mut self,
-        actor: ActorId,
-        lease: LeaseId,
-        (calls, updates): (u64, Vec<StateUpdate>),
-        answers: Vec<SavedAnswer>,
-        effects: &mut Vec<ActorManagerEffect>,
-    ) {
-        let Some(record) = self.held(actor, lease) else { return };
-        let bytes_max = checkpoint_bytes_max(&record.args);
-        if updates.into_iter().all(|update| record.saved.update(update, bytes_max)) {
-            record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
-            answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
-            if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {
-                return;
-            }
-        }
-        effects.extend(record.host().map(|host| ActorManagerEffect::Saved { host, actor, calls }));
+        self.bury(actor, &reason, exit, death, effects);
     }
 
     // --- decisions -----------------------------------------------------------------------------------------------------
@@ -583,6 +558,7 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
             self.remember_dead(actor, reason, exit, effects);
         }
+        self.check_moves(now, effects);
         self.place(now, effects);
     }
 
@@ -603,7 +579,7 @@ impl ActorManagerCore {
     /// Whether [`ActorManagerCore::on_time`] has anything to do.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
-        !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs()
+        !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || !self.moves.is_empty()
     }
 
     /// Asserts every invariant.
@@ -685,6 +661,9 @@ fn notify_all_watchers(actor: ActorId, record: &Record, effects: &mut Vec<ActorM
 
 fn place_of(record: &Record) -> ActorStatus {
     match (&record.phase, &record.obstacle) {
+        (HostingPhase::Held(HostLease { moving: Some(round), .. }), _) => {
+            ActorStatus::Moving { managing_node: record.new.owner.node, round: *round }
+        }
         (HostingPhase::Held(held), _) if held.up => {
             ActorStatus::Alive { process: held.host, endpoints: held.endpoints.clone() }
         }

@@ -26,7 +26,7 @@ mod place;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
+use actinic_gcs::{spec::NodeSpec, Millis, NodeId, ResourceSet};
 
 use self::{
     cost::NodeEstimate,
@@ -187,6 +187,9 @@ impl GlobalSchedulerCore {
             let (mut after_recalls, total) = (known.load.free.clone(), known.spec.resources.clone());
             after_recalls.add(&known.load.recallable);
             after_recalls.min_with(&total);
+            if known.load.draining.is_some() {
+                return ReportedResources { free: ResourceSet::new(), after_recalls: ResourceSet::new(), total };
+            }
             ReportedResources { free: known.load.free.clone(), after_recalls, total }
         };
         self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()

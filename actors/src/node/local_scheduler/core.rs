@@ -37,6 +37,7 @@
 
 mod bundles;
 mod demands;
+mod drain;
 mod grant;
 mod group_removal;
 mod loans;
@@ -123,6 +124,8 @@ pub enum LocalSchedulerEffect {
     Ended(LeaseId, LeaseEnd),
     /// Request a lease back from its owner.
     Recall(ProcessId, LeaseId),
+    /// Request an actor manager to move the actor of a lease to another node.
+    Vacate(ProcessId, LeaseId),
     /// Notify an owner that these resources are missing for one of its classes, while its other leases hold some of them.
     ResourceShortage(ProcessId, ClassId, ResourceSet),
     /// Notify a worker that the tasks of this lease must end. It may answer with [`LocalSchedulerCore::on_expendable`].

@@ -46,6 +46,11 @@ pub struct BulkCaller(pub Stream);
 #[rtype(result = "ObjectFigures")]
 pub struct Figures;
 
+/// Requests [`LocalObjectsCore::last_copies`](super::LocalObjectsCore::last_copies).
+#[derive(Message)]
+#[rtype(result = "Vec<(StoredId, ProcessId, u64)>")]
+pub struct LastCopies;
+
 /// The requester of a reservation.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum For {
@@ -198,6 +203,14 @@ impl Handler<Figures> for ObjectManager {
 
     fn handle(&mut self, _: Figures, _: &mut Context<Self>) -> MessageResult<Figures> {
         MessageResult(self.figures())
+    }
+}
+
+impl Handler<LastCopies> for ObjectManager {
+    type Result = MessageResult<LastCopies>;
+
+    fn handle(&mut self, _: LastCopies, _: &mut Context<Self>) -> MessageResult<LastCopies> {
+        MessageResult(self.table.last_copies())
     }
 }
 

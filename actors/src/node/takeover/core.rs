@@ -32,27 +32,30 @@ const PAUSE_MS: u64 = 200;
 /// After a long list, the pause has a millisecond for this number of actors. So lists take a bounded share of the time.
 const LISTED_PER_MS: u64 = 10;
 
+/// The number of requests about the links of one actor that wait for its takeover.
+const LINK_REQUESTS_MAX: usize = 16_384;
+
 /// A detached actor, as the control store lists it.
-pub(super) struct ListedActor {
-    pub(super) id: ActorId,
-    pub(super) manager: NodeId,
-    pub(super) host: Option<(ProcessId, LeaseId)>,
-    pub(super) code: JobCode,
+pub struct ListedActor {
+    pub id: ActorId,
+    pub manager: NodeId,
+    pub host: Option<(ProcessId, LeaseId)>,
+    pub code: JobCode,
 }
 
 /// The requests of one pass to the control store, in their order.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Pass {
+pub struct Pass {
     /// Actors to take over, with their dead managing nodes.
-    pub(super) takeovers: Vec<(ActorId, NodeId)>,
+    pub takeovers: Vec<(ActorId, NodeId)>,
     /// Whether to list the detached actors.
-    pub(super) lists: bool,
+    pub lists: bool,
     /// Actors with waiting requests. Their rows name the present managing nodes.
-    pub(super) rows: Vec<ActorId>,
+    pub rows: Vec<ActorId>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum TakeoverEffect {
+pub enum TakeoverEffect {
     /// End the actor that runs under this lease, and return the lease.
     Abandon(ProcessId, LeaseId),
     Keep(Box<JobCode>),
@@ -70,10 +73,12 @@ pub(super) enum TakeoverEffect {
 /// The requests for one actor. Of each process, one `Watch` and one `End` are kept.
 struct WaitingRequests {
     since: Millis,
+    /// Requests about links, in their order. At most [`LINK_REQUESTS_MAX`].
+    of_links: Vec<(ProcessId, ActorRequest)>,
     requests: BTreeMap<(ProcessId, bool), ActorRequest>,
 }
 
-pub(super) struct TakeoverCore {
+pub struct TakeoverCore {
     me: NodeId,
     /// Leases of detached actors on this node without a session to their managing node, with their workers.
     orphans: BTreeMap<LeaseId, ProcessId>,
@@ -93,7 +98,8 @@ pub(super) struct TakeoverCore {
 }
 
 impl TakeoverCore {
-    pub(super) fn new(me: NodeId) -> Self {
+    #[must_use]
+    pub fn new(me: NodeId) -> Self {
         Self {
             me,
             orphans: BTreeMap::new(),
@@ -110,35 +116,40 @@ impl TakeoverCore {
 
     // --- events --------------------------------------------------------------------------------------------------------
 
-    pub(super) fn on_nodes_changed(&mut self) {
+    pub fn on_nodes_changed(&mut self) {
         self.is_list_due = true;
     }
 
     /// `alive` lists the living nodes, the oldest first.
-    pub(super) fn on_actors_changed(&mut self, alive: &[NodeId]) {
+    pub fn on_actors_changed(&mut self, alive: &[NodeId]) {
         self.is_list_due |= self.is_keeper(alive);
     }
 
-    pub(super) fn on_orphaned(&mut self, lease: LeaseId, worker: ProcessId) {
+    pub fn on_orphaned(&mut self, lease: LeaseId, worker: ProcessId) {
         self.new_orphans.insert(lease, worker);
         self.is_list_due = true;
     }
 
-    pub(super) fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
-        let new = || WaitingRequests { since: now, requests: BTreeMap::new() };
-        let key = (from, matches!(request, ActorRequest::End { .. }));
-        self.waiting.entry(actor).or_insert_with(new).requests.insert(key, request);
+    pub fn on_request(&mut self, now: Millis, from: ProcessId, actor: ActorId, request: ActorRequest) {
+        let new = || WaitingRequests { since: now, of_links: Vec::new(), requests: BTreeMap::new() };
+        let waiting = self.waiting.entry(actor).or_insert_with(new);
+        if !matches!(request, ActorRequest::Link { .. } | ActorRequest::LinkFailed(..)) {
+            waiting.requests.insert((from, matches!(request, ActorRequest::End { .. })), request);
+        } else if waiting.of_links.len() < LINK_REQUESTS_MAX {
+            waiting.of_links.push((from, request));
+        }
     }
 
     // --- passes --------------------------------------------------------------------------------------------------------
 
     /// The time of the next pass. `None` during a pass, and if nothing is unsettled.
-    pub(super) fn deadline(&self) -> Option<Millis> {
+    #[must_use]
+    pub fn deadline(&self) -> Option<Millis> {
         self.next_pass.filter(|_| self.is_list_due || !self.taking.is_empty() || !self.waiting.is_empty())
     }
 
     /// Starts a pass, if one is due.
-    pub(super) fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
+    pub fn begin_pass(&mut self, now: Millis) -> Option<Pass> {
         self.deadline().filter(|deadline| *deadline <= now)?;
         (self.next_pass, self.pause_ms) = (None, PAUSE_MS);
         self.orphans.append(&mut self.new_orphans);
@@ -148,12 +159,12 @@ impl TakeoverCore {
     }
 
     /// This node has taken over the actor, or the control store has refused that.
-    pub(super) fn on_settled(&mut self, actor: ActorId) {
+    pub fn on_settled(&mut self, actor: ActorId) {
         self.taking.remove(&actor);
     }
 
     /// The detached actors were listed. `alive` lists the living nodes, the oldest first.
-    pub(super) fn on_list(&mut self, actors: &[ListedActor], alive: &[NodeId], effects: &mut Vec<TakeoverEffect>) {
+    pub fn on_list(&mut self, actors: &[ListedActor], alive: &[NodeId], effects: &mut Vec<TakeoverEffect>) {
         (self.is_listing, self.pause_ms) = (false, PAUSE_MS.max(actors.len() as u64 / LISTED_PER_MS));
         let living: BTreeSet<NodeId> = alive.iter().copied().collect();
         let mut orphans = BTreeMap::new();
@@ -182,7 +193,7 @@ impl TakeoverCore {
     }
 
     /// The row of an actor was read. Its requests go to its managing node, once that is connected.
-    pub(super) fn on_row(
+    pub fn on_row(
         &mut self,
         now: Millis,
         actor: ActorId,
@@ -197,7 +208,15 @@ impl TakeoverCore {
         if manager.is_none() && !is_dead {
             return;
         }
-        for ((from, is_end), request) in self.waiting.remove(&actor).into_iter().flat_map(|waiting| waiting.requests) {
+        let Some(waiting) = self.waiting.remove(&actor) else { return };
+        // Any manager answers a request about a dead actor.
+        let to = manager.unwrap_or(self.me);
+        effects.extend(waiting.of_links.into_iter().map(|(from, request)| TakeoverEffect::Forward {
+            to,
+            from,
+            request,
+        }));
+        for ((from, is_end), request) in waiting.requests {
             // A process that kills an actor writes its death itself, to free the name. The actor still runs then.
             if let Some(to) = manager.filter(|_| is_end || !is_dead) {
                 effects.push(TakeoverEffect::Forward { to, from, request });
@@ -208,7 +227,7 @@ impl TakeoverCore {
         }
     }
 
-    pub(super) fn end_pass(&mut self, now: Millis) {
+    pub fn end_pass(&mut self, now: Millis) {
         self.is_list_due |= std::mem::take(&mut self.is_listing);
         self.next_pass = Some(now.after(self.pause_ms));
     }

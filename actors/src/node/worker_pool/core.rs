@@ -142,6 +142,8 @@ pub struct WorkerPoolCore {
     connected: BTreeSet<NodeId>,
     /// Jobs that have ended lately.
     ended: Recent<JobId, (), 1_024>,
+    /// Whether the node is drained, so that no worker stays without a lease.
+    is_draining: bool,
 }
 
 impl WorkerPoolCore {
@@ -161,6 +163,7 @@ impl WorkerPoolCore {
             node,
             connected,
             ended: Recent::default(),
+            is_draining: false,
         }
     }
 
@@ -185,6 +188,11 @@ impl WorkerPoolCore {
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
+
+    /// The drain of the node begins or is cancelled.
+    pub fn on_draining(&mut self, is_draining: bool) {
+        self.is_draining = is_draining;
+    }
 
     /// A job needs workers. Starts `ahead` workers in advance.
     pub fn on_job(&mut self, code: &JobCode, ahead: usize, effects: &mut Vec<WorkerPoolEffect>) {
@@ -364,7 +372,7 @@ impl WorkerPoolCore {
             let keep = self.jobs.get(&worker.job).map_or(0, |job| self.kept(job));
             let kept = kept.entry(worker.job).or_insert(0);
             *kept += 1;
-            if *kept > keep && now.0 >= since.0.saturating_add(self.idle_ms_max) {
+            if *kept > keep && (self.is_draining || now.0 >= since.0.saturating_add(self.idle_ms_max)) {
                 ended.push(*id);
             }
         }
@@ -510,7 +518,7 @@ impl WorkerPoolCore {
     /// Number of workers to keep without waiting leases.
     fn kept(&self, job: &Job) -> usize {
         let at = job.code.driver.node;
-        if at == self.node || self.connected.contains(&at) {
+        if !self.is_draining && (at == self.node || self.connected.contains(&at)) {
             job.ahead
         } else {
             0

@@ -35,6 +35,7 @@ use super::{
     timer::{TimerHandle, Timers},
 };
 use crate::{
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     options::{ActorOptions, OverflowPolicy},
     panics::{self, Panic},
@@ -102,8 +103,8 @@ pub type Factory<A> = Box<dyn Fn() -> Result<A, TaskError> + Send + Sync>;
 pub struct CheckpointFns<A> {
     /// The number of calls between two checkpoints.
     pub every: u64,
-    pub save: fn(&A) -> Result<Vec<u8>, String>,
-    pub load: fn(&[u8]) -> Result<A, String>,
+    pub save: fn(&A) -> Result<Parts, String>,
+    pub load: fn(&Parts) -> Result<A, String>,
     pub replay: Replay<A>,
 }
 
@@ -358,10 +359,30 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// Sets a saved state that replaces the first call of the constructor, and the calls that have followed it.
-    pub fn begin_with(&self, saved: Option<Bytes>, log: Vec<Bytes>) {
+    pub fn begin_with(&self, saved: Option<Parts>, log: Vec<Bytes>) {
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.begin_with(saved, log);
         }
+    }
+
+    /// Encodes the state of an actor without calls, so that it can continue in another process. Runs user code.
+    ///
+    /// # Errors
+    /// Why something would be lost.
+    pub fn save_for_move(&self, save: fn(&A) -> Result<Parts, String>) -> Result<Parts, String> {
+        let busy = || "it has calls from its own process".to_owned();
+        let idle_since = || {
+            let inner = self.inner.lock();
+            let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
+            is_idle.then(|| inner.core.next_sequence())
+        };
+        if !self.timers.is_empty() {
+            return Err("it has set timers for itself, which end with its process".to_owned());
+        }
+        let (before, state) = (idle_since().ok_or_else(busy)?, self.state.try_read().ok_or_else(busy)?);
+        let state = state.as_ref().ok_or_else(busy)?;
+        let saved = crate::panics::catch(|| save(state)).unwrap_or_else(|panic| Err(panic.message))?;
+        (idle_since() == Some(before)).then_some(saved).ok_or_else(busy)
     }
 
     /// Adds a call to the mailbox. `ready` tells whether all its arguments are.

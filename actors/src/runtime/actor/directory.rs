@@ -48,24 +48,6 @@ impl Directory {
         self.tables.lock().by_name.insert((namespace.to_owned(), name.to_owned()), id);
     }
 
-    /// Adds the name of an actor if it is free.
-    ///
-    /// # Errors
-    /// The actor that has the name.
-    pub fn claim_name(&self, namespace: &str, name: &str, id: ActorId) -> Result<(), ActorId> {
-        let holder = *self.tables.lock().by_name.entry((namespace.to_owned(), name.to_owned())).or_insert(id);
-        if holder == id {
-            Ok(())
-        } else {
-            Err(holder)
-        }
-    }
-
-    /// Removes a name that was claimed for an actor which is not created.
-    pub fn free_name(&self, namespace: &str, name: &str) {
-        self.tables.lock().by_name.remove(&(namespace.to_owned(), name.to_owned()));
-    }
-
     /// The living actor with this name.
     #[must_use]
     pub fn find(&self, namespace: &str, name: &str) -> Option<Arc<dyn AnyActor>> {

@@ -102,7 +102,7 @@ impl Model {
                 let policy = [RestartPolicy::Never, RestartPolicy::OnFailure, RestartPolicy::Always][policy as usize];
                 let limit = RestartLimit { max_restarts: limit, window: windowed.then_some(MS * 20) };
                 let backoff = if backoff { Backoff::default() } else { Backoff::NONE };
-                let spec = ActorSpec { policy, limit, backoff, trap_exits: traps };
+                let spec = ActorSpec { policy, limit, backoff, trap_exits: traps, ..ActorSpec::default() };
                 let (actor, parent) = (ActorId(self.states.len() as u128), parent % self.supervisors.len());
                 let parent = self.supervisors[parent];
                 if self.shell.core.add_child(actor, Some(parent), Arc::new(spec)).is_ok() {

@@ -81,7 +81,7 @@ fn actor_of(job: JobId, number: u32, owner: ProcessId) -> NewActor {
         max_pending_calls: 10,
         ..ActorOptions::default()
     };
-    NewActor { spec, owner, parent: TaskId::driver(job), options }
+    NewActor { spec, owner, parent: TaskId::driver(job), options, is_movable: false }
 }
 
 impl World {
@@ -185,28 +185,9 @@ impl World {
                 core.on_infeasible(class, &reason, &mut effects);
             }
             ActorManagerMessage::FromNode(_) => {}
-            ActorManagerMessage::Request(from, code, request) => match request {
-                ActorRequest::Declare(new) => {
-                    code.iter().for_each(|code| {
-                        core.on_declare(from, (*new).clone(), (**code).clone(), &mut effects);
-                    });
-                }
-                ActorRequest::Construct { actor, args } => core.on_construct(actor, args, &mut effects),
-                ActorRequest::CannotStart { actor, reason } => core.on_cannot_start(actor, &reason, &mut effects),
-                ActorRequest::Watch(actor) => core.on_watch(now, actor, from, &mut effects),
-                ActorRequest::End { actor, reason, drain } => core.on_end(actor, &reason, drain, &mut effects),
-                ActorRequest::Up(actor, lease) => core.on_up(actor, lease, &mut effects),
-                ActorRequest::ConstructorFailed { actor, lease, reason } => {
-                    core.on_constructor_failed(actor, lease, reason, &mut effects);
-                }
-                ActorRequest::Restarting(actor, lease) => core.on_restarting(now, actor, lease, &mut effects),
-                ActorRequest::Down { actor, lease, reason, exit } => {
-                    core.on_down(actor, lease, &reason, exit, &mut effects);
-                }
-                ActorRequest::Checkpoint { actor, lease, calls, updates, answers } => {
-                    core.on_checkpoint(actor, lease, (calls, updates), answers, &mut effects);
-                }
-            },
+            ActorManagerMessage::Request(from, code, request) => {
+                core.on_request(now, from, request, || code.map(|code| (*code).clone()), &mut effects);
+            }
         });
         self.actor_manager_effects(at, effects);
         if !std::mem::replace(&mut self.nodes[at as usize].actor_manager_pass, true) {
@@ -256,8 +237,11 @@ impl World {
                 ActorManagerEffect::End { host, actor, reason, drain } => {
                     self.to_process(at, host, NodeToWorker::EndActor { actor, reason, drain });
                 }
-                // The simulation has neither checkpoints nor detached actors.
-                ActorManagerEffect::Saved { .. }
+                // The simulation has no checkpoints, detached actors, links or drains.
+                ActorManagerEffect::Notify(..)
+                | ActorManagerEffect::ToManager(..)
+                | ActorManagerEffect::Stays(..)
+                | ActorManagerEffect::Saved { .. }
                 | ActorManagerEffect::Save(..)
                 | ActorManagerEffect::Announce
                 | ActorManagerEffect::TakeOver { .. } => {}

@@ -208,6 +208,8 @@ impl World {
         let (core, notified_to, mut effects) = (&mut node.local, &mut node.notified_to, Vec::new());
         let mut ended = None;
         self.meter.timed(Core::Local, || match event {
+            // No simulated node is drained.
+            LocalSchedulerEvent::Draining(..) | LocalSchedulerEvent::DrainObstacles(_) => {}
             LocalSchedulerEvent::Demand(owner, code, demand) => {
                 core.on_demand(now, owner, &code, *demand, &mut effects)
             }
@@ -262,6 +264,7 @@ impl World {
     fn local_effects(&mut self, at: u32, effects: Vec<LocalSchedulerEffect>) {
         for effect in effects {
             match effect {
+                LocalSchedulerEffect::Vacate(..) => {}
                 LocalSchedulerEffect::NeedWorker { lease, purpose, code } => {
                     let when = self.now + self.model.each_lease_ns;
                     self.mail(

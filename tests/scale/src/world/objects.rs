@@ -135,6 +135,7 @@ impl World {
                 _ => {}
             },
             ObjectManagerMessage::Event(ObjectEvent::Frame(_, frame)) => match frame {
+                ObjectMessage::Adopt { .. } => {}
                 ObjectMessage::Source { stored, from } => pulls.on_source(stored, from, &mut pulling),
                 ObjectMessage::Free(stored) => table.on_free(stored, &mut effects),
                 ObjectMessage::Release { stored, by } => table.on_release(stored, by, &mut effects),

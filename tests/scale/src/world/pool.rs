@@ -35,6 +35,7 @@ impl World {
             WorkerPoolEvent::Flush { .. } => {}
             WorkerPoolEvent::Part(exe, offset, bytes) => self.on_part(at, exe, offset, bytes.err()),
             event => self.meter.timed(Core::Pool, || match event {
+                WorkerPoolEvent::Draining(_) => {}
                 WorkerPoolEvent::Job(code, ahead) => core.on_job(&code, ahead, &mut effects),
                 WorkerPoolEvent::Need(lease, purpose, code) => core.on_need(lease, purpose, &code, &mut effects),
                 WorkerPoolEvent::Ended(lease, end) => core.on_ended(now, lease, end, &mut effects),

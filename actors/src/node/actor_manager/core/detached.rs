@@ -72,11 +72,13 @@ impl ActorManagerCore {
         let restarts = VecDeque::from(vec![now; if counted { info.incarnation as usize } else { 0 }]);
         let mut record = self.new_record(me, new, root.code, effects);
         (record.args, record.saved, record.restarts, record.incarnation) = (args, saved, restarts, info.incarnation);
+        record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;
         let host = root.host.filter(|(host, _)| host.node == self.me && !self.gone.contains(host));
         if let Some((host, lease)) = host {
             let endpoints = Endpoints::default();
-            let held = HostLease { lease, host, endpoints, up: true, is_built: true, is_building: !is_alive };
+            let held =
+                HostLease { lease, host, endpoints, up: true, is_built: true, is_building: !is_alive, moving: None };
             self.phases.turn(actor, &mut record, HostingPhase::Held(held));
             self.of_process.insert((host, actor));
             effects.push(ActorManagerEffect::TakeOver { host, actor, lease });
@@ -90,7 +92,7 @@ impl ActorManagerCore {
         }
         notify_all_watchers(actor, &record, effects);
         self.actors.insert(actor, record);
-        self.end_if_killed_early(actor, effects);
+        self.apply_early_requests(actor, effects);
         if host.is_none() && is_alive {
             self.host_lost(now, actor, "its node was lost", effects);
         }

@@ -11,14 +11,16 @@ use actinic_gcs::tables::{limits::BATCH_LEN_MAX, RecordChange};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Record, SavedState};
+use super::{saved::SavedState, Record};
 use crate::{
     net::frame::decode,
-    protocol::{JobCode, LeaseId, NewActor, ProcessId, SavedAnswers, WireArg},
+    protocol::{JobCode, LeaseId, LinkedActor, NewActor, ProcessId, SavedAnswers, WireArg},
 };
 
 /// Size limit of a part, and of the parts in one write.
 const PART_BYTES_MAX: usize = 512 << 10;
+/// The number of links that a takeover keeps.
+const LINKS_MAX: usize = 4_096;
 /// The part number of an actor's first logged call. Each call is one part.
 const FIRST_CALL: u64 = 1 << 62;
 /// The part number of an actor's first answer. Each answer is one part.
@@ -31,6 +33,9 @@ pub struct Root {
     /// The worker that has built the actor's state, and its lease.
     pub host: Option<(ProcessId, LeaseId)>,
     parts: PartNumbers,
+    /// The first [`LINKS_MAX`] linked actors.
+    #[serde(default)]
+    pub(super) links: Vec<LinkedActor>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -125,7 +130,8 @@ impl LoadedActor {
             parts: root.parts.clone(),
             ..Journal::default()
         };
-        Some(Self { new, args, root, saved: SavedState { checkpoint, log, answers, journal: Some(Box::new(journal)) } })
+        let saved = SavedState { checkpoint, has_refs: false, log, answers, journal: Some(Box::new(journal)) };
+        Some(Self { new, args, root, saved })
     }
 }
 
@@ -145,6 +151,11 @@ impl Journal {
 
     pub(super) fn on_call(&mut self) {
         self.calls += 1;
+    }
+
+    /// Whether the control store has all changes.
+    pub(super) fn is_idle(&self) -> bool {
+        self.due.is_none() && self.under_way.is_none()
     }
 
     /// The save under way has ended. Returns what has waited for it.
@@ -170,16 +181,16 @@ fn encoded(value: &impl Serialize) -> Bytes {
 /// The writes of the next save, if one is due and none is under way.
 pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     let host = record.built_host();
-    let SavedState { checkpoint, log, answers, journal } = &mut record.saved;
+    let SavedState { checkpoint, log, answers, journal, .. } = &mut record.saved;
     let journal = journal.as_mut().filter(|journal| journal.under_way.is_none())?;
     let due = journal.due.take()?;
     let (mut added, mut deleted) = (Vec::new(), std::mem::take(&mut journal.unused));
     if journal.parts.creation.is_empty() {
         journal.parts.creation = journal.add(&encoded(&(&record.new, &record.args)), &mut added);
     }
-    if let Some(state) = checkpoint.as_ref().filter(|_| std::mem::take(&mut journal.is_state_new)) {
-        let numbers = journal.add(state, &mut added);
-        deleted.extend(journal.parts.checkpoint.replace(numbers).into_iter().flatten());
+    if std::mem::take(&mut journal.is_state_new) {
+        let numbers = checkpoint.as_ref().map(|state| journal.add(state, &mut added));
+        deleted.extend(std::mem::replace(&mut journal.parts.checkpoint, numbers).into_iter().flatten());
     }
     let kept = journal.answers - answers.iter().len() as u64..journal.answers;
     let former = std::mem::replace(&mut journal.parts.answers, kept.clone());
@@ -193,7 +204,8 @@ pub(super) fn next_save(record: &mut Record) -> Option<Vec<RecordChange>> {
     deleted.extend((former.start..former.end.min(kept.start)).map(|number| FIRST_CALL + number));
     // An interrupted save may have used the numbers of new answers and calls.
     deleted.retain(|number| !journal.parts.contains(*number));
-    let root = Root { code: record.code.clone(), host, parts: journal.parts.clone() };
+    let links = record.ties.links.iter().take(LINKS_MAX).copied().collect();
+    let root = Root { code: record.code.clone(), host, parts: journal.parts.clone(), links };
     journal.under_way = Some(due);
     Some(writes(added, encoded(&root), deleted))
 }

@@ -13,7 +13,7 @@ use actinic_gcs::{
 use super::{unwanted, ActorManagerCore, ActorManagerEffect, HostingPhase, ORPHANED_MS_MAX};
 use crate::{
     placement::GROUP_REMOVED,
-    protocol::{ActorStatus, LeaseId, ProcessId},
+    protocol::{ActorStatus, ExitReport, LeaseId, ProcessId},
     supervision::{Exit, RestartPolicy},
 };
 
@@ -39,7 +39,16 @@ impl ActorManagerCore {
 
     /// Another node connected.
     pub fn on_node(&mut self, node: NodeId) {
+        self.lost_nodes.remove(&node);
         self.phases.add_node(node);
+    }
+
+    /// The drain of a node begins or is cancelled.
+    pub fn on_draining(&mut self, node: NodeId, is_draining: bool) {
+        match is_draining || self.lost_nodes.contains(&node) {
+            true => self.phases.remove_node(node),
+            false => self.phases.add_node(node),
+        }
     }
 
     /// Another node disconnected. Its processes count as lost.
@@ -48,6 +57,7 @@ impl ActorManagerCore {
         self.of_process.retain(|(process, _)| process.node != node);
         let (actors, reason) = (self.actors.keys().copied().collect(), format!("its node was lost: {reason}"));
         self.lost(now, actors, &|process| process.node == node, &reason, effects);
+        self.lose_links(node, effects);
         for actor in self.placing.values() {
             let Some(record) = self.actors.get_mut(actor) else { continue };
             if let HostingPhase::Placing { class, on: Some(there), .. } = record.phase {
@@ -108,18 +118,26 @@ impl ActorManagerCore {
         reason: &str,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
+        self.moves.remove(&actor);
         let Some(record) = self.actors.get_mut(&actor) else { return };
+        if let Some((reason, exit)) = record.ties.verdict.as_deref().cloned() {
+            return self.bury(actor, &reason, exit, ActorDeath::Killed, effects);
+        }
         if record.drain {
             return self.bury(actor, "no handle to it was left", Exit::Normal, ActorDeath::OutOfScope, effects);
         }
-        let options = &record.new.options;
+        let message = format!("its worker was lost: {reason}");
+        record.on_exit(
+            ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false },
+            effects,
+        );
+        let (options, is_supervised) = (&record.new.options, record.is_supervised());
         if let Some(window) = options.restarts.window {
             let since = now.0.saturating_sub(u64::try_from(window.as_millis()).unwrap_or(u64::MAX));
             record.restarts.retain(|at| at.0 >= since);
         }
         let spent = options.restarts.max.is_some_and(|max| record.restarts.len() as u64 >= u64::from(max));
-        if spent || options.restarts.policy == RestartPolicy::Never {
-            let message = format!("its worker was lost: {reason}");
+        if !is_supervised && (spent || options.restarts.policy == RestartPolicy::Never) {
             let exit = Exit::Failed(message.clone());
             return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
         }
@@ -134,7 +152,8 @@ impl ActorManagerCore {
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
         record.count_restart(now);
-        let mut until = Millis(u64::try_from(due.as_millis()).unwrap_or(u64::MAX));
+        // A supervised actor waits for the command.
+        let mut until = Millis(u64::try_from(due.as_millis()).ok().filter(|_| !is_supervised).unwrap_or(u64::MAX));
         if record.saved.journal.is_some() && record.host().is_some_and(|host| !self.gone.contains(&host)) {
             until = until.max(now.after(ORPHANED_MS_MAX));
         }
@@ -155,7 +174,9 @@ impl ActorManagerCore {
         death: ActorDeath,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        let Some(record) = self.actors.remove(&actor) else { return };
+        let Some(mut record) = self.actors.remove(&actor) else { return };
+        self.moves.remove(&actor);
+        record.end_links(&exit, effects);
         self.phases.leave(actor, &record);
         for process in record.watchers.iter().copied().chain(record.host()).chain([record.new.owner]) {
             self.of_process.remove(&(process, actor));

@@ -6,7 +6,10 @@ use actinic_gcs::{
     FunctionId, JobId, ResourceSet, TaskId, WorkerId,
 };
 
+use bytes::Bytes;
+
 use super::*;
+use crate::protocol::{SavedAnswer, StateUpdate};
 use crate::{
     net::frame::FRAME_BYTES_MAX,
     options::{ActorOptions, RestartOptions},
@@ -62,7 +65,7 @@ fn new(id: u128, max_restarts: Option<u32>) -> NewActor {
         restarts: RestartOptions { max: max_restarts, backoff: Backoff::NONE, ..RestartOptions::default() },
         ..ActorOptions::default()
     };
-    NewActor { spec, owner: owner(), parent: TaskId(0), options }
+    NewActor { spec, owner: owner(), parent: TaskId(0), options, is_movable: true }
 }
 
 struct World {
@@ -204,7 +207,7 @@ fn an_actor_restarts_from_a_checkpoint_of_any_size() {
     let state = Bytes::from(vec![7; 1 << 20]);
     world.core.on_checkpoint(
         ActorId(1),
-        lease,
+        (owner(), lease),
         (1, vec![StateUpdate::Checkpoint(state.clone())]),
         Vec::new(),
         &mut world.effects,
@@ -231,7 +234,7 @@ fn a_checkpoint_without_room_in_a_message_does_not_replace_the_last_one() {
     for state in [largest.clone(), Bytes::from(vec![8; VALUES_BYTES_MAX])] {
         world.core.on_checkpoint(
             ActorId(1),
-            lease,
+            (owner(), lease),
             (1, vec![StateUpdate::Checkpoint(state)]),
             Vec::new(),
             &mut world.effects,
@@ -476,7 +479,7 @@ fn the_next_host_gets_the_results_of_the_latest_calls() {
     let answer = |call: u128| SavedAnswer { call: TaskId(call), outcomes: Bytes::from(vec![0; 1_000]) };
     for call in 0..5_000_u64 {
         let state = (call + 1, vec![StateUpdate::Checkpoint(Bytes::from_static(b"state"))]);
-        world.core.on_checkpoint(ActorId(1), lease, state, vec![answer(call.into())], &mut world.effects);
+        world.core.on_checkpoint(ActorId(1), (owner(), lease), state, vec![answer(call.into())], &mut world.effects);
     }
     let saved = world.take().into_iter().filter(|effect| matches!(effect, ActorManagerEffect::Saved { .. }));
     assert_eq!(saved.count(), 5_000, "the host learns of each checkpoint");

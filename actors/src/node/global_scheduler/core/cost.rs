@@ -57,16 +57,16 @@ impl NodeEstimate {
         self.promised_count += 1;
     }
 
-    /// Whether the node's total resources and labels suffice for a class.
+    /// Whether the node's total resources and labels suffice for a class, and it is not drained.
     #[must_use]
     pub fn can_hold(&self, spec: &ClassSpec) -> bool {
-        self.spec.resources.covers(&spec.demand) && spec.admits(&self.spec.labels)
+        self.spec.resources.covers(&spec.demand) && spec.admits(&self.spec.labels) && self.load.draining.is_none()
     }
 
     /// Whether workers of a job can start there.
     #[must_use]
     pub fn is_fit(&self, job: JobId) -> bool {
-        !self.load.start_failures.contains_key(&job)
+        !self.load.start_failures.contains_key(&job) && self.load.draining.is_none()
     }
 
     /// Reported free resources minus those promised since.
@@ -137,7 +137,8 @@ impl NodeEstimate {
     pub fn describe(&self) -> String {
         let labels: Vec<String> = self.spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let labels = if labels.is_empty() { String::new() } else { format!(" ({})", labels.join(", ")) };
-        format!("{} {}{labels}", self.id().short(), self.spec.resources)
+        let draining = if self.load.draining.is_some() { " (is drained)" } else { "" };
+        format!("{} {}{labels}{draining}", self.id().short(), self.spec.resources)
     }
 }
 

@@ -50,6 +50,12 @@ pub(super) struct Groups {
     pub(super) room: Option<RoomRequest>,
 }
 
+impl Groups {
+    pub(super) fn bundle_count(&self) -> usize {
+        self.bundles.len()
+    }
+}
+
 /// The placement group of a demand, and optionally one of its bundles.
 pub(super) fn group_of(wanted: &ClassDemand) -> Option<(PlacementGroupId, Option<u32>)> {
     match wanted.spec.strategy {

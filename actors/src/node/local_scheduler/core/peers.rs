@@ -20,6 +20,8 @@ pub(super) struct Peers {
     lost: BTreeMap<NodeId, Millis>,
     /// Nodes that were declared dead.
     dead: BTreeSet<NodeId>,
+    /// Nodes that are drained, possibly including this one.
+    draining: BTreeSet<NodeId>,
     /// Jobs with workers that fail to start on other nodes, with the time of the notice.
     start_failures: BTreeMap<(NodeId, JobId), Millis>,
     /// Moving average in bytes per second at which inputs arrive; 0 if unknown.
@@ -42,6 +44,7 @@ impl Peers {
     /// All nodes that were declared dead. They never connect again.
     pub(super) fn on_declared_dead(&mut self, dead: BTreeSet<NodeId>) {
         self.lost.retain(|node, _| !dead.contains(node));
+        self.draining.retain(|node| !dead.contains(node));
         self.dead = dead;
     }
 
@@ -89,7 +92,23 @@ impl Peers {
     }
 
     pub(super) fn can_start(&self, node: NodeId, job: JobId) -> bool {
-        !self.start_failures.contains_key(&(node, job))
+        !self.start_failures.contains_key(&(node, job)) && !self.is_draining(node)
+    }
+
+    pub(super) fn set_draining(&mut self, node: NodeId, is_draining: bool) {
+        match is_draining {
+            true => self.draining.insert(node),
+            false => self.draining.remove(&node),
+        };
+    }
+
+    pub(super) fn is_draining(&self, node: NodeId) -> bool {
+        self.draining.contains(&node)
+    }
+
+    /// Whether the total resources of a connected node that is not drained cover a demand.
+    pub(super) fn has_room_for(&self, demand: &ResourceSet) -> bool {
+        self.connected.iter().any(|(node, has)| has.covers(demand) && !self.is_draining(*node))
     }
 
     /// Forgets nodes that were lost long ago, and old start failures.

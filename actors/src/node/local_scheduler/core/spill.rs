@@ -91,7 +91,7 @@ impl SpillRecord {
 impl LocalSchedulerCore {
     /// Whether this node may grant leases for a demand now.
     pub(super) fn is_for_here(&self, now: Millis, key: &DemandKey, wanted: &ClassDemand) -> bool {
-        if self.start_failures.contains_key(&wanted.code.job) {
+        if self.start_failures.contains_key(&wanted.code.job) || self.is_turned_away(wanted) {
             return false;
         }
         if key.placed {
@@ -132,6 +132,7 @@ impl LocalSchedulerCore {
         !wanted.spec.admits(&self.labels)
             || self.placement.can_ever_fit(&wanted.spec.demand).is_err()
             || self.start_failures.contains_key(&wanted.code.job)
+            || self.is_turned_away(wanted)
     }
 
     /// The other node to which a demand is bound, if it is connected. With soft affinity, only if that node can serve the demand.

@@ -32,7 +32,8 @@ impl LocalSchedulerCore {
         };
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
         let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
-        NodeLoad { free, recallable, waiting, tasks, task_us, bandwidth, workers, start_failures, revision }
+        let draining = self.is_draining().then(Vec::new);
+        NodeLoad { draining, free, recallable, waiting, tasks, task_us, bandwidth, workers, start_failures, revision }
     }
 
     /// The workers that serve a lease.

@@ -270,10 +270,10 @@ fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     assert_eq!(kit.pass(RECALL_AFTER_MS + 1), [], "one recall at a time");
     // The first lease may have a long task.
     let again = RECALL_AFTER_MS + RECALL_AGAIN_MS;
+    assert_eq!(kit.pass(crate::placement::starvation::STARVING_MS), []);
     assert_eq!(kit.core.deadline(), Some(Millis(again)));
     assert_eq!(kit.pass(again), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
     assert_eq!(kit.pass(again + RECALL_AGAIN_MS), [], "each lease is recalled once");
-    assert_eq!(kit.core.deadline(), None);
     kit.core.on_return(lease(first[1]), LeaseEnd::Idle, &mut kit.effects);
     assert_eq!(needed(&kit.pass(again + RECALL_AGAIN_MS)).len(), 1);
 }

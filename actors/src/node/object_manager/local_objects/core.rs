@@ -19,6 +19,7 @@
 //! - An object that is read through a shared mapping is not shared further.
 //! - Each shared mapping is returned once, unless the other node is lost.
 
+mod adoption;
 mod indices;
 mod loans;
 mod stats;
@@ -128,6 +129,8 @@ struct Entry {
     unneeded: bool,
     /// The original of this copy is lost, so a shortage of memory does not free it.
     is_kept: bool,
+    /// Its pull needs no reader, and the copy will be kept.
+    is_adopted: bool,
     /// Set if the object is in another node's memory.
     borrowed: Option<MappedObject>,
     last_used: u64,
@@ -147,6 +150,7 @@ impl Entry {
             waiting: Vec::new(),
             unneeded: false,
             is_kept: false,
+            is_adopted: false,
             borrowed: None,
             last_used: 0,
         }
@@ -326,7 +330,7 @@ impl LocalObjectsCore {
         entry.phase = LocalObjectPhase::Sealed;
         self.uses += 1;
         entry.last_used = self.uses;
-        if !has_original {
+        if !has_original || entry.is_adopted {
             self.keep(stored, effects);
         }
         self.answer_waiting(stored, effects);
@@ -427,7 +431,7 @@ impl LocalObjectsCore {
                     effects.push(LocalObjectsEffect::DropRoom(stored));
                 }
                 LocalObjectPhase::Pulling if of_the_gone => self.on_pull_failed(stored, "its owner has ended", effects),
-                LocalObjectPhase::Pulling if entry.waiting.is_empty() => {
+                LocalObjectPhase::Pulling if entry.waiting.is_empty() && !entry.is_adopted => {
                     self.on_pull_failed(stored, "no process needs it", effects)
                 }
                 LocalObjectPhase::Sealed => {

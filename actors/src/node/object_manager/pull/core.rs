@@ -185,6 +185,15 @@ impl PullCore {
 
     /// A process of this node needs an object.
     pub fn on_wanted(&mut self, stored: StoredId, owner: ProcessId, bytes: u64, effects: &mut Vec<PullEffect>) {
+        self.begin(stored, (owner, bytes), false, effects);
+    }
+
+    /// As [`PullCore::on_wanted`], but without a shared mapping.
+    pub fn on_copy_wanted(&mut self, stored: StoredId, owner: ProcessId, bytes: u64, effects: &mut Vec<PullEffect>) {
+        self.begin(stored, (owner, bytes), true, effects);
+    }
+
+    fn begin(&mut self, stored: StoredId, (owner, bytes): (ProcessId, u64), far: bool, effects: &mut Vec<PullEffect>) {
         if self.pulls.contains_key(&stored) {
             return;
         }
@@ -205,10 +214,10 @@ impl PullCore {
             failures: 0,
             failed: None,
             borrowing: None,
-            far: false,
+            far,
         };
         self.pulls.insert(stored, pull);
-        if self.neighbours.contains(&stored.node) {
+        if !far && self.neighbours.contains(&stored.node) {
             return self.borrow(stored, stored.node, effects);
         }
         self.queue.insert(number, stored);

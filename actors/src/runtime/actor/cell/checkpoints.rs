@@ -10,12 +10,12 @@ use super::{
     call_log::{self, CallLog},
     CheckpointFns, StateLock,
 };
-use crate::{panics, protocol::StateUpdate};
+use crate::{data::codec::Parts, panics, protocol::StateUpdate};
 
 pub(super) struct Checkpoints<A> {
     functions: CheckpointFns<A>,
-    /// The latest checkpoint, with the number of calls that had ended.
-    saved: Mutex<(u64, Option<Bytes>)>,
+    /// The latest checkpoint, with the number of calls that had ended. Its references keep their objects and actors alive.
+    saved: Mutex<(u64, Option<Parts>)>,
     calls_done: AtomicU64,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
@@ -34,37 +34,34 @@ impl<A> Checkpoints<A> {
     }
 
     /// Sets the first state, which replaces the constructor, and the calls that have followed it.
-    pub(super) fn begin_with(&self, saved: Option<Bytes>, calls: Vec<Bytes>) {
+    pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
         self.saved.lock().1 = saved;
         if let Some(log) = &self.log {
             *log.lock() = CallLog::of(calls);
         }
     }
 
-    /// Sets the state after `done` calls, which `record` also saves elsewhere. Calls that run at the same time can save their states
-    /// in another order; an earlier state must not replace a later one.
+    /// Sets the state after `done` calls. `record` also saves it elsewhere, and returns whether it has. Calls that run at the same time
+    /// can save their states in another order; an earlier state must not replace a later one.
     ///
-    /// # Errors
-    /// That of `record`. A restart in this process still uses the state.
-    pub(super) fn set(
-        &self,
-        done: u64,
-        state: Bytes,
-        record: impl FnOnce(&Bytes) -> Result<(), String>,
-    ) -> Result<(), String> {
+    /// Returns the state that is not kept. Its drop can run user code.
+    #[must_use]
+    pub(super) fn set(&self, done: u64, state: Parts, record: impl FnOnce() -> bool) -> Option<Parts> {
         let mut saved = self.saved.lock();
         if done <= saved.0 {
-            return Ok(());
+            return Some(state);
         }
-        let recorded = record(&state);
-        *saved = (done, Some(state));
-        self.log.iter().for_each(|log| log.lock().on_checkpoint(recorded.is_ok()));
-        recorded
+        let is_recorded = record();
+        self.log.iter().for_each(|log| log.lock().on_checkpoint(is_recorded));
+        std::mem::replace(&mut *saved, (done, Some(state))).1
     }
 
-    /// Removes the saved state of a dead actor.
-    pub(super) fn clear(&self) {
+    /// Removes the saved state of a dead actor. Its drop can run user code.
+    #[must_use]
+    pub(super) fn clear(&self) -> Option<Parts> {
+        let saved = self.saved.lock().1.take();
         self.begin_with(None, Vec::new());
+        saved
     }
 
     /// Whether the next life begins with a saved state.
@@ -108,8 +105,8 @@ impl<A> Checkpoints<A> {
     }
 
     /// Encodes the state. Runs user code.
-    pub(super) fn save(&self, state: &A) -> Result<Bytes, String> {
-        panics::catch(|| (self.functions.save)(state)).unwrap_or_else(|panic| Err(panic.message)).map(Bytes::from)
+    pub(super) fn save(&self, state: &A) -> Result<Parts, String> {
+        panics::catch(|| (self.functions.save)(state)).unwrap_or_else(|panic| Err(panic.message))
     }
 }
 
@@ -119,19 +116,19 @@ mod tests {
 
     #[test]
     fn an_earlier_checkpoint_does_not_replace_a_later_one() {
-        let functions =
-            CheckpointFns { every: 1, save: |_| Ok(Vec::new()), load: |_| Ok(0_u8), replay: |_, _, _| Ok(()) };
+        let parts = |number: u8| Parts { meta: vec![number].into(), buffers: Vec::new(), refs: [].into() };
+        let load = |parts: &Parts| Ok(parts.meta[0]);
+        let functions = CheckpointFns { every: 1, save: |_| Err(String::new()), load, replay: |_, _, _| Ok(()) };
         let checkpoints = Checkpoints::new(functions, false);
         let mut recorded = Vec::new();
-        checkpoints.begin_with(Some(vec![0].into()), Vec::new());
+        checkpoints.begin_with(Some(parts(0)), Vec::new());
         for done in [2, 1, 3] {
-            let record = |state: &Bytes| {
-                recorded.push(state[0]);
-                Ok(())
+            let record = || {
+                recorded.push(done);
+                true
             };
-            checkpoints.set(done, vec![done as u8].into(), record).unwrap();
+            drop(checkpoints.set(done.into(), parts(done), record));
         }
-        assert_eq!(recorded, [2, 3]);
-        assert_eq!(checkpoints.saved.lock().1, Some(vec![3].into()));
+        assert_eq!((recorded, checkpoints.load()), (vec![2, 3], Some(Ok(3))));
     }
 }

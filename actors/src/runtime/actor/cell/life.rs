@@ -147,7 +147,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             inner.on_gone.take()
         };
         self.node.task_done(&self.head);
-        self.checkpoints.iter().for_each(|checkpoints| checkpoints.clear());
+        let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
+        if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
+            self.node.call_back("the drop of a checkpoint", move |_| drop(saved));
+        }
         // This may be the supervisor's thread, and the `Drop` of an argument is user code.
         if let Some(constructor) = self.constructor.take().map(Contained::new) {
             self.node.call_back("the drop of a constructor", move |_| drop(constructor));

@@ -4,13 +4,17 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use actinic_gcs::{resources::CPU, TaskId};
-use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::{call_log, checkpoints::Due, ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
+use super::{
+    call_log,
+    checkpoints::{Checkpoints, Due},
+    ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET,
+};
 use crate::{
+    data::codec::Parts,
     error::TaskErrorKind,
-    protocol::StateUpdate,
+    protocol::{CheckpointHeader, StateUpdate},
     runtime::{
         actor::{
             inflight::{End, Inflight},
@@ -351,25 +355,39 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             let is_saved = state.is_some() || matches!(due, Due::Entry(_));
             cluster.hosted_call_ended(self.id, call, is_saved.then_some(done));
             if let Due::Entry(entry) = due {
-                // Only a state can be too large.
-                let _ = cluster.hosted_checkpoint(self.id, done, entry);
+                cluster.hosted_checkpoint(self.id, done, entry);
             }
         }
         let Some(state) = state else { return };
-        let record = |bytes: &Bytes| match cluster {
-            Some(cluster) => cluster.hosted_checkpoint(self.id, done, StateUpdate::Checkpoint(bytes.clone())),
-            None => {
-                self.node.gcs.checkpoint(self.id, done, bytes);
-                Ok(())
-            }
-        };
-        let saved = checkpoints.save(state).and_then(|bytes| checkpoints.set(done, bytes, record));
+        let saved = checkpoints.save(state).and_then(|state| self.set_checkpoint(checkpoints, done, state));
         if let Err(error) = saved {
             self.no_checkpoint(&error);
             if let Some(cluster) = cluster {
                 cluster.hosted_checkpoint_done(self.id, done);
             }
         }
+    }
+
+    /// Keeps a state for restarts, and records it outside of the process. If that fails, a restart in this process still uses it.
+    fn set_checkpoint(&self, checkpoints: &Checkpoints<A>, done: u64, state: Parts) -> Result<(), String> {
+        let cluster = self.node.managing_worker(self.id);
+        let mut encoded = match cluster {
+            Some(cluster) => cluster.clone().export_checkpoint(self.id, &state).map(Some),
+            None => Ok(Some(CheckpointHeader::default().encode(&state.meta, &state.buffers))),
+        };
+        let record = || {
+            let Some(bytes) = encoded.as_mut().ok().and_then(Option::take) else { return false };
+            match cluster {
+                Some(cluster) => cluster.hosted_checkpoint(self.id, done, StateUpdate::Checkpoint(bytes)),
+                None => self.node.gcs.checkpoint(self.id, done, &bytes),
+            }
+            true
+        };
+        crate::panics::contain_drop(checkpoints.set(done, state, record));
+        if let (Some(unsent), Some(cluster)) = (encoded?, cluster) {
+            cluster.clone().discard_checkpoint(&unsent);
+        }
+        Ok(())
     }
 }
 

@@ -38,7 +38,7 @@ impl LocalObjectsCore {
             match entry.phase {
                 LocalObjectPhase::Reserved => assert!(primary, "a reservation is for an object of this node"),
                 LocalObjectPhase::Pulling => {
-                    assert!(!primary && !entry.waiting.is_empty(), "a pull has waiting readers")
+                    assert!(!primary && (entry.is_adopted || !entry.waiting.is_empty()), "a pull has waiting readers")
                 }
                 LocalObjectPhase::Sealed if primary => {
                     let kept = !entry.holds.is_empty() || !entry.passed.is_empty() || !entry.pins.is_empty();

@@ -1,0 +1,135 @@
+//! The checkpoints of hosted actors on their way between processes, and the references in them.
+//!
+//! The references must outlive the host. So they are counted for the actor's owner, the *keeper*. The actor manager passes them on
+//! when it accepts the checkpoint, and the next host registers with the owners of the objects.
+//!
+//! - Objects that the host owns are lost with it. The checkpoint contains their values if these are ready and small.
+//! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts.
+
+use std::sync::Arc;
+
+use actinic_gcs::{ActorId, NodeId, ObjectId};
+use bytes::Bytes;
+
+use super::CoreWorker;
+use crate::{
+    data::codec::{AnyRef, Parts},
+    error::{TaskError, TaskErrorKind},
+    protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
+    runtime::{
+        references::{BorrowedRef, OwnedRef},
+        task::TaskEncoder,
+        WireForm,
+    },
+};
+
+/// The value of a referenced object that is lost with this process, if it is ready, small and without references.
+fn own_value(reference: &AnyRef) -> Option<WireValue> {
+    let object = &reference.downcast_ref::<OwnedRef>().map(|owned| &owned.object);
+    let value = match (object, reference.downcast_ref::<BorrowedRef>()) {
+        (Some(object), _) => object.borrowed().map_or_else(|| object.encoded()?.ok(), |borrowed| borrowed.restored()),
+        (None, borrowed) => borrowed?.restored(),
+    };
+    match value? {
+        WireForm::Inline(Parts { meta, buffers, refs }) if refs.is_empty() => {
+            Some(WireValue { meta, buffers, ..WireValue::default() })
+        }
+        _ => None,
+    }
+}
+
+fn ids(value: &WireValue) -> Vec<ObjectId> {
+    value.refs.iter().map(|wire| wire.id).collect()
+}
+
+impl CoreWorker {
+    /// See [`ClusterPort::export_checkpoint`](crate::runtime::cluster_port::ClusterPort::export_checkpoint).
+    pub(super) fn export_checkpoint(self: &Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+        let Some((owner, bytes_max)) = self.hosted.checkpoint_terms(actor) else {
+            return Err("it has ended".to_owned());
+        };
+        let values = (0..).zip(state.refs.iter()).filter_map(|(index, inner)| Some((index, own_value(inner)?)));
+        let values = values.collect();
+        let refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
+        let refs = self.export(owner, |exporter| exporter.value(WireForm::Inline(refs)));
+        let refs = refs.map_err(|error| error.to_string())?;
+        let keeper = (!refs.refs.is_empty() && !owner.is_manager()).then_some(owner);
+        let header = CheckpointHeader { keeper, refs, values };
+        let checkpoint = header.encode(&state.meta, &state.buffers);
+        if keeper.is_none() || checkpoint.len() > bytes_max {
+            self.not_gone_out(owner, &ids(&header.refs));
+        }
+        if checkpoint.len() > bytes_max {
+            return Err(format!(
+                "its {} bytes exceed the limit of {bytes_max} bytes on a cluster; a restart in another worker continues \
+                 from the last smaller checkpoint",
+                checkpoint.len()
+            ));
+        }
+        Ok(checkpoint)
+    }
+
+    pub(super) fn discard_checkpoint(self: &Arc<Self>, checkpoint: &Bytes) {
+        if let Some(CheckpointHeader { keeper: Some(keeper), refs, .. }) = CheckpointHeader::of(checkpoint) {
+            self.not_gone_out(keeper, &ids(&refs));
+        }
+    }
+
+    /// A hosted actor has saved a checkpoint, or has logged a call.
+    pub(super) fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
+        let (answers, updates) = (self.hosted.on_checkpoint(actor, calls, &update), vec![update]);
+        match (self.hosted.lease_of(actor), &updates[0]) {
+            (Some((managing_node, lease)), _) => {
+                let request = ActorRequest::Checkpoint { actor, lease, calls, updates, answers };
+                self.to_actor_manager(managing_node, request);
+            }
+            (None, StateUpdate::Checkpoint(unsent)) => {
+                self.engine().and_then(|node| Self::of(&node)).iter().for_each(|core| core.discard_checkpoint(unsent));
+            }
+            (None, StateUpdate::Call { .. }) => {}
+        }
+    }
+
+    /// Decodes the checkpoint that a managing node has sent with an actor.
+    ///
+    /// # Errors
+    /// If it is damaged.
+    pub fn import_checkpoint(self: &Arc<Self>, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
+        let damaged = || TaskErrorKind::codec("a checkpoint", "it is damaged, or of another version".to_owned());
+        let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
+        let (objects, from) = (ids(&state), ProcessId::manager(managing_node));
+        let WireForm::Inline(state) = self.import(from, state) else { return Err(damaged()) };
+        self.take_over(managing_node, &objects);
+        for (index, value) in values {
+            if let Some(borrowed) = state.refs.get(index as usize).and_then(|inner| inner.downcast_ref::<BorrowedRef>())
+            {
+                borrowed.restore(self.import(from, value));
+            }
+        }
+        Ok(state)
+    }
+
+    /// This process is the keeper of a checkpoint's references.
+    pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
+        let refs = self.import(host, refs);
+        let unneeded = if is_current { self.actors.keep_refs(actor, refs) } else { Some(refs) };
+        self.run_user_code(move |_| drop(unneeded));
+    }
+
+    /// Saves the state of a hosted actor that is about to move.
+    pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
+        self.on_worker_thread(move |core| {
+            let cell = core.engine().and_then(|node| node.actors.get(actor));
+            let (Some(cell), Some(save), Some((managing_node, _))) =
+                (cell, core.hosted.saver_of(actor), core.hosted.lease_of(actor))
+            else {
+                return;
+            };
+            let state = match core.actors.timers.runs_for(actor) {
+                true => Err("its process has set timers for it, which end with that process".to_owned()),
+                false => save(cell).and_then(|state| core.export_checkpoint(actor, &state)),
+            };
+            core.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
+        });
+    }
+}

@@ -1,0 +1,205 @@
+//! Moves actors away from a node that is drained.
+//!
+//! 1. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
+//!    calls are answered.
+//! 2. The host saves the state.
+//! 3. The actor is placed again, and continues with that state. This is no restart.
+//!
+//! A call may wait for one that is held back. So a round has a time limit. After it the callers continue, and the next round gets twice
+//! the time.
+//!
+//! Invariant: an actor leaves its host only if no call has reached it since its state was saved.
+
+use std::collections::BTreeSet;
+
+use actinic_gcs::{tables::ActorStep, ActorId, Millis};
+use bytes::Bytes;
+
+use super::{notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
+use crate::{
+    options::SchedulingStrategy,
+    protocol::{checkpoint_bytes_max, ActorNotice, LeaseId, ProcessId, StateUpdate},
+};
+
+/// The time limit of the first round, and the pause after it.
+const ROUND_MS: u64 = 1_000;
+/// How often that time is doubled.
+const DOUBLINGS_MAX: u32 = 6;
+
+pub(super) struct Move {
+    lease: LeaseId,
+    round: u32,
+    /// The number of rounds that have failed, and the reason of the last one.
+    failures: u32,
+    obstacle: Option<String>,
+    /// The end of the round, or of the pause after it.
+    until: Millis,
+    step: MoveStep,
+}
+
+#[derive(PartialEq)]
+enum MoveStep {
+    /// Waits for these callers.
+    Pausing(BTreeSet<ProcessId>),
+    /// Waits for the state.
+    Saving,
+    /// The callers continue.
+    Resting,
+}
+
+impl Move {
+    fn limit_ms(&self) -> u64 {
+        ROUND_MS << self.failures.min(DOUBLINGS_MAX)
+    }
+}
+
+impl Record {
+    /// Why the actor can never leave its node.
+    fn immobility(&self) -> Option<&'static str> {
+        match self.new.options.strategy {
+            _ if !self.new.is_movable => Some("its state does not implement Serialize and Deserialize"),
+            SchedulingStrategy::PlacementGroup { .. } => Some("it belongs to a placement group"),
+            SchedulingStrategy::NodeAffinity { soft: false, .. } => Some("it is bound to this node"),
+            _ => None,
+        }
+    }
+
+    fn set_round(&mut self, round: Option<u32>, effects: &mut Vec<ActorManagerEffect>) {
+        let HostingPhase::Held(held) = &mut self.phase else { return };
+        if std::mem::replace(&mut held.moving, round) != round {
+            notify_all_watchers(self.new.spec.id, self, effects);
+        }
+    }
+
+    /// An actor without checkpoints needs the state of a move only once. A restart runs the constructor.
+    pub(super) fn forget_moved_state(&mut self, effects: &mut Vec<ActorManagerEffect>) {
+        if self.new.spec.checkpoint_every.is_none() && self.saved.checkpoint.take().is_some() {
+            self.saved.journal.iter_mut().for_each(|journal| journal.on_state());
+            self.save(|_| (), effects);
+        }
+    }
+}
+
+impl ActorManagerCore {
+    /// The node of a lease is drained. It repeats this request.
+    pub fn on_vacate(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(actor) = self.phases.holder(lease) else { return };
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
+        let obstacle = record.immobility().or(earlier.and_then(|earlier| earlier.obstacle.as_deref()));
+        if let Some(obstacle) = obstacle {
+            let name = record.new.spec.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
+            let text = format!("actor {}{name} cannot move: {obstacle}", record.new.spec.class_name);
+            effects.push(ActorManagerEffect::Stays(lease, text));
+        }
+        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
+        let is_ending = record.drain || record.ties.is_down || record.ties.verdict.is_some();
+        let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
+        if record.immobility().is_some() || !runs || is_ending || !is_due {
+            return;
+        }
+        self.next_class = self.next_class.wrapping_add(1);
+        let (failures, obstacle) = earlier.map_or((0, None), |earlier| (earlier.failures, earlier.obstacle.clone()));
+        let (round, step) = (self.next_class, MoveStep::Pausing(record.watchers.clone()));
+        let mut next = Move { lease, round, failures, obstacle, until: now, step };
+        next.until = now.after(next.limit_ms());
+        record.set_round(Some(round), effects);
+        self.moves.insert(actor, next);
+        self.save_if_paused(actor, effects);
+    }
+
+    /// A caller has the answers to all its calls.
+    pub fn on_paused(&mut self, actor: ActorId, round: u32, from: ProcessId, effects: &mut Vec<ActorManagerEffect>) {
+        if let Some(Move { step: MoveStep::Pausing(callers), .. }) =
+            self.moves.get_mut(&actor).filter(|at| at.round == round)
+        {
+            callers.remove(&from);
+            self.save_if_paused(actor, effects);
+        }
+    }
+
+    fn save_if_paused(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        let (Some(record), Some(current)) = (self.actors.get(&actor), self.moves.get_mut(&actor)) else { return };
+        let MoveStep::Pausing(callers) = &current.step else { return };
+        // A lost caller is no watcher.
+        if let Some(host) = record.host().filter(|_| callers.is_disjoint(&record.watchers)) {
+            current.step = MoveStep::Saving;
+            effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::SaveState { round: current.round }));
+        }
+    }
+
+    /// The host has saved the state, or cannot.
+    pub fn on_state_saved(
+        &mut self,
+        now: Millis,
+        (actor, round): (ActorId, u32),
+        host: ProcessId,
+        state: Result<Bytes, String>,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let current = self.moves.get(&actor).filter(|at| at.round == round && at.step == MoveStep::Saving);
+        let Some((lease, record)) =
+            current.map(|at| at.lease).and_then(|lease| Some((lease, self.held(actor, lease)?)))
+        else {
+            return state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
+        };
+        let bytes_max = checkpoint_bytes_max(&record.args);
+        let is_kept = state.and_then(|state| {
+            let is_kept = record.update(host, StateUpdate::Checkpoint(state), bytes_max, effects);
+            is_kept.then_some(()).ok_or_else(|| "its state is too large".to_owned())
+        });
+        if let Err(obstacle) = is_kept {
+            return self.rest(now, actor, obstacle, effects);
+        }
+        effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Moved(lease)));
+        effects.push(ActorManagerEffect::Return(lease));
+        effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Moving));
+        self.moves.remove(&actor);
+        let phase = self.phases.last_turn();
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if !record.watchers.contains(&host) && record.new.owner != host {
+            self.of_process.remove(&(host, actor));
+        }
+        self.phases.turn(actor, record, phase);
+        record.save(|_| (), effects);
+        notify_all_watchers(actor, record, effects);
+    }
+
+    /// A round has failed.
+    fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
+        let (Some(record), Some(current)) = (self.actors.get_mut(&actor), self.moves.get_mut(&actor)) else { return };
+        (current.step, current.until) = (MoveStep::Resting, now.after(current.limit_ms()));
+        (current.failures, current.obstacle) = (current.failures + 1, Some(obstacle));
+        record.set_round(None, effects);
+    }
+
+    /// The present life of an actor ends, so its state is not worth a move.
+    pub(super) fn cancel_move(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        if let Some((_, record)) = self.moves.remove(&actor).zip(self.actors.get_mut(&actor)) {
+            record.set_round(None, effects);
+        }
+    }
+
+    /// Ends overdue rounds, and forgets moves that are no longer requested.
+    pub(super) fn check_moves(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
+        self.moves.retain(|_, at| at.step != MoveStep::Resting || now < at.until.after(10 * ROUND_MS));
+        let active = self.moves.iter().filter(|(_, at)| at.step != MoveStep::Resting);
+        for (actor, until) in active.map(|(actor, at)| (*actor, at.until)).collect::<Vec<_>>() {
+            match now >= until {
+                true => self.rest(now, actor, "its calls have not ended in time".to_owned(), effects),
+                false => self.save_if_paused(actor, effects),
+            }
+        }
+    }
+
+    /// The number of actors that would be disturbed if this node ended now. Other nodes take over detached actors that run and are
+    /// saved.
+    #[must_use]
+    pub fn unsettled(&self) -> usize {
+        let is_settled = |record: &&Record| {
+            let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && held.moving.is_none());
+            runs && record.saved.journal.as_ref().is_some_and(|journal| journal.is_idle())
+        };
+        self.actors.len() - self.actors.values().filter(is_settled).count()
+    }
+}

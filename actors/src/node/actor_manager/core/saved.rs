@@ -1,0 +1,98 @@
+//! What a managing node keeps of an actor's state: the last checkpoint, the calls after it, and the latest answers.
+//!
+//! Invariant: the references of each received checkpoint reach their keeper once, whether or not the checkpoint is accepted.
+
+use actinic_gcs::ActorId;
+use bytes::Bytes;
+
+use super::{journal::Journal, ActorManagerCore, ActorManagerEffect, Record};
+use crate::protocol::{
+    checkpoint_bytes_max, ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
+};
+
+#[derive(Default)]
+pub(super) struct SavedState {
+    pub(super) checkpoint: Option<Bytes>,
+    /// Whether the actor's owner keeps references for a checkpoint.
+    pub(super) has_refs: bool,
+    /// The calls that have followed the checkpoint.
+    pub(super) log: Vec<Bytes>,
+    /// The results of the calls before.
+    pub(super) answers: SavedAnswers,
+    /// For a detached actor.
+    pub(super) journal: Option<Box<Journal>>,
+}
+
+/// A checkpoint is not accepted, so its keeper releases the references.
+pub(super) fn refuse(actor: ActorId, host: ProcessId, state: &Bytes, effects: &mut Vec<ActorManagerEffect>) {
+    if let Some(CheckpointHeader { keeper: Some(keeper), refs, .. }) = CheckpointHeader::of(state) {
+        let notice = ActorNotice::KeepRefs { host, refs: Box::new(refs), is_current: false };
+        effects.push(ActorManagerEffect::Notify(keeper, actor, notice));
+    }
+}
+
+impl Record {
+    /// Returns false if the update is not kept: a state above `bytes_max`, or a call behind such a state.
+    pub(super) fn update(
+        &mut self,
+        host: ProcessId,
+        update: StateUpdate,
+        bytes_max: usize,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) -> bool {
+        let (actor, saved) = (self.new.spec.id, &mut self.saved);
+        match update {
+            StateUpdate::Checkpoint(state) if state.len() > bytes_max => {
+                refuse(actor, host, &state, effects);
+                return false;
+            }
+            StateUpdate::Checkpoint(state) => {
+                let refs = CheckpointHeader::of(&state).and_then(|header| header.keeper.and(Some(header.refs)));
+                if std::mem::replace(&mut saved.has_refs, refs.is_some()) || refs.is_some() {
+                    let notice =
+                        ActorNotice::KeepRefs { host, refs: Box::new(refs.unwrap_or_default()), is_current: true };
+                    effects.push(ActorManagerEffect::Notify(self.new.owner, actor, notice));
+                }
+                (saved.checkpoint, saved.log) = (Some(state), Vec::new());
+                saved.journal.iter_mut().for_each(|journal| journal.on_state());
+            }
+            StateUpdate::Call { position, call } if position as usize == saved.log.len() => {
+                saved.log.push(call);
+                saved.journal.iter_mut().for_each(|journal| journal.on_call());
+            }
+            StateUpdate::Call { position, .. } => return (position as usize) < saved.log.len(),
+        }
+        true
+    }
+}
+
+impl ActorManagerCore {
+    /// The host saved the actor's state after so many calls. Unless the actor is detached, it is kept in memory only, because
+    /// the actor ends with this node. A state that is too large to be sent to the next host does not replace the last one.
+    pub fn on_checkpoint(
+        &mut self,
+        actor: ActorId,
+        (host, lease): (ProcessId, LeaseId),
+        (calls, updates): (u64, Vec<StateUpdate>),
+        answers: Vec<SavedAnswer>,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let Some(record) = self.held(actor, lease) else {
+            for update in &updates {
+                if let StateUpdate::Checkpoint(state) = update {
+                    refuse(actor, host, state, effects);
+                }
+            }
+            return;
+        };
+        let bytes_max = checkpoint_bytes_max(&record.args);
+        if updates.into_iter().all(|update| record.update(host, update, bytes_max, effects)) {
+            record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
+            answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
+            if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {
+                return;
+            }
+        }
+        effects.extend(record.host().map(|host| ActorManagerEffect::Saved { host, actor, calls }));
+    }
+}

@@ -1,0 +1,217 @@
+//! Links between actors, and supervisors in the processes of owners.
+//!
+//! - Both managers of two linked actors know the link. A [`Failure`] spreads from manager to manager, and stops each actor that runs.
+//! - A supervised actor never restarts by itself. Its owner gets a notice of each exit, and sends a command.
+//!
+//! Invariants:
+//!
+//! - A failure stops an actor at most once, and a stop for a link or a supervisor is no new failure.
+//! - Each [`SupervisorCommand::Stop`] is followed by a notice of an exit, or has crossed one.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use actinic_gcs::{spec::ActorDeath, ActorId, NodeId};
+
+use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
+use crate::{
+    protocol::{ActorNotice, ActorRequest, ExitReport, Failure, LeaseId, LinkedActor, SupervisorCommand},
+    supervision::Exit,
+};
+
+/// The number of failures that an actor remembers. One failure reaches it over several links within a short time.
+const FAILURES_MAX: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Ties {
+    pub(super) links: BTreeSet<LinkedActor>,
+    /// The latest failures that have reached the actor.
+    failures: VecDeque<Failure>,
+    /// Whether a life has ended, and the next one has not begun.
+    pub(super) is_down: bool,
+    /// The origin of a failure that has reached the actor while it had no host.
+    pub(super) stopped_by: Option<ActorId>,
+    /// The reason and the exit for which its supervisor ends the actor.
+    pub(super) verdict: Option<Box<(String, Exit)>>,
+}
+
+impl Ties {
+    /// Passes a failure to all linked actors. Returns false if it has reached this actor before.
+    pub(super) fn spread(&mut self, failure: Failure, effects: &mut Vec<ActorManagerEffect>) -> bool {
+        if self.failures.contains(&failure) {
+            return false;
+        }
+        if self.failures.len() == FAILURES_MAX {
+            self.failures.pop_front();
+        }
+        self.failures.extend((!self.links.is_empty()).then_some(failure));
+        effects.extend(self.links.iter().map(|other| failed(*other, failure)));
+        true
+    }
+}
+
+fn failed(other: LinkedActor, failure: Failure) -> ActorManagerEffect {
+    ActorManagerEffect::ToManager(other, Box::new(ActorRequest::LinkFailed(other.id, failure)))
+}
+
+fn death_of(actor: ActorId) -> Failure {
+    Failure { origin: actor, life: Failure::DEATH }
+}
+
+impl Record {
+    pub(super) fn is_supervised(&self) -> bool {
+        self.new.options.supervisor.is_some()
+    }
+
+    pub(super) fn notify_supervisor(&self, notice: ActorNotice, effects: &mut Vec<ActorManagerEffect>) {
+        effects.extend(self.is_supervised().then_some(ActorManagerEffect::Notify(
+            self.new.owner,
+            self.new.spec.id,
+            notice,
+        )));
+    }
+
+    /// The present life has ended.
+    pub(super) fn on_exit(&mut self, report: ExitReport, effects: &mut Vec<ActorManagerEffect>) {
+        if std::mem::replace(&mut self.ties.is_down, true) {
+            return;
+        }
+        if !report.is_requested && report.exit.is_abnormal() {
+            self.ties.spread(Failure { origin: self.new.spec.id, life: self.incarnation }, effects);
+        }
+        self.notify_supervisor(ActorNotice::Exited(report), effects);
+    }
+
+    /// The actor is dead for good: fires its links unless its last exit has, and removes them.
+    pub(super) fn end_links(&mut self, exit: &Exit, effects: &mut Vec<ActorManagerEffect>) {
+        let me = LinkedActor { id: self.new.spec.id, owner: self.new.owner };
+        let is_new = match exit {
+            Exit::Normal => false,
+            Exit::Killed => self.ties.verdict.is_none(),
+            Exit::Failed(_) => !self.ties.is_down,
+        };
+        if is_new {
+            self.ties.spread(death_of(me.id), effects);
+        }
+        for other in std::mem::take(&mut self.ties.links) {
+            let request = ActorRequest::Link { actor: other.id, other: me, is_linked: false, number: None };
+            effects.push(ActorManagerEffect::ToManager(other, Box::new(request)));
+        }
+    }
+}
+
+impl ActorManagerCore {
+    /// The host reports the end of a life.
+    pub fn on_exited(
+        &mut self,
+        actor: ActorId,
+        lease: LeaseId,
+        exit: ExitReport,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        if let Some(record) = self.held(actor, lease) {
+            record.on_exit(exit, effects);
+            self.cancel_move(actor, effects);
+        }
+    }
+
+    /// The supervisor of an actor has decided.
+    pub fn on_command(&mut self, actor: ActorId, command: SupervisorCommand, effects: &mut Vec<ActorManagerEffect>) {
+        self.cancel_move(actor, effects);
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        match (command, record.host()) {
+            (SupervisorCommand::Stop, _) if record.ties.is_down => {}
+            (SupervisorCommand::Stop, Some(host)) => {
+                effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(actor)));
+            }
+            // It has no state yet, so it needs no restart.
+            (SupervisorCommand::Stop, None) => {
+                record.forget_moved_state(effects);
+                let report = ExitReport { exit: Exit::Killed, has_served: false, is_requested: true };
+                record.notify_supervisor(ActorNotice::Exited(report), effects);
+            }
+            (SupervisorCommand::Restart, host) => match (std::mem::take(&mut record.ties.is_down), host) {
+                (true, Some(host)) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
+                (true, None) => {
+                    let phase = self.phases.last_turn();
+                    self.phases.turn(actor, record, phase);
+                }
+                (false, _) if record.built_host().is_some() => record.notify_supervisor(ActorNotice::Up, effects),
+                (false, _) => {}
+            },
+            (SupervisorCommand::End { reason, exit }, host) => {
+                record.ties.verdict = Some(Box::new((reason.clone(), exit.clone())));
+                match host {
+                    // The host drops the state first.
+                    Some(host) => effects.push(ActorManagerEffect::End { host, actor, reason, drain: false }),
+                    None => self.bury(actor, &reason, exit, ActorDeath::Killed, effects),
+                }
+            }
+        }
+    }
+
+    /// Adds or removes one end of a link.
+    pub fn on_link(
+        &mut self,
+        actor: ActorId,
+        other: LinkedActor,
+        is_linked: bool,
+        effects: &mut Vec<ActorManagerEffect>,
+    ) {
+        let Some(record) = self.actors.get_mut(&actor) else {
+            match self.dead.get(&actor) {
+                Some((_, exit)) => {
+                    effects.extend((is_linked && exit.is_abnormal()).then(|| failed(other, death_of(actor))));
+                }
+                // Its declaration or its takeover may be under way.
+                None => {
+                    let mut early = self.early_links.remove(&actor).unwrap_or_default();
+                    early.push((other, is_linked));
+                    self.early_links.insert(actor, early);
+                }
+            }
+            return;
+        };
+        if is_linked && !other.owner.is_manager() && self.lost_nodes.contains(&other.owner.node) {
+            return self.on_link_failed(actor, death_of(other.id), effects);
+        }
+        // The owner of a detached actor changes with a takeover.
+        record.ties.links.retain(|linked| is_linked || linked.id != other.id);
+        record.ties.links.extend(is_linked.then_some(other));
+        if !matches!(record.phase, HostingPhase::Declared) {
+            record.save(|_| (), effects);
+        }
+    }
+
+    /// Applies the requests for links that have arrived before the actor.
+    pub(super) fn link_early(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        for (other, is_linked) in self.early_links.remove(&actor).unwrap_or_default() {
+            self.on_link(actor, other, is_linked, effects);
+        }
+    }
+
+    /// A failure has reached an actor over a link.
+    pub fn on_link_failed(&mut self, actor: ActorId, failure: Failure, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        if record.ties.spread(failure, effects) {
+            match record.host() {
+                Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(failure.origin))),
+                None => record.ties.stopped_by = Some(failure.origin),
+            }
+            self.cancel_move(actor, effects);
+        }
+    }
+
+    /// The actors that a lost node has managed are dead, unless they are detached.
+    pub(super) fn lose_links(&mut self, node: NodeId, effects: &mut Vec<ActorManagerEffect>) {
+        self.lost_nodes.insert(node, ());
+        let is_lost = |other: &LinkedActor| other.owner.node == node && !other.owner.is_manager();
+        let mut failures = Vec::new();
+        for (actor, record) in &mut self.actors {
+            failures.extend(record.ties.links.iter().filter(|other| is_lost(other)).map(|other| (*actor, other.id)));
+            record.ties.links.retain(|other| !is_lost(other));
+        }
+        for (actor, origin) in failures {
+            self.on_link_failed(actor, death_of(origin), effects);
+        }
+    }
+}

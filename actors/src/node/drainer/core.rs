@@ -1,0 +1,198 @@
+//! The core of the [`Drainer`](super::Drainer): chooses the nodes that adopt objects, and decides when the node may end.
+//!
+//! Invariant: the node ends only if each of its needed objects has a copy on a connected node that is not drained.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::{JobId, NodeId};
+
+use crate::protocol::{Adoption, DrainMessage, LeaseId, ProcessId, StoredId};
+
+/// The number of objects that other nodes are requested to adopt at one tick.
+const ADOPTING_MAX: usize = 1_024;
+/// The number of obstacles in a report.
+const OBSTACLES_MAX: usize = 20;
+/// Ticks between two announcements of the drain.
+const ANNOUNCE_TICKS: u64 = 10;
+/// The node ends after so many surveys in a row without obstacles. Work that passes between two components escapes one survey.
+const CLEAR_SURVEYS_MIN: u32 = 3;
+
+/// An object with its owner and its size in bytes.
+type NeededObject = (StoredId, ProcessId, u64);
+
+/// What the components of a node still have.
+#[derive(Default)]
+pub(in crate::node) struct Survey {
+    /// Leases and bundles of placement groups, with a text for users.
+    pub(in crate::node) leases: Vec<(Option<LeaseId>, String)>,
+    pub(in crate::node) workers: usize,
+    /// Objects of which this node may have the last copy.
+    pub(in crate::node) objects: Vec<NeededObject>,
+    /// Managed actors that no other node could take over now.
+    pub(in crate::node) actors: usize,
+    /// Jobs with a driver on this node.
+    pub(in crate::node) jobs: Vec<JobId>,
+    /// Other connected nodes.
+    pub(in crate::node) nodes: Vec<NodeId>,
+    /// Whether the control store keeps its majority without this node.
+    pub(in crate::node) is_gcs_safe: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum DrainEffect {
+    /// Tell the components of this node whether a node is drained.
+    Avoid(NodeId, bool),
+    /// Tell all other nodes whether this one is drained.
+    Announce(bool),
+    /// Request a node to keep a copy.
+    Adopt(NodeId, NeededObject),
+    /// Put what the node waits for into its load report.
+    Report(Vec<String>),
+    End,
+}
+
+pub(super) struct DrainerCore {
+    me: NodeId,
+    draining: BTreeSet<NodeId>,
+    /// The node that adopts each object, and its last reply.
+    adopters: BTreeMap<StoredId, (NodeId, Option<Adoption>)>,
+    /// Why actors have not moved.
+    staying: BTreeMap<LeaseId, String>,
+    /// Counts the choices of an adopter, so that all nodes take turns.
+    turn: usize,
+    ticks: u64,
+    clear_surveys: u32,
+}
+
+impl DrainerCore {
+    pub(super) fn new(me: NodeId) -> Self {
+        let (draining, adopters, staying) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        Self { me, draining, adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.draining.contains(&self.me)
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId, message: DrainMessage, effects: &mut Vec<DrainEffect>) {
+        match message {
+            DrainMessage::Request(is_on) => {
+                self.set_draining(self.me, is_on, effects);
+                self.clear_surveys = 0;
+                effects.push(DrainEffect::Announce(is_on));
+            }
+            DrainMessage::IsDraining(is_on) => self.set_draining(from, is_on, effects),
+            DrainMessage::ActorStays(lease, why) => drop(self.staying.insert(lease, why)),
+            DrainMessage::Adopted(stored, reply) => {
+                let Some((_, last)) = self.adopters.get_mut(&stored).filter(|(node, _)| *node == from) else { return };
+                // A second start follows a pull that has failed. Another node may have more room.
+                if reply == Adoption::Mapped || (reply == Adoption::Started && last.is_some()) {
+                    self.adopters.remove(&stored);
+                } else {
+                    *last = Some(reply);
+                }
+            }
+        }
+    }
+
+    fn set_draining(&mut self, node: NodeId, is_on: bool, effects: &mut Vec<DrainEffect>) {
+        if if is_on { self.draining.insert(node) } else { self.draining.remove(&node) } {
+            effects.push(DrainEffect::Avoid(node, is_on));
+        }
+    }
+
+    pub(super) fn on_survey(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) {
+        if !self.is_draining() {
+            return;
+        }
+        self.ticks += 1;
+        effects.extend(self.ticks.is_multiple_of(ANNOUNCE_TICKS).then_some(DrainEffect::Announce(true)));
+        let objects = self.request_adoptions(survey, effects);
+        let obstacles = self.obstacles(survey, objects);
+        self.clear_surveys = if obstacles.is_empty() { self.clear_surveys + 1 } else { 0 };
+        effects.push(DrainEffect::Report(obstacles));
+        effects.extend((self.clear_surveys >= CLEAR_SURVEYS_MIN).then_some(DrainEffect::End));
+    }
+
+    /// Returns the number of objects without a copy elsewhere.
+    fn request_adoptions(&mut self, survey: &Survey, effects: &mut Vec<DrainEffect>) -> usize {
+        let mut able: Vec<NodeId> = survey.nodes.iter().filter(|node| !self.draining.contains(node)).copied().collect();
+        able.sort_unstable();
+        let (mut earlier, mut missing) = (std::mem::take(&mut self.adopters), 0);
+        for object in &survey.objects {
+            let mut adopter = earlier.remove(&object.0).filter(|(node, _)| able.binary_search(node).is_ok());
+            if !matches!(adopter, Some((_, Some(Adoption::Done)))) {
+                missing += 1;
+                if missing <= ADOPTING_MAX && !able.is_empty() {
+                    self.turn += usize::from(adopter.is_none());
+                    let (node, _) = adopter.get_or_insert((able[self.turn % able.len()], None));
+                    effects.push(DrainEffect::Adopt(*node, *object));
+                }
+            }
+            self.adopters.extend(adopter.map(|adopter| (object.0, adopter)));
+        }
+        missing
+    }
+
+    fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
+        let mut all = Vec::new();
+        if !survey.is_gcs_safe {
+            all.push("the control store would lose its majority; add nodes first".to_owned());
+        }
+        all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
+        all.extend((objects > 0).then(|| format!("{objects} objects have no copy on another node")));
+        let leases: BTreeSet<LeaseId> = survey.leases.iter().filter_map(|(lease, _)| *lease).collect();
+        self.staying.retain(|lease, _| leases.contains(lease));
+        let text = |(lease, text): &(Option<LeaseId>, String)| {
+            lease.and_then(|lease| self.staying.get(&lease)).unwrap_or(text).clone()
+        };
+        all.extend(survey.leases.iter().take(OBSTACLES_MAX).map(text));
+        // These follow from the others, as long as there are any.
+        if all.is_empty() && survey.workers > 0 {
+            all.push(format!("{} workers own objects, actors or timers that are in use", survey.workers));
+        }
+        if all.is_empty() && survey.actors > 0 {
+            all.push(format!("{} actors that this node manages are starting or being saved", survey.actors));
+        }
+        all.truncate(OBSTACLES_MAX);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OBJECT: StoredId = StoredId { node: NodeId(1), serial: 1 };
+
+    /// Returns the node that is requested to adopt the object, and whether this node ends.
+    fn tick(core: &mut DrainerCore, nodes: &[u128]) -> (Option<u128>, bool) {
+        let objects = vec![(OBJECT, ProcessId::manager(NodeId(2)), 1)];
+        let survey = Survey {
+            objects,
+            nodes: nodes.iter().copied().map(NodeId).collect(),
+            is_gcs_safe: true,
+            ..Survey::default()
+        };
+        let mut effects = Vec::new();
+        core.on_survey(&survey, &mut effects);
+        let adopter = |effect: &DrainEffect| if let DrainEffect::Adopt(node, _) = effect { Some(node.0) } else { None };
+        (effects.iter().find_map(adopter), effects.contains(&DrainEffect::End))
+    }
+
+    #[test]
+    fn a_node_stays_until_a_lasting_node_has_its_objects() {
+        let mut core = DrainerCore::new(NodeId(1));
+        let send = |core: &mut DrainerCore, from, message| core.on_message(NodeId(from), message, &mut Vec::new());
+        send(&mut core, 1, DrainMessage::Request(true));
+        assert_eq!(tick(&mut core, &[2, 3]), (Some(3), false));
+        send(&mut core, 3, DrainMessage::Adopted(OBJECT, Adoption::Mapped));
+        assert_eq!(tick(&mut core, &[2, 3]), (Some(2), false));
+        send(&mut core, 2, DrainMessage::Adopted(OBJECT, Adoption::Done));
+        assert_eq!(tick(&mut core, &[2, 3]), (None, false));
+        send(&mut core, 2, DrainMessage::IsDraining(true));
+        assert_eq!(tick(&mut core, &[2, 3]), (Some(3), false));
+        send(&mut core, 3, DrainMessage::Adopted(OBJECT, Adoption::Done));
+        assert_eq!([(); 3].map(|()| tick(&mut core, &[2, 3]).1), [false, false, true]);
+    }
+}

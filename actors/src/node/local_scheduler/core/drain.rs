@@ -1,0 +1,51 @@
+//! The local scheduler of a node that is drained. It serves only demands that are bound to this node or to its bundles.
+
+use actinic_gcs::{Millis, NodeId};
+
+use super::{bundles::group_of, ClassDemand, LocalSchedulerCore, LocalSchedulerEffect};
+use crate::{options::SchedulingStrategy, protocol::LeaseId};
+
+impl LocalSchedulerCore {
+    /// The drain of a node begins or is cancelled. It may be this one.
+    pub fn on_draining(&mut self, node: NodeId, is_draining: bool) {
+        self.peers.set_draining(node, is_draining);
+    }
+
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.peers.is_draining(self.node)
+    }
+
+    /// Whether a demand must go to other nodes because of the drain.
+    pub(super) fn is_turned_away(&self, wanted: &ClassDemand) -> bool {
+        let is_bound = matches!(wanted.spec.strategy, SchedulingStrategy::NodeAffinity { soft: false, .. });
+        self.is_draining() && !is_bound && group_of(wanted).is_none()
+    }
+
+    /// Recalls the leases of tasks, and requests actors to move. Returns the leases and bundles that are left, with a text for users.
+    pub fn vacate(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) -> Vec<(Option<LeaseId>, String)> {
+        let bundles = self.groups.bundle_count();
+        let mut left = Vec::new();
+        left.extend((bundles > 0).then(|| (None, format!("placement groups have {bundles} bundles on this node"))));
+        for number in self.leases.keys().copied().collect::<Vec<u64>>() {
+            let (lease, granted) = (LeaseId { node: self.node, number }, &self.leases[&number]);
+            let (owner, has_worker) = (granted.key.owner, granted.worker.is_some());
+            let demand = self.wanted.get(&granted.key).map(|wanted| &wanted.spec.demand);
+            let text = match demand.filter(|demand| owner.is_manager() && !self.peers.has_room_for(demand)) {
+                Some(demand) => format!("an actor needs {demand}, which no other node has"),
+                None if owner.is_manager() => {
+                    effects.extend(has_worker.then_some(LocalSchedulerEffect::Vacate(owner, lease)));
+                    "an actor is about to move".to_owned()
+                }
+                None => {
+                    if has_worker && granted.recalled.is_none() {
+                        self.recall_lease(now, number, effects);
+                    }
+                    format!("tasks of process {owner} are running")
+                }
+            };
+            left.push((Some(lease), text));
+        }
+        left
+    }
+}

@@ -1,0 +1,72 @@
+//! The bytes of a checkpoint outside of its actor's process.
+//!
+//! They consist of the length of a [`CheckpointHeader`] (four bytes, little endian), the header, the buffers of the state, and its
+//! structure. So a node reads the references without decoding the state.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{ProcessId, WireValue};
+use crate::net::frame::decode;
+
+/// The references of a checkpoint.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CheckpointHeader {
+    /// The process for which the references are counted. `None` if there are none, or no process keeps them.
+    pub keeper: Option<ProcessId>,
+    /// The references and handles, without bytes.
+    pub refs: WireValue,
+    /// The values of small objects that are lost with the actor's process, by their index in `refs`.
+    pub values: Vec<(u32, WireValue)>,
+}
+
+/// The header, the sizes of the buffers, and all bytes that follow.
+fn split(checkpoint: &Bytes) -> Option<(CheckpointHeader, Vec<usize>, Bytes)> {
+    let len = u32::from_le_bytes(*checkpoint.first_chunk()?) as usize;
+    let end = len.checked_add(4).filter(|end| *end <= checkpoint.len())?;
+    let (header, sizes) = decode(&checkpoint.slice(4..end)).ok()?;
+    Some((header, sizes, checkpoint.slice(end..)))
+}
+
+impl CheckpointHeader {
+    /// The header of a checkpoint. `None` if that is damaged.
+    #[must_use]
+    pub fn of(checkpoint: &Bytes) -> Option<Self> {
+        split(checkpoint).map(|(header, ..)| header)
+    }
+
+    /// Encodes a checkpoint with this header.
+    #[must_use]
+    pub fn encode(&self, meta: &[u8], buffers: &[Bytes]) -> Bytes {
+        let sizes: Vec<usize> = buffers.iter().map(Bytes::len).collect();
+        let header = rmp_serde::to_vec(&(self, &sizes)).expect("invariant: plain records can be encoded");
+        let len = u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes();
+        let pieces = [&len[..], &header].into_iter().chain(buffers.iter().map(|buffer| &buffer[..])).chain([meta]);
+        pieces.collect::<Vec<&[u8]>>().concat().into()
+    }
+
+    /// Decodes a checkpoint: the state with its references, and [`CheckpointHeader::values`]. `None` if it is damaged.
+    #[must_use]
+    pub fn decode(checkpoint: &Bytes) -> Option<(WireValue, Vec<(u32, WireValue)>)> {
+        let (Self { refs, values, .. }, sizes, mut meta) = split(checkpoint)?;
+        let buffers = sizes.into_iter().map(|size| (size <= meta.len()).then(|| meta.split_to(size)));
+        let buffers = buffers.collect::<Option<Vec<Bytes>>>()?;
+        Some((WireValue { meta, buffers, remote: None, ..refs }, values))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_is_decoded_unless_its_buffers_are_cut() {
+        let buffers = [Bytes::from_static(b"one"), Bytes::from_static(b"three")];
+        let checkpoint = CheckpointHeader::default().encode(b"meta", &buffers);
+        let (state, _) = CheckpointHeader::decode(&checkpoint).unwrap();
+        assert_eq!((&state.meta[..], &state.buffers[..]), (&b"meta"[..], &buffers[..]));
+        for len in 0..checkpoint.len() - 4 {
+            assert!(CheckpointHeader::decode(&checkpoint.slice(..len)).is_none());
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Drains a node of a cluster, from a tool or a test.
+
+use std::time::{Duration, Instant};
+
+use actinic_gcs::NodeId;
+
+use super::{ask, Caller, ConnectError, Found};
+
+/// The interval between two requests for the progress.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Why a node has not ended after a drain.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum DrainError {
+    /// The time is over. The drain goes on.
+    #[error("the node still waits: {}", .0.join("; "))]
+    Blocked(Vec<String>),
+    /// The request did not reach the cluster.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+}
+
+actinic_actors::debug_as_sentence!(DrainError);
+
+/// Drains `node`, and waits until it has ended. `via` is any node of its cluster on this machine. `progress` gets the obstacles whenever
+/// they change.
+///
+/// The node takes no new work, lets its tasks end, and moves its actors and the last copies of objects to other nodes.
+///
+/// # Errors
+/// [`DrainError`].
+pub fn drain_node(
+    via: &Found,
+    node: NodeId,
+    timeout: Duration,
+    mut progress: impl FnMut(&[String]),
+) -> Result<(), DrainError> {
+    let (began, mut obstacles) = (Instant::now(), Vec::new());
+    ask(via, Caller::Drain { node, is_on: true })?;
+    loop {
+        std::thread::sleep(POLL);
+        let nodes = match ask(via, Caller::Status) {
+            Ok(status) => status.nodes,
+            Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        // A node that is ending lists no nodes.
+        let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { return Ok(()) };
+        if let Some(latest) = status.load.draining.filter(|latest| *latest != obstacles) {
+            progress(&latest);
+            obstacles = latest;
+        }
+        if began.elapsed() >= timeout {
+            return Err(DrainError::Blocked(obstacles));
+        }
+    }
+}

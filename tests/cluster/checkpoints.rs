@@ -1,0 +1,98 @@
+//! Tests of checkpoints that contain references and handles.
+
+use actinic::{cluster::Cluster, prelude::*};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    objects::nothing_is_left,
+    parity::on_both,
+    processes::{connect, signal, PATIENCE},
+};
+
+const NUMBERS: usize = 100_000;
+
+#[remote]
+struct Clerk(u64);
+
+#[remote]
+impl Clerk {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn count(&mut self) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+#[remote(max_restarts = -1, checkpoint_every = 1)]
+#[derive(Default, Serialize, Deserialize)]
+struct Shelf {
+    objects: Vec<ObjectRef<Vec<u64>>>,
+    clerk: Option<ClerkHandle>,
+}
+
+#[remote]
+impl Shelf {
+    fn new() -> Self {
+        Self::default()
+    }
+
+    fn keep(&mut self, objects: Vec<ObjectRef<Vec<u64>>>, clerk: Option<ClerkHandle>) -> u32 {
+        *self = Self { objects, clerk };
+        std::process::id()
+    }
+
+    fn put_own(&mut self, number: u64) {
+        self.objects.push(actinic::put(vec![number]).unwrap());
+    }
+
+    /// The first number of each object, the count of the clerk, and the process.
+    #[remote(num_returns = 1)]
+    fn read(&self) -> Result<(Vec<u64>, u64, u32), TaskError> {
+        let firsts = actinic::get(&self.objects)?.iter().map(|numbers| numbers[0]).collect();
+        Ok((firsts, self.clerk.as_ref().map_or(Ok(0), |clerk| clerk.count().get())?, std::process::id()))
+    }
+
+    fn crash(&mut self) {
+        *self = Self::default();
+        panic!("on purpose");
+    }
+}
+
+#[test]
+fn a_checkpoint_keeps_objects_and_actors_until_the_next_one() {
+    on_both(|rt, _| {
+        let (shelf, clerk) = (Shelf::remote(), Clerk::remote());
+        let end = clerk.raw().watch();
+        drop((shelf.keep(vec![rt.put(vec![1; NUMBERS]).unwrap()], Some(clerk)), shelf.put_own(2)));
+        for count in 1..=2 {
+            rt.get(shelf.crash()).unwrap_err();
+            let (firsts, counted, _) = rt.get(shelf.read()).unwrap();
+            assert_eq!((firsts, counted), (vec![1, 2], count));
+        }
+        drop(shelf.keep(Vec::<ObjectRef<Vec<u64>>>::new(), None));
+        end.get_timeout(PATIENCE).unwrap();
+    });
+}
+
+#[test]
+fn references_in_a_checkpoint_survive_the_loss_of_the_worker() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0), ("far", 1.0)]]).unwrap();
+    let rt = connect(cluster.address());
+    let shelf = Shelf::options().resource("far", 1.0).max_task_retries(-1).remote();
+    let clerk = Clerk::options().num_cpus(1).remote();
+    let end = clerk.raw().watch();
+    let mut host = rt.get(shelf.keep(vec![rt.put(vec![1; NUMBERS]).unwrap()], Some(clerk))).unwrap();
+    rt.get(shelf.put_own(2)).unwrap();
+    for count in 1..=3 {
+        signal("-KILL", host);
+        let (firsts, counted, next) = rt.get_timeout(shelf.read(), PATIENCE).unwrap();
+        assert_eq!((firsts, counted), (vec![1, 2], count));
+        host = next;
+    }
+    drop(shelf);
+    end.get_timeout(PATIENCE).unwrap();
+    cluster.nodes().iter().for_each(|node| nothing_is_left(&node.card));
+}

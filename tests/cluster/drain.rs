@@ -1,0 +1,167 @@
+//! Tests of the drain of a node.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
+
+use actinic::{
+    cluster::{ask, node_of, Caller, Cluster, DrainError},
+    prelude::*,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    objects::nothing_is_left,
+    processes::{connect, here, holds, let_go, parent_of, wait_until, PATIENCE},
+};
+
+const BRIEF: Duration = Duration::from_secs(1);
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Tally(u64);
+
+#[remote]
+impl Tally {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn count(&mut self) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    fn node(&self) -> u32 {
+        parent_of(std::process::id())
+    }
+
+    fn crash(&mut self) {
+        panic!("on purpose");
+    }
+}
+
+#[remote]
+struct Opaque;
+
+#[remote]
+impl Opaque {
+    fn new() -> Self {
+        Self
+    }
+
+    fn ping(&self) {}
+}
+
+#[remote(max_retries = 0)]
+fn filled(value: u64) -> Vec<u64> {
+    vec![value; 200_000]
+}
+
+#[remote(max_retries = 0)]
+fn count_often(tally: TallyHandle, calls: usize) -> Result<Vec<u64>, TaskError> {
+    (0..calls).map(|_| tally.count().get()).collect()
+}
+
+/// Three nodes. Only the last one has the resource `x`, and only the head has `head`.
+fn cluster() -> Cluster {
+    Cluster::with_resources(&[&[("CPU", 2.0), ("head", 4.0)], &[("CPU", 2.0)], &[("CPU", 2.0), ("x", 8.0)]]).unwrap()
+}
+
+fn blocked(result: Result<(), DrainError>) -> String {
+    assert!(matches!(result, Err(DrainError::Blocked(_))), "{result:?}");
+    result.unwrap_err().to_string()
+}
+
+#[test]
+fn actors_move_with_their_state_while_they_are_called() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let on_x = || Tally::options().resource("x", 1.0);
+    let tallies = [
+        on_x().max_restarts(1).remote(),
+        on_x().checkpoint_every(7).remote(),
+        on_x().lifetime(Lifetime::Detached).name("t").remote(),
+    ];
+    tallies.iter().for_each(|tally| assert_eq!(rt.get(tally.node()).unwrap(), cluster.pids()[2]));
+    let next = cluster.add_node_apart(&[("CPU", 2.0), ("x", 8.0)]).unwrap().pid();
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        for tally in &tallies {
+            scope.spawn(|| {
+                let mut counts = Vec::new();
+                while !is_over.load(Ordering::Relaxed) {
+                    let other = count_often.options().resource("head", 1.0).remote(tally.clone(), 20);
+                    counts.extend(rt.get((0..50).map(|_| tally.count()).collect::<Vec<_>>()).unwrap());
+                    counts.extend(other.get().unwrap());
+                }
+                counts.sort_unstable();
+                assert_eq!(counts, (1..=counts.len() as u64).collect::<Vec<_>>());
+            });
+        }
+        let drained = cluster.nodes()[2].drain(PATIENCE);
+        is_over.store(true, Ordering::Relaxed);
+        drained.unwrap();
+    });
+    tallies.iter().for_each(|tally| assert_eq!(rt.get(tally.node()).unwrap(), next));
+    assert_eq!(rt.actor_restarts(), 0);
+    rt.get(tallies[0].crash()).unwrap_err();
+    assert_eq!(rt.get(tallies[0].count()).unwrap(), 1, "a restart without checkpoints runs the constructor");
+}
+
+#[test]
+fn objects_without_lineage_survive_two_drains() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let objects: Vec<_> = (0..20).map(|value| filled.options().resource("x", 1.0).remote(value)).collect();
+    rt.wait(&objects, objects.len(), None).unwrap();
+    for _ in 0..2 {
+        cluster.add_node(&[("CPU", 1.0)]).unwrap();
+    }
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    cluster.nodes()[1].drain(PATIENCE).unwrap();
+    for (value, object) in (0..).zip(objects) {
+        assert_eq!(rt.get(object).unwrap(), vec![value; 200_000]);
+    }
+    [0, 3, 4].into_iter().for_each(|node| nothing_is_left(&cluster.nodes()[node].card));
+}
+
+#[test]
+fn a_drain_waits_for_running_tasks_and_starts_no_others() {
+    let (mut cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let running = holds.options().resource("x", 1.0).max_retries(0).remote(folder.path().to_owned());
+    wait_until("it runs", || !here(folder.path()).is_empty());
+    wait_until("it is reported", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("are running"));
+    let spread = || Tally::options().scheduling_strategy(SchedulingStrategy::Spread).remote();
+    let tallies: Vec<_> = (0..6).map(|_| spread()).collect();
+    assert!(tallies.iter().all(|tally| rt.get(tally.node()).unwrap() != cluster.pids()[2]));
+    let_go(folder.path());
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    rt.get(running).unwrap();
+}
+
+#[test]
+fn a_drain_names_what_would_be_lost_and_can_be_cancelled() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let opaque = Opaque::options().resource("x", 1.0).name("cache").remote();
+    rt.get(opaque.ping()).unwrap();
+    wait_until("it is reported", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("which no other node has"));
+    cluster.add_node(&[("CPU", 1.0), ("x", 1.0), ("y", 1.0)]).unwrap();
+    wait_until("it is reported", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("Opaque 'cache' cannot move"));
+    wait_until("it is reported", || blocked(cluster.nodes()[0].drain(BRIEF)).contains("the driver of job"));
+    let head = node_of(cluster.address()).unwrap();
+    for node in ask(&head, Caller::Status).unwrap().nodes {
+        ask(&head, Caller::Drain { node: node.spec.id, is_on: false }).unwrap();
+    }
+    rt.get_timeout(filled.options().resource("x", 2.0).remote(1), PATIENCE).unwrap();
+    rt.get(opaque.ping()).unwrap();
+}
+
+#[test]
+fn the_only_replica_of_the_control_store_is_not_drained() {
+    let mut cluster = Cluster::local(2).unwrap();
+    wait_until("it is reported", || blocked(cluster.nodes()[0].drain(BRIEF)).contains("control store"));
+}

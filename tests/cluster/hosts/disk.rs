@@ -1,0 +1,49 @@
+//! A small disk that a test can fill.
+//!
+//! It is a tmpfs in the mount namespace of a helper process, and is removed with that process. The helper ends with the test.
+
+use std::{
+    fs::{self, File},
+    io::{BufRead, BufReader, Write},
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+pub(super) struct SmallDisk {
+    holder: Child,
+    mount_point: tempfile::TempDir,
+}
+
+impl SmallDisk {
+    /// `None` if this machine does not permit the mount.
+    pub(super) fn mount(mebibytes: u32) -> Option<Self> {
+        let mount_point = tempfile::tempdir().unwrap();
+        let script = format!("mount -t tmpfs -o size={mebibytes}m,mode=700 tmpfs \"$0\" && echo && exec cat");
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--propagation", "private", "sh", "-c", &script]).arg(mount_point.path());
+        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        let mut disk = Self { holder, mount_point };
+        let is_mounted = BufReader::new(disk.holder.stdout.take()?).lines().next().is_some();
+        is_mounted.then_some(disk)
+    }
+
+    /// The path of a file on the disk, for any process.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/root{}/{name}", self.holder.id(), self.mount_point.path().display()).into()
+    }
+
+    /// Keeps the disk full while `meanwhile` runs.
+    pub(super) fn fill(&self, meanwhile: impl FnOnce()) {
+        let (mut ballast, block) = (File::create(self.path("ballast")).unwrap(), vec![1; 1 << 20]);
+        while ballast.write_all(&block).is_ok() {}
+        meanwhile();
+        fs::remove_file(self.path("ballast")).unwrap();
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        drop(self.holder.stdin.take());
+        let _ = self.holder.wait();
+    }
+}

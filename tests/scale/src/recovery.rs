@@ -1,0 +1,309 @@
+//! Recovery in virtual time: the cores of owners, nodes, actors and the control store in one thread, under the faults of one seed.
+//!
+//! | module | production cores |
+//! |---|---|
+//! | [`control_store`] | three Raft replicas with their tables |
+//! | [`node`] | local and global scheduler, actor manager, takeover |
+//! | [`caller`], [`host`] | the order of calls; held and saved answers |
+//! | [`graph`] | lineage, and the directory of objects |
+//!
+//! These modules replace the shells. Several callers append to the lists of actors, and a driver computes a task graph with known
+//! answers. Meanwhile workers, callers and nodes are lost or paused, links are cut, sessions end, disks fill and nodes are drained.
+//!
+//! A seed passes if:
+//!
+//! - each answered call is in its actor's last state exactly once, at the position of its answer, and in the order of its caller;
+//! - each call and task ends, and fails only for a documented reason;
+//! - no lease, CPU, worker, object or lineage is left at the end.
+
+mod caller;
+mod control_store;
+mod graph;
+mod host;
+mod network;
+mod node;
+
+use std::collections::BTreeMap;
+
+use actinic_actors::protocol::ProcessId;
+use actinic_gcs::{Millis, NodeId, WorkerId};
+
+use self::{
+    caller::Caller,
+    graph::Graph,
+    host::Host,
+    network::{Message, Network},
+    node::Node,
+};
+use crate::rng::Rng;
+
+/// The interval of all timers.
+const TICK_MS: u64 = 50;
+/// Calls, tasks and faults begin within this time.
+const BUSY_MS: u64 = 6_000;
+/// The longest pause, cut, full disk or drain, and the latest notice of a loss. Sessions outlast it.
+const FAULT_MS_MAX: u64 = 4_000;
+/// The time limit of each phase after the faults.
+const PHASE_MS_MAX: u64 = 60_000;
+
+const HEAD: NodeId = NodeId(1);
+/// The driver owns all tasks and actors. Its node is never lost.
+const DRIVER: ProcessId = ProcessId { node: NodeId(2), worker: WorkerId(ProcessId::FIRST_DRIVER) };
+
+/// A known bug that can be put into the simulated shells, to show that the checks find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    /// A host answers before its checkpoint is saved.
+    EarlyAnswer,
+    /// A new host replays the log backwards.
+    ReplayOutOfOrder,
+    /// A new host runs a repeated call that its state contains.
+    RepeatedCallRuns,
+    /// A managing node accepts the checkpoints of a former host.
+    MissingFence,
+    /// A checkpoint counts as saved before the control store has it.
+    EarlySave,
+    /// An owner releases a reference twice.
+    ReleasedTwice,
+    /// A node keeps the lease of an actor that runs elsewhere.
+    OrphanKept,
+    /// A caller does not watch an actor again after the loss of a node.
+    WatchNotRenewed,
+}
+
+impl Bug {
+    pub(crate) const ALL: [Self; 8] = [
+        Self::EarlyAnswer,
+        Self::ReplayOutOfOrder,
+        Self::RepeatedCallRuns,
+        Self::MissingFence,
+        Self::EarlySave,
+        Self::ReleasedTwice,
+        Self::OrphanKept,
+        Self::WatchNotRenewed,
+    ];
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KillProcess,
+    KillNode,
+    PauseProcess,
+    PauseNode,
+    /// Messages of a node are delayed.
+    Cut,
+    /// The session of two living nodes ends, and they connect again.
+    Split,
+    FillDisk,
+    Drain,
+}
+
+#[derive(Debug)]
+enum Event {
+    /// A message, with the number of the session in which it was sent.
+    Deliver {
+        from: ProcessId,
+        to: ProcessId,
+        session: u64,
+        message: Box<Message>,
+    },
+    Tick,
+    Fault(Fault),
+    Resume(ProcessId),
+    Connect(NodeId, NodeId),
+    EndDrain(NodeId),
+}
+
+/// What has happened in one seed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) events: u64,
+    pub(crate) faults: u64,
+    pub(crate) calls: u64,
+    /// Calls that got the saved answer of an earlier attempt.
+    pub(crate) repeated: u64,
+    pub(crate) recomputed: u64,
+    pub(crate) takeovers: u64,
+    pub(crate) moves: u64,
+}
+
+struct World {
+    now: u64,
+    rng: Rng,
+    bug: Option<Bug>,
+    network: Network,
+    /// The living nodes and processes.
+    nodes: BTreeMap<NodeId, Node>,
+    hosts: BTreeMap<ProcessId, Host>,
+    callers: BTreeMap<ProcessId, Caller>,
+    /// The callers that were lost, for their answers.
+    lost_callers: Vec<Caller>,
+    graph: Graph,
+    counts: Counts,
+    /// The first violated condition.
+    wrong: Option<String>,
+}
+
+/// Runs a seed.
+///
+/// # Errors
+/// The violated condition.
+///
+/// # Panics
+/// If a core violates its own invariant.
+pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+    let mut world = World::new(seed, bug);
+    world.run("the faults end", |world| world.now > BUSY_MS + 2 * FAULT_MS_MAX + 1_000)?;
+    world.make_last_calls();
+    world
+        .run("all calls and tasks end", |world| world.callers.values().all(Caller::is_done) && world.graph.is_done())?;
+    world.check_histories()?;
+    world.end_actors();
+    world.graph.drop_results();
+    world.run("nothing is left", |world| world.leftovers().is_empty())?;
+    Ok(world.counts)
+}
+
+impl World {
+    fn new(seed: u64, bug: Option<Bug>) -> Self {
+        let mut rng = Rng::new(seed);
+        let ids: Vec<NodeId> = (1..=3 + rng.below(3)).map(|number| NodeId(number.into())).collect();
+        let mut world = Self {
+            now: 0,
+            bug,
+            network: Network::new([1, 5, 40][rng.below(3) as usize]),
+            nodes: ids.iter().map(|id| (*id, Node::new(*id, &ids, seed))).collect(),
+            hosts: BTreeMap::new(),
+            callers: BTreeMap::new(),
+            lost_callers: Vec::new(),
+            graph: Graph::new(&mut rng),
+            counts: Counts::default(),
+            wrong: None,
+            rng,
+        };
+        world.create_actors(&ids);
+        world.network.at(0, Event::Tick);
+        for _ in 0..world.rng.below(9) {
+            use Fault::*;
+            let all = [
+                KillProcess,
+                KillProcess,
+                KillNode,
+                KillNode,
+                PauseProcess,
+                PauseNode,
+                Cut,
+                Split,
+                Split,
+                FillDisk,
+                Drain,
+            ];
+            let (fault, at) = (all[world.rng.below(all.len() as u64) as usize], world.rng.below(BUSY_MS));
+            world.network.at(at, Event::Fault(fault));
+        }
+        world
+    }
+
+    fn millis(&self) -> Millis {
+        Millis(self.now)
+    }
+
+    fn has_bug(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    fn fail(&mut self, what: String) {
+        self.wrong.get_or_insert(format!("at {} ms: {what}", self.now));
+    }
+
+    /// Handles events until a condition holds at a tick.
+    fn run(&mut self, what: &str, is_over: impl Fn(&Self) -> bool) -> Result<(), String> {
+        let until = self.now + PHASE_MS_MAX;
+        while let Some((at, event)) = self.network.pop().filter(|(at, _)| *at < until) {
+            let is_tick = matches!(event, Event::Tick);
+            (self.now, self.counts.events) = (at, self.counts.events + 1);
+            self.handle(event);
+            match self.wrong.take() {
+                Some(wrong) => return Err(wrong),
+                None if is_tick && is_over(self) => return Ok(()),
+                None => {}
+            }
+        }
+        let open = self.callers.values().filter(|caller| !caller.is_done()).map(Caller::describe);
+        Err(format!("not in time: {what}; {}", open.chain(self.leftovers()).collect::<Vec<_>>().join("; ")))
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Deliver { from, to, session, message } => {
+                if let Some(message) = self.network.accept(from, to, session, message) {
+                    self.deliver(from, to, *message);
+                }
+            }
+            Event::Tick => {
+                self.network.at(self.now + TICK_MS, Event::Tick);
+                let nodes = self.nodes.keys().map(|node| ProcessId::manager(*node));
+                let all: Vec<ProcessId> = nodes.chain(self.callers.keys().copied()).collect();
+                let running: Vec<ProcessId> =
+                    all.into_iter().filter(|process| !self.network.is_paused(*process)).collect();
+                running.into_iter().for_each(|process| self.deliver(process, process, Message::Tick));
+            }
+            Event::Fault(fault) => self.cause(fault),
+            Event::Resume(process) => {
+                self.network
+                    .resume(process)
+                    .into_iter()
+                    .for_each(|(from, message)| self.deliver(from, process, message));
+            }
+            Event::Connect(one, other) => self.connect(one, other),
+            Event::EndDrain(node) => self.nodes.values_mut().for_each(|other| other.on_draining(node, false)),
+        }
+    }
+
+    fn deliver(&mut self, from: ProcessId, to: ProcessId, message: Message) {
+        if to.is_manager() {
+            self.at_node(to.node, from, message);
+        } else if self.hosts.contains_key(&to) {
+            self.at_host(to, from, message);
+        } else if self.callers.contains_key(&to) {
+            self.at_caller(to, message);
+        }
+    }
+
+    fn pick<T: Copy>(&mut self, all: &[T]) -> Option<T> {
+        all.get(self.rng.below(all.len() as u64) as usize).copied()
+    }
+
+    fn cause(&mut self, fault: Fault) {
+        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let processes: Vec<ProcessId> = self.hosts.keys().chain(self.callers.keys()).copied().collect();
+        let (Some(node), Some(other), Some(process)) = (self.pick(&nodes), self.pick(&nodes), self.pick(&processes))
+        else {
+            return;
+        };
+        let until = self.now + self.rng.below(FAULT_MS_MAX);
+        let keeps_majority = control_store::replica_of(node).is_none()
+            || self.nodes.values().filter(|node| node.has_replica()).count() == 3;
+        match fault {
+            Fault::KillProcess if process != DRIVER => self.end_process(process),
+            Fault::KillNode if node != DRIVER.node && keeps_majority => self.lose_node(node),
+            Fault::Split if node != other && self.network.is_open(node, other) => self.split(node, other),
+            Fault::KillProcess | Fault::KillNode | Fault::Split => return,
+            Fault::PauseProcess => self.network.pause(process, until),
+            Fault::PauseNode => self.network.pause(ProcessId::manager(node), until),
+            Fault::Cut => self.network.cut(node, until),
+            Fault::FillDisk => self.nodes.get_mut(&node).into_iter().for_each(|node| node.fill_disk(until)),
+            Fault::Drain => {
+                self.nodes.values_mut().for_each(|other| other.on_draining(node, true));
+                self.network.at(until, Event::EndDrain(node));
+            }
+        }
+        self.counts.faults += 1;
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        let of_nodes = self.nodes.values().flat_map(Node::leftovers);
+        let hosts = self.hosts.keys().map(|host| format!("worker {host} is left"));
+        of_nodes.chain(hosts).chain(self.graph.leftovers()).collect()
+    }
+}
