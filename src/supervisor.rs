@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actinic_actors::{
+    core_worker::CoreWorker,
     runtime::supervisor::OnFailure,
     supervision::{SupervisorId, SupervisorSpec},
 };
@@ -46,9 +47,16 @@ impl Supervisor {
         }
     }
 
-    /// Ends the supervisor with all its actors. It returns at once, so calls that follow it can still run.
+    /// Ends the supervisor with all its actors. No call starts that this process makes afterwards. This does not wait for running
+    /// calls.
     pub fn stop(&self) {
-        self.runtime.node.supervisor.stop_supervisor(self.id);
+        let node = &self.runtime.node;
+        for actor in node.supervisor.stop_supervisor(self.id) {
+            match CoreWorker::of(node) {
+                Some(core) => core.on_supervisor_stopped(actor),
+                None => node.actors.get(actor).iter().for_each(|cell| cell.refuse_calls()),
+            }
+        }
     }
 }
 

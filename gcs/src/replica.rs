@@ -121,7 +121,7 @@ pub enum Bootstrap {
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
     pub id: ReplicaId,
-    /// The seed of the election timeouts.
+    /// The seed of the election timeouts. Each replica needs its own: with one seed, two replicas can split every vote.
     pub seed: u64,
     /// The minimum election timeout, in ticks. The maximum is twice as long.
     pub election_ticks: usize,

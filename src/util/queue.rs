@@ -118,11 +118,26 @@ struct QueueActor {
     room: Semaphore,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Items {
     all: VecDeque<Item>,
     /// The number of items beyond the bound: they were restored after a `put` had taken their places.
     excess: usize,
+}
+
+/// For a move to another node, while no operation waits.
+impl Serialize for QueueActor {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (&*self.items.lock(), self.room.available_permits()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for QueueActor {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (items, room) = <(Items, usize)>::deserialize(deserializer)?;
+        let (filled, room) = (Semaphore::new(items.all.len()), Semaphore::new(room.min(Semaphore::MAX_PERMITS)));
+        Ok(Self { items: Mutex::new(items), filled, room })
+    }
 }
 
 #[remote]

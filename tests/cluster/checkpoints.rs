@@ -4,9 +4,9 @@ use actinic::{cluster::Cluster, prelude::*};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    objects::nothing_is_left,
+    objects::{figures, nothing_is_left},
     parity::on_both,
-    processes::{connect, signal, PATIENCE},
+    processes::{connect, signal, wait_until, PATIENCE},
 };
 
 const NUMBERS: usize = 100_000;
@@ -31,6 +31,8 @@ impl Clerk {
 struct Shelf {
     objects: Vec<ObjectRef<Vec<u64>>>,
     clerk: Option<ClerkHandle>,
+    #[serde(skip)]
+    unsaved: Vec<ObjectRef<Vec<u64>>>,
 }
 
 #[remote]
@@ -40,8 +42,12 @@ impl Shelf {
     }
 
     fn keep(&mut self, objects: Vec<ObjectRef<Vec<u64>>>, clerk: Option<ClerkHandle>) -> u32 {
-        *self = Self { objects, clerk };
+        *self = Self { objects, clerk, unsaved: Vec::new() };
         std::process::id()
+    }
+
+    fn hold(&mut self, objects: Vec<ObjectRef<Vec<u64>>>) {
+        self.unsaved = objects;
     }
 
     fn put_own(&mut self, number: u64) {
@@ -95,4 +101,18 @@ fn references_in_a_checkpoint_survive_the_loss_of_the_worker() {
     drop(shelf);
     end.get_timeout(PATIENCE).unwrap();
     cluster.nodes().iter().for_each(|node| nothing_is_left(&node.card));
+}
+
+#[test]
+fn references_in_a_checkpoint_outlast_a_late_restart() {
+    let far = [("CPU", 2.0), ("far", 1.0)];
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &far]).unwrap();
+    let (rt, head) = (connect(cluster.address()), cluster.nodes()[0].card.clone());
+    let shelf = Shelf::options().resource("far", 1.0).max_task_retries(-1).remote();
+    rt.get(shelf.keep(vec![rt.put(vec![1; NUMBERS]).unwrap()], None)).unwrap();
+    rt.get(shelf.hold(vec![rt.put(vec![2; NUMBERS]).unwrap()])).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    wait_until("the references of the lost host count no more", || figures(&head).objects == 1);
+    cluster.add_node(&far).unwrap();
+    assert_eq!(rt.get_timeout(shelf.read(), PATIENCE).unwrap().0, [1]);
 }

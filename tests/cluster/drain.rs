@@ -165,3 +165,55 @@ fn the_only_replica_of_the_control_store_is_not_drained() {
     let mut cluster = Cluster::local(2).unwrap();
     wait_until("it is reported", || blocked(cluster.nodes()[0].drain(BRIEF)).contains("control store"));
 }
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Forwarder(TallyHandle);
+
+#[remote]
+impl Forwarder {
+    fn new(tally: TallyHandle) -> Self {
+        Self(tally)
+    }
+
+    fn forward(&self) -> u32 {
+        drop(self.0.count());
+        std::process::id()
+    }
+}
+
+#[test]
+fn calls_of_an_actor_outlast_its_move_and_its_end() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    // It starts only when a node with this resource joins, so the calls wait in the processes of their callers.
+    let tally = Tally::options().resource("late", 1.0).remote();
+    let [moved, dropped] = ["x", "head"].map(|at| Forwarder::options().resource(at, 1.0).remote(tally.clone()));
+    let (first_host, end) = (rt.get(moved.forward()).unwrap(), dropped.raw().watch());
+    drop((dropped.forward(), dropped));
+    end.get_timeout(PATIENCE).unwrap();
+    cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
+    wait_until("only its old worker is left", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("workers"));
+    assert_ne!(rt.get(moved.forward()).unwrap(), first_host);
+    cluster.add_node(&[("CPU", 1.0), ("late", 1.0)]).unwrap();
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    let mut own = 0;
+    wait_until("all three calls have run", || {
+        own += 1;
+        rt.get(tally.count()).unwrap() == own + 3
+    });
+}
+
+#[test]
+fn a_queue_moves_with_its_items() {
+    let mut cluster = cluster();
+    let _rt = connect(cluster.address());
+    // Actors without demands are spread over the nodes.
+    let queues = [(); 3].map(|()| actinic::util::Queue::<u64>::new(2));
+    queues.iter().for_each(|queue| (1..=2).for_each(|item| queue.put(item).unwrap()));
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    for queue in queues {
+        assert!(queue.put_timeout(3, Duration::ZERO).is_err(), "it is still full");
+        assert_eq!([(); 2].map(|()| queue.get().unwrap()), [1, 2]);
+    }
+}

@@ -93,7 +93,7 @@ fn slow_to_write(folder: PathBuf, mib: usize) -> Tensor<u64> {
     made
 }
 
-fn figures(card: &NodeCard) -> ObjectFigures {
+pub(crate) fn figures(card: &NodeCard) -> ObjectFigures {
     let found = find().unwrap().into_iter().find(|found| found.card.node == card.node).unwrap();
     ask(&found, Caller::Status).unwrap().objects
 }

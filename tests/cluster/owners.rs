@@ -154,3 +154,18 @@ fn objects_of_a_task_without_retries_are_not_recovered() {
     assert!(error.contains("a task with retries"), "{error}");
     assert_eq!(runs(folder.path(), "parent"), 1);
 }
+
+/// The first result differs in each run, and the arguments of the children are not ready when it returns.
+#[remote]
+fn with_process(folder: PathBuf) -> (u32, Vec<ObjectRef<u64>>) {
+    own(&folder);
+    (std::process::id(), (0..3).map(|value| head.remote(filled.remote(value, SMALL))).collect())
+}
+
+#[test]
+fn other_results_of_a_task_may_differ_between_its_runs() {
+    let (_cluster, rt, folder) = one_node();
+    let children = rt.get(with_process.remote(folder.path().to_owned()).1).unwrap();
+    kill_owner(folder.path());
+    assert_eq!(rt.get_timeout(&children, PATIENCE).unwrap(), [0, 1, 2]);
+}

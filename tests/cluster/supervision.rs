@@ -205,3 +205,17 @@ fn links_of_detached_actors_survive_the_loss_of_the_head() {
     signal("-KILL", one.process().get_timeout(PATIENCE).unwrap());
     await_restart(&other);
 }
+
+#[test]
+fn no_call_runs_after_its_supervisor_is_stopped() {
+    on_both(|rt, _| {
+        for _ in 0..20 {
+            let supervisor = rt.supervisor().start().unwrap();
+            let child = Cell::options().supervisor(&supervisor).remote();
+            fill(&[&child]);
+            supervisor.stop();
+            assert!(child.add().get_timeout(PATIENCE).unwrap_err().is_safe_to_retry());
+            assert_eq!(exit_of(&child), Exit::Normal);
+        }
+    });
+}

@@ -269,3 +269,34 @@ fn a_panic_in_a_waker_does_not_keep_the_result_from_others() {
         assert_works(&rt);
     });
 }
+
+/// Waits for a task when it is dropped.
+#[derive(Clone, Serialize, Deserialize)]
+struct Waits;
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        assert_eq!(add.remote(1, 1).get_timeout(PATIENCE).unwrap(), 2);
+    }
+}
+
+#[remote]
+fn waits() -> Waits {
+    Waits
+}
+
+#[remote]
+fn consume(_value: Waits) {}
+
+#[test]
+fn the_drop_of_a_result_may_wait_for_a_task() {
+    test(|| {
+        let rt = runtime(1);
+        for _ in 0..20 {
+            // The waiting thread runs both tasks, so the run queue may have the last reference to the first one.
+            let consumed = consume.remote(waits.remote());
+            std::thread::scope(|scope| scope.spawn(|| consumed.get()).join().unwrap().unwrap());
+        }
+        assert!(rt.drain(PATIENCE));
+    });
+}

@@ -333,6 +333,11 @@ impl RemoteActor {
         self.tell_actor_manager_to_end(reason, drain);
     }
 
+    /// No further call of this process is sent, since the actor is about to end.
+    pub(super) fn refuse_calls(self: &Arc<Self>, reason: &str) {
+        self.decide(|core, effects| core.on_kill(reason, effects));
+    }
+
     /// An argument of the constructor is an error, or cannot be encoded.
     pub(super) fn cannot_start(self: &Arc<Self>, error: &TaskError) {
         let (actor, reason) = (self.id(), format!("its constructor failed: {error}"));

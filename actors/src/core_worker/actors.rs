@@ -31,7 +31,7 @@ use actinic_gcs::{
 };
 
 use self::hosted::Hosted;
-pub(super) use self::hosted::HostedActors;
+pub(super) use self::hosted::{Departure, HostedActors};
 use super::{held_answers::core::HeldAnswers, task_replies::ReplyTo, CoreWorker, NoAnswer, ReceivedArgs, ReceivedTask};
 use crate::{
     core_worker::actor_client::{RemoteActor, WeakRemoteActor},
@@ -93,14 +93,22 @@ fn record_death(gcs: &GcsPort, info: &ActorInfo, death: ActorDeath) -> Result<()
     }
 }
 
-/// References that were sent to the managing node with a constructor's arguments. Hosts register with the owners of these objects
+/// References that were sent to the managing node with a constructor's arguments or a checkpoint. Hosts register with the owners of these objects
 /// themselves. So the actor's owner, which is this process, releases the managing node's references.
-struct KeptRefs {
+pub(super) struct KeptRefs {
     core: Weak<CoreWorker>,
     managing_node: ProcessId,
     objects: Vec<ObjectId>,
     /// The arguments, and those of their values that were moved to the object store.
     _kept: (Arc<dyn Any + Send + Sync>, Vec<Arc<RemoteObject>>),
+}
+
+impl KeptRefs {
+    /// `objects` were registered for the managing node, and `kept` holds them.
+    pub(super) fn of(core: &Arc<CoreWorker>, objects: Vec<ObjectId>, kept: Arc<dyn Any + Send + Sync>) -> Self {
+        let managing_node = ProcessId::manager(core.me().node);
+        Self { core: Arc::downgrade(core), managing_node, objects, _kept: (kept, Vec::new()) }
+    }
 }
 
 impl Drop for KeptRefs {
@@ -568,6 +576,7 @@ impl CoreWorker {
     /// A hosted actor continues in another process.
     pub(super) fn abandon_moved(&self, actor: ActorId, lease: LeaseId) {
         if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
+            self.hosted.state.lock().departure = Some(Departure::Moved);
             self.hosted.abandon(actor);
             self.end_hosted(actor, "it has moved to another node", false);
         }
@@ -702,6 +711,9 @@ impl CoreWorker {
         let Some((managing_node, answers)) = self.hosted.remove(actor, lease) else { return };
         self.send_answers(answers);
         log_label::hosts_no_more(actor);
+        if exit == Exit::Normal {
+            self.hosted.state.lock().departure.get_or_insert(Departure::Ended);
+        }
         if exit == Exit::Killed && !self.hosted.is_abandoned(actor) {
             self.answer_running_calls(actor, reason);
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 
-use super::CoreWorker;
+use super::{actors::KeptRefs, CoreWorker};
 use crate::{
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
@@ -112,6 +112,9 @@ impl CoreWorker {
     /// This process is the keeper of a checkpoint's references.
     pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
         let refs = self.import(host, refs);
+        // Counted for the manager, since a later host can register only for an object that is shared.
+        let shared = self.export(ProcessId::manager(self.me().node), |exporter| exporter.value(refs.clone()));
+        let refs = KeptRefs::of(self, shared.as_ref().map(ids).unwrap_or_default(), Arc::new(refs));
         let unneeded = if is_current { self.actors.keep_refs(actor, refs) } else { Some(refs) };
         self.run_user_code(move |_| drop(unneeded));
     }

@@ -17,6 +17,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::actors::Departure;
 use super::{task_submitter::WORK_TICK, CoreWorker, LeaseId, ProcessId, WorkerToNode, WorkerToWorker};
 use crate::runtime::{
     engine::Engine,
@@ -71,8 +72,10 @@ struct RetiredProcess {
     has_unsent: bool,
     /// Whether tasks that it has submitted are queued or at workers.
     uses_workers: bool,
-    /// Whether it has hosted an actor. Timers and unsent calls of the actor end with it.
+    /// Whether it has hosted an actor. Timers and unsent calls of the actor end with it. Not if it has only moved.
     is_for_actor: bool,
+    /// Whether its actor has ended normally, and has made calls that have no answer.
+    has_due_calls: bool,
     /// Whether it has timers for actors of other processes, or calls without an answer.
     uses_actors: bool,
     /// Whether a received task has not ended.
@@ -86,7 +89,7 @@ struct RetiredProcess {
 impl RetiredProcess {
     fn may_exit(&self) -> bool {
         // Earlier tasks in this process may have started timers and calls, and their owners live.
-        let is_used = self.uses_workers || (self.uses_actors && !self.is_for_actor);
+        let is_used = self.uses_workers || self.has_due_calls || (self.uses_actors && !self.is_for_actor);
         let is_needed = self.is_owner || self.has_unsent || is_used;
         // A killed actor can run on in a method that never ends. Until then, its objects can be read. Those of a worker for tasks
         // belong to other tasks, too.
@@ -233,11 +236,13 @@ impl CoreWorker {
             return !has_unsent && !self.is_needed();
         }
         let (runs_task, runs_call) = self.receiver.is_serving();
+        let departure = self.hosted.departure();
         let process = RetiredProcess {
+            has_due_calls: departure == Some(Departure::Ended) && self.actors.has_calls(),
             is_owner: self.is_owner(),
             has_unsent,
             uses_workers: self.submitter.uses_workers(),
-            is_for_actor: self.receiver.is_for_actor(),
+            is_for_actor: self.receiver.is_for_actor() && departure != Some(Departure::Moved),
             uses_actors: self.actors.timers.is_needed() || self.actors.has_calls(),
             runs_task,
             runs_call,

@@ -358,7 +358,7 @@ impl CoreWorker {
         if let Some(then) = then {
             let error = self.objects.lineage.state.lock().lost(
                 (object, stored.node),
-                "its owner has no lineage for it: it was stored with put, or max_lineage_bytes is 0",
+                "its owner has no lineage for it: it was stored with put, is an item of a stream, or max_lineage_bytes is 0",
             );
             then(Err(error));
         }

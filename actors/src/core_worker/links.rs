@@ -5,7 +5,10 @@ use std::sync::Arc;
 use actinic_gcs::ActorId;
 
 use super::{actor_client::RemoteActor, CoreWorker, NoAnswer};
-use crate::protocol::{ActorNotice, ActorRequest, LinkedActor, ProcessId, QueryResult};
+use crate::{
+    protocol::{ActorNotice, ActorRequest, LinkedActor, ProcessId, QueryResult},
+    supervision::Cause,
+};
 
 impl RemoteActor {
     /// The actor as the end of a link.
@@ -32,6 +35,11 @@ impl CoreWorker {
             let (LinkedActor { id: actor, owner }, other) = (ends[index], ends[1 - index]);
             self.to_manager_of(actor, owner, ActorRequest::Link { actor, other, is_linked, number: Some(number) });
         })
+    }
+
+    /// The supervisor of an actor is stopped, so this process sends it no further call.
+    pub fn on_supervisor_stopped(&self, actor: ActorId) {
+        self.actors.find(actor).iter().for_each(|actor| actor.refuse_calls(&Cause::SupervisorStopped.to_string()));
     }
 
     pub(super) fn on_actor_notice(self: &Arc<Self>, actor: ActorId, notice: ActorNotice) {

@@ -79,7 +79,7 @@ enum SupervisorEvent {
         Option<OnFailure>,
         mpsc::SyncSender<Result<SupervisorId, SupervisionError>>,
     ),
-    StopSupervisor(SupervisorId),
+    StopSupervisor(SupervisorId, mpsc::SyncSender<Vec<ActorId>>),
     /// Reply once the events before this one have taken effect.
     Sync(mpsc::SyncSender<()>),
 }
@@ -186,9 +186,12 @@ impl SupervisorPort {
         answer.recv().unwrap_or(Err(SupervisionError::Closing(parent)))
     }
 
-    /// Ends a supervisor, with all actors and supervisors below it.
-    pub fn stop_supervisor(&self, supervisor: SupervisorId) {
-        self.events.push(SupervisorEvent::StopSupervisor(supervisor));
+    /// Ends a supervisor, with all actors and supervisors below it. Returns the actors that may still run calls.
+    #[must_use]
+    pub fn stop_supervisor(&self, supervisor: SupervisorId) -> Vec<ActorId> {
+        let (reply, answer) = mpsc::sync_channel(1);
+        self.events.push(SupervisorEvent::StopSupervisor(supervisor, reply));
+        answer.recv().unwrap_or_default()
     }
 
     /// Replies once all earlier events have taken effect.
@@ -313,11 +316,7 @@ impl NodeSupervisor {
                 }
                 let _ = reply.send(added);
             }
-            SupervisorEvent::StopSupervisor(supervisor) => {
-                if let Err(error) = self.core.stop_supervisor(supervisor, effects) {
-                    tracing::warn!(%error, "a supervisor cannot be stopped");
-                }
-            }
+            SupervisorEvent::StopSupervisor(supervisor, reply) => drop(reply.send(self.stop(supervisor))),
             SupervisorEvent::Sync(reply) => drop(reply.send(())),
         }
     }
@@ -345,6 +344,18 @@ impl NodeSupervisor {
                 self.command(proxy, SupervisorCommand::End { exit: Exit::Failed(reason.clone()), reason });
             }
         }
+    }
+
+    fn stop(&mut self, supervisor: SupervisorId) -> Vec<ActorId> {
+        if let Err(error) = self.core.stop_supervisor(supervisor, &mut self.effects) {
+            tracing::warn!(%error, "a supervisor cannot be stopped");
+        }
+        let stopped = |effect: &Effect| match *effect {
+            Effect::Stop { actor } if self.proxies.contains(&actor) => Some(proxy_of(actor)),
+            Effect::Stop { actor } => Some(actor),
+            _ => None,
+        };
+        self.effects.iter().filter_map(stopped).collect()
     }
 
     fn on_notice(&mut self, actor: ActorId, notice: ActorNotice) {

@@ -28,11 +28,12 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 14] = [
+    pub(crate) const SITUATIONS: [Self; 15] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
         Self::SharedNames,
+        Self::SupervisedGroups,
         Self::AsyncTimeouts,
         Self::TasksWithOwnGroups,
         Self::ReopenedNames,
@@ -90,6 +91,7 @@ impl Make {
             Self::ReplayedCalls => ("replayed_calls", &["Replayed"], situations::replayed_calls),
             Self::StreamsWithDemands => ("streams_with_demands", &["numbers_below"], situations::streams_with_demands),
             Self::SharedNames => ("shared_names", &["Fragile", "share_name"], situations::shared_names),
+            Self::SupervisedGroups => ("supervised_groups", &["Fragile", "supervise"], situations::supervised_groups),
             Self::OwnKills => ("own_kills", &["Fragile"], situations::own_kills),
             Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
             Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),

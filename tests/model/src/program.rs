@@ -400,6 +400,8 @@ pub(crate) enum Make {
     StreamsWithDemands,
     /// Tasks that share a named actor, and drop their handles at once.
     SharedNames,
+    /// Linked actors and supervised groups that crash, and supervisors that are stopped.
+    SupervisedGroups,
     /// Actors without a handle that pass their own one on in their constructors.
     SelfRegistrations,
     /// Methods that drop the last handle of another actor, and await its end.

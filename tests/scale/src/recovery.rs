@@ -15,6 +15,8 @@
 //! - each answered call is in its actor's last state exactly once, at the position of its answer, and in the order of its caller;
 //! - each call and task ends, and fails only for a documented reason;
 //! - no lease, CPU, worker, object or lineage is left at the end.
+//!
+//! With `ACTINIC_SIM_TRACE=1`, a run prints its events.
 
 mod caller;
 mod control_store;
@@ -46,9 +48,18 @@ const FAULT_MS_MAX: u64 = 4_000;
 /// The time limit of each phase after the faults.
 const PHASE_MS_MAX: u64 = 60_000;
 
-const HEAD: NodeId = NodeId(1);
+/// The id of a node. Its number is in the bits that are printed.
+const fn node_id(number: u64) -> NodeId {
+    NodeId((number as u128) << 96)
+}
+
+fn number_of(node: NodeId) -> u64 {
+    (node.0 >> 96) as u64
+}
+
+const HEAD: NodeId = node_id(1);
 /// The driver owns all tasks and actors. Its node is never lost.
-const DRIVER: ProcessId = ProcessId { node: NodeId(2), worker: WorkerId(ProcessId::FIRST_DRIVER) };
+const DRIVER: ProcessId = ProcessId { node: node_id(2), worker: WorkerId(ProcessId::FIRST_DRIVER) };
 
 /// A known bug that can be put into the simulated shells, to show that the checks find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +125,17 @@ enum Event {
     EndDrain(NodeId),
 }
 
+impl Event {
+    fn is_routine(&self) -> bool {
+        match self {
+            Self::Deliver { message, .. } => {
+                matches!(**message, Message::Raft(_) | Message::GcsRequest(..) | Message::GcsReply(..))
+            }
+            other => matches!(other, Self::Tick),
+        }
+    }
+}
+
 /// What has happened in one seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -140,6 +162,7 @@ struct World {
     lost_callers: Vec<Caller>,
     graph: Graph,
     counts: Counts,
+    is_traced: bool,
     /// The first violated condition.
     wrong: Option<String>,
 }
@@ -167,7 +190,7 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
 impl World {
     fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut rng = Rng::new(seed);
-        let ids: Vec<NodeId> = (1..=3 + rng.below(3)).map(|number| NodeId(number.into())).collect();
+        let ids: Vec<NodeId> = (1..=3 + rng.below(3)).map(node_id).collect();
         let mut world = Self {
             now: 0,
             bug,
@@ -178,6 +201,7 @@ impl World {
             lost_callers: Vec::new(),
             graph: Graph::new(&mut rng),
             counts: Counts::default(),
+            is_traced: std::env::var_os("ACTINIC_SIM_TRACE").is_some(),
             wrong: None,
             rng,
         };
@@ -222,6 +246,9 @@ impl World {
         while let Some((at, event)) = self.network.pop().filter(|(at, _)| *at < until) {
             let is_tick = matches!(event, Event::Tick);
             (self.now, self.counts.events) = (at, self.counts.events + 1);
+            if self.is_traced && !event.is_routine() {
+                println!("{at:>6} {event:?}");
+            }
             self.handle(event);
             match self.wrong.take() {
                 Some(wrong) => return Err(wrong),

@@ -11,11 +11,10 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{OnDeath, PendingCall, RemoteActor};
 use crate::{
-    core_worker::actor_timers::ActorTimers,
+    core_worker::{actor_timers::ActorTimers, actors::KeptRefs},
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::Recent,
-    runtime::WireForm,
 };
 
 #[derive(Default)]
@@ -47,7 +46,7 @@ pub(in crate::core_worker) struct Dependants {
     /// A detached child lives without handles, as long as its supervisor.
     handle: Option<Arc<RemoteActor>>,
     /// The references in the actor's last checkpoint.
-    refs: Option<WireForm>,
+    refs: Option<KeptRefs>,
 }
 
 /// Number of ended actors that are remembered.
@@ -140,7 +139,7 @@ impl ActorClient {
 
     /// Keeps the references of a checkpoint. Returns those that are no longer needed.
     #[must_use]
-    pub(in crate::core_worker) fn keep_refs(&self, actor: ActorId, refs: WireForm) -> Option<WireForm> {
+    pub(in crate::core_worker) fn keep_refs(&self, actor: ActorId, refs: KeptRefs) -> Option<KeptRefs> {
         let mut state = self.state.lock();
         if !state.owned.contains(&actor) {
             return Some(refs);

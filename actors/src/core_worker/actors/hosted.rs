@@ -48,6 +48,14 @@ pub(in crate::core_worker) struct HostedActors {
     pub(super) has_checkpoints: AtomicBool,
 }
 
+/// An end of an actor after which its own calls must still run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::core_worker) enum Departure {
+    /// No handle was left.
+    Ended,
+    Moved,
+}
+
 #[derive(Default)]
 pub(super) struct HostedState {
     pub(super) hosted: FxHashMap<ActorId, Hosted>,
@@ -57,6 +65,8 @@ pub(super) struct HostedState {
     pub(super) ended: Recent<ActorId, Arc<str>, ENDED_MAX>,
     /// How often the node has asked this process to exit because its actor has ended.
     pub(super) exits_asked: u32,
+    /// How an actor has left this process in order.
+    pub(super) departure: Option<Departure>,
     /// The latest actors with a lost managing node. It may live, and then it reports to the callers what happens to their calls.
     pub(super) abandoned: Recent<ActorId, (), ENDED_MAX>,
 }
@@ -76,6 +86,10 @@ impl HostedActors {
         let mut state = self.state.lock();
         state.exits_asked += 1;
         state.exits_asked - 1
+    }
+
+    pub(in crate::core_worker) fn departure(&self) -> Option<Departure> {
+        self.state.lock().departure
     }
 
     /// Whether the callers of this actor get no answers, because its managing node decides what happens to their calls.

@@ -89,7 +89,10 @@ pub(super) fn refs_of<'a>(values: &'a [&'a WireForm]) -> impl Iterator<Item = &'
 }
 
 pub(super) fn outline_of(values: &[&WireForm]) -> ValueOutline {
-    let encoded: Vec<WireValue> = values.iter().filter_map(|value| HashEncoder.value((*value).clone()).ok()).collect();
+    // Other results of the task, such as a duration, do not tell which reference is which.
+    let has_refs = |value: &&&WireForm| refs_of(&[**value]).next().is_some();
+    let encoded: Vec<WireValue> =
+        values.iter().filter(has_refs).filter_map(|value| HashEncoder.value((*value).clone()).ok()).collect();
     let fingerprint = |inner: &AnyRef| (**inner).downcast_ref::<BorrowedRef>().map(|inner| inner.wire().fingerprint);
     ValueOutline { hash: hash_values(&encoded), refs: refs_of(values).map(fingerprint).collect() }
 }

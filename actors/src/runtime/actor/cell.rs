@@ -155,6 +155,8 @@ pub trait AnyActor: Send + Sync {
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
     fn is_ending(&self) -> bool;
+    /// No further call starts, since the actor is about to end.
+    fn refuse_calls(&self);
     /// Ends the actor now, whatever its restart policy.
     fn kill(&self, reason: &str);
     /// A handle was dropped. After the last one the actor ends, once it has answered all waiting calls.

@@ -204,9 +204,13 @@ impl WorkerLoop<'_> {
             return false;
         };
         run_queue.note_progress();
-        if task.head().claim() {
-            context::with_permit(|| task.execute(self.node));
-        }
+        // A task that another thread has run is dropped here. The drop of its result may wait, and must lend the permit then.
+        let node = self.node;
+        context::with_permit(move || {
+            if task.head().claim() {
+                task.execute(node);
+            }
+        });
         if run_queue.owes_permits() {
             self.leave_permit();
         }

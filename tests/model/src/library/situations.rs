@@ -457,3 +457,22 @@ fn share_name(name: String) -> Result<u64, actinic::Error> {
 pub(crate) fn shared_names(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|number| share_name.options().num_cpus(0.25).remote(format!("shared {}", number % 2))).collect()
 }
+
+#[remote]
+fn supervise() -> Result<u64, String> {
+    let strategy = actinic::supervision::Strategy::OneForAll;
+    let supervisor = Runtime::current().unwrap().supervisor().strategy(strategy).start().unwrap();
+    let [first, second] = [(); 2].map(|()| Fragile::options().supervisor(&supervisor).max_restarts(1).remote());
+    let linked = Fragile::remote();
+    linked.raw().link(first.raw()).unwrap();
+    first.crash().get().unwrap_err();
+    linked.raw().watch().get().unwrap();
+    let answer = first.one().get().map_err(|error| error.to_string());
+    supervisor.stop();
+    second.one().get().err().ok_or("a call has run after the stop of its supervisor")?;
+    answer
+}
+
+pub(crate) fn supervised_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| supervise.remote()).collect()
+}

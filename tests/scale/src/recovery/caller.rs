@@ -130,7 +130,7 @@ impl Caller {
 
     pub(super) fn describe(&self) -> String {
         let of = |(actor, handle): (&ActorId, &Handle)| (actor.0, handle.core.load(), handle.core.place().clone());
-        format!("{:?} waits: {:?}", self.me.node.0, self.handles.iter().map(of).collect::<Vec<_>>())
+        format!("{} waits: {:?}", self.me, self.handles.iter().map(of).collect::<Vec<_>>())
     }
 }
 

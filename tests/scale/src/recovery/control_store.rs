@@ -17,18 +17,18 @@ use actinic_gcs::{
 };
 use bytes::Bytes;
 
-use super::{network::Message, node::Purpose, World};
+use super::{network::Message, node::Purpose, node_id, number_of, World};
 
 const REPLICAS: u64 = 3;
 /// A request without an answer goes to the next replica after this time.
 const RETRY_MS: u64 = 300;
 
 pub(super) fn replica_of(node: NodeId) -> Option<ReplicaId> {
-    u64::try_from(node.0).ok().filter(|number| *number <= REPLICAS).map(ReplicaId)
+    Some(number_of(node)).filter(|number| *number <= REPLICAS).map(ReplicaId)
 }
 
 fn node_of(number: u64) -> ProcessId {
-    ProcessId::manager(NodeId(number.into()))
+    ProcessId::manager(node_id(number))
 }
 
 /// A disk that can be full. It outlives the replica.
@@ -139,7 +139,7 @@ impl Replica {
                 self.running.insert((ReplicaCore::open(self.config.clone(), recovered)?, disk))
             }
         };
-        let (mut effects, sender) = (Vec::new(), from.node.0 as u64);
+        let (mut effects, sender) = (Vec::new(), number_of(from.node));
         match message {
             Message::Raft(bytes) => {
                 PeerMessage::decode(&bytes)

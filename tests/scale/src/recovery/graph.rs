@@ -155,8 +155,13 @@ impl World {
     }
 
     fn on_done(&mut self, number: u64, result: Option<StoredId>) {
+        let Some(mut attempt) = self.graph.attempts.remove(&number) else {
+            // An earlier attempt has ended, too.
+            return result
+                .into_iter()
+                .for_each(|stored| self.send(DRIVER, ProcessId::manager(stored.node), Message::Free(stored)));
+        };
         let graph = &mut self.graph;
-        let Some(mut attempt) = graph.attempts.remove(&number) else { return };
         let (Some(stored), task) = (result, attempt.task) else {
             attempt.node = None;
             return graph.add_attempt(attempt);

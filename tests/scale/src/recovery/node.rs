@@ -106,7 +106,8 @@ impl Node {
             global: GlobalSchedulerCore::new(),
             manager: ActorManagerCore::new(id),
             takeover: TakeoverCore::new(id),
-            replica: replica_of(id).map(|replica| Replica::new(replica, seed)),
+            replica: replica_of(id)
+                .map(|replica| Replica::new(replica, crate::rng::Rng::new(seed << 8 | replica.0).number())),
             client: Client::default(),
             connected: BTreeSet::from([id]),
             alive: all.to_vec(),
@@ -154,7 +155,7 @@ impl Node {
     }
 
     pub(super) fn leftovers(&self) -> Vec<String> {
-        let (load, id) = (self.local.load(0, 0), self.id.0);
+        let (load, id) = (self.local.load(0, 0), self.id.short());
         let mut left: Vec<String> = self.local.held().into_iter().chain(self.local.waiting()).collect();
         left.extend((load.free.of(CPU).units() != CPUS).then(|| "CPUs are in use".to_owned()));
         left.extend((!self.manager.is_empty()).then(|| format!("{} actors", self.manager.len())));

@@ -469,13 +469,15 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         inner.core.is_ending() || (self.is_built_once() && inner.core.phase() == ActorPhase::Crashed)
     }
 
+    fn refuse_calls(&self) {
+        let mut inner = self.inner.lock();
+        inner.core.kill();
+        // Stops a batch of calls that has left the mailbox.
+        self.signals.set_taken_down(true);
+    }
+
     fn kill(&self, reason: &str) {
-        {
-            let mut inner = self.inner.lock();
-            inner.core.kill();
-            // Stops a batch of calls that has left the mailbox.
-            self.signals.set_taken_down(true);
-        }
+        self.refuse_calls();
         self.node.supervisor.kill(self.id, reason);
     }
 
