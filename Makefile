@@ -23,9 +23,10 @@ test: setup ## Every test, every example once, every bench once in its short for
 	@scripts/setup.sh network
 	@CARGO="$(CARGO)" scripts/test.sh
 
-bench: setup ## The bench table; ONLY=pattern picks rows, ALLOCATOR=system leaves mimalloc out.
+bench: setup ## The bench table, then the figures of recovery; ONLY=pattern picks rows, ALLOCATOR=system leaves mimalloc out.
 	@scripts/setup.sh redis
 	ONLY="$(ONLY)" $(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features)
+	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
 	$(CARGO) run --release -p actinic-bench -- --failover

@@ -90,7 +90,7 @@ fn actors_move_with_their_state_while_they_are_called() {
     thread::scope(|scope| {
         for tally in &tallies {
             scope.spawn(|| {
-                let mut counts = Vec::new();
+                let (_entered, mut counts) = (rt.enter(), Vec::new());
                 while !is_over.load(Ordering::Relaxed) {
                     let other = count_often.options().resource("head", 1.0).remote(tally.clone(), 20);
                     counts.extend(rt.get((0..50).map(|_| tally.count()).collect::<Vec<_>>()).unwrap());

@@ -61,7 +61,9 @@ impl Drainer {
                 let others = voters.iter().filter(|(address, lives)| *lives && *address != shared.spec.address);
                 others.count() > voters.len() / 2
             };
-            survey.is_gcs_safe = shared.cluster_view().gcs_status().shards.iter().all(survives);
+            // A node that has just started knows no replicas yet.
+            let shards = shared.cluster_view().gcs_status().shards;
+            survey.is_gcs_safe = !shards.is_empty() && shards.iter().all(survives);
             (survey.jobs, survey.nodes) = (shared.processes.jobs(), shared.router.nodes());
             Some(survey)
         };

@@ -1,6 +1,6 @@
 //! Actors that lose their nodes: Figure 11b of the paper.
 //!
-//! Ray replays the calls since the last checkpoint. Actinic has no such log, so these calls are missing from the restarted state.
+//! With `replay_calls`, a restart runs the calls since the last checkpoint again, as in Ray. Without it, they are missing from the state.
 
 use std::{path::PathBuf, time::Instant};
 
@@ -40,17 +40,18 @@ impl Simulator {
 pub(super) fn run(quick: bool) -> Outcome<()> {
     let (actors, nodes) = if quick { (40, 4) } else { (2_000, 10) };
     println!("Figure 11b: {actors} actors on {nodes} nodes, {KILLED} nodes killed after {CALLS} calls to each actor");
-    println!("  checkpoints      restarted  all answer after  calls run again  answered calls lost");
-    for (name, every) in [("after each call", Some(1)), ("every 10 calls", Some(10)), ("none", None)] {
-        let (restarted, took_s, again, lost) = lose_nodes(actors, nodes, every)?;
-        println!("  {name:15}  {restarted:9}  {took_s:14.2} s  {again:15}  {lost:19}");
+    println!("  checkpoints              restarted  all answer after  calls run again  answered calls lost");
+    let rows = [("after each call", 1, false), ("every 10 calls, replayed", 10, true), ("none, replayed", 0, true)];
+    for (name, every, replays) in rows.into_iter().chain([("every 10 calls, no log", 10, false)]) {
+        let (restarted, took_s, again, lost) = lose_nodes(actors, nodes, every, replays)?;
+        println!("  {name:24}  {restarted:9}  {took_s:14.2} s  {again:15}  {lost:19}");
     }
     println!("  the paper: 400 restarted; 500 calls replayed with checkpoints and 10,000 without; none lost\n");
     Ok(())
 }
 
 /// Returns the restarted actors, the seconds until all have answered again, the repeated calls, and the lost ones.
-fn lose_nodes(count: u64, nodes: usize, every: Option<u64>) -> Outcome<(usize, f64, u64, u64)> {
+fn lose_nodes(count: u64, nodes: usize, every: u64, replays: bool) -> Outcome<(usize, f64, u64, u64)> {
     let ((mut cluster, rt), log) = (cluster_of(nodes, 1.0)?, ExecutionLog::new()?);
     let mut ids: Vec<_> =
         rt.list_nodes()?.into_iter().filter(|node| !node.spec.head).map(|node| node.spec.id).collect();
@@ -58,7 +59,7 @@ fn lose_nodes(count: u64, nodes: usize, every: Option<u64>) -> Outcome<(usize, f
     let create = |node| {
         let options = Simulator::options().scheduling_strategy(SchedulingStrategy::NodeAffinity { node, soft: true });
         let options = options.max_restarts(-1).max_task_retries(-1);
-        every.into_iter().fold(options, |options, calls| options.checkpoint_every(calls)).remote(log.path())
+        options.checkpoint_every(every).replay_calls(replays).remote(log.path())
     };
     let actors: Vec<_> = ids.into_iter().cycle().take(count as usize).map(create).collect();
     let round = || -> Vec<_> { actors.iter().map(|actor| actor.step()).collect() };
@@ -77,8 +78,8 @@ fn lose_nodes(count: u64, nodes: usize, every: Option<u64>) -> Outcome<(usize, f
     }
     let made = 2 * CALLS * count;
     let lost = made.checked_sub(steps.iter().sum()).ok_or("a call has changed a state twice")?;
-    if every == Some(1) && lost > 0 {
-        return Err(format!("{lost} answered calls are lost although each has a checkpoint").into());
+    if (every == 1 || replays) && lost > 0 {
+        return Err(format!("{lost} answered calls are lost although each was saved").into());
     }
     let restarted = hosts.iter().filter(|host| killed.contains(host)).count();
     Ok((restarted, took_s, log.read()?.len() as u64 - made, lost))
