@@ -36,7 +36,7 @@ pub fn drain_node(
     timeout: Duration,
     mut progress: impl FnMut(&[String]),
 ) -> Result<(), DrainError> {
-    let (began, mut obstacles) = (Instant::now(), Vec::new());
+    let (began, mut obstacles) = (Instant::now(), vec!["it has reported no obstacle yet".to_owned()]);
     ask(via, Caller::Drain { node, is_on: true })?;
     loop {
         std::thread::sleep(POLL);
@@ -47,7 +47,7 @@ pub fn drain_node(
         };
         // A node that is ending lists no nodes.
         let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { return Ok(()) };
-        if let Some(latest) = status.load.draining.filter(|latest| *latest != obstacles) {
+        if let Some(latest) = status.load.draining.filter(|latest| !latest.is_empty() && *latest != obstacles) {
             progress(&latest);
             obstacles = latest;
         }

@@ -84,6 +84,10 @@ impl LocalNode {
     /// # Errors
     /// [`DrainError`].
     pub fn drain(&mut self, timeout: Duration) -> Result<(), DrainError> {
+        // An earlier drain may have ended it.
+        if self.child.try_wait().is_ok_and(|status| status.is_some_and(|status| status.success())) {
+            return Ok(());
+        }
         let found = node_of(&self.card.address)?;
         let own = ask(&found, Caller::Status)?.nodes.first().map(|node| node.spec.id);
         own.map_or(Ok(()), |node| drain_node(&found, node, timeout, |_| ()))?;

@@ -50,6 +50,17 @@ impl Shelf {
         self.unsaved = objects;
     }
 
+    fn put_large(&mut self) {
+        self.objects.push(actinic::put(vec![7; NUMBERS]).unwrap());
+    }
+
+    /// Replaces the last object by a small one with its first number.
+    fn shrink(&mut self) -> Result<u32, TaskError> {
+        let first = self.objects.pop().unwrap().get()?[0];
+        self.put_own(first);
+        Ok(std::process::id())
+    }
+
     fn put_own(&mut self, number: u64) {
         self.objects.push(actinic::put(vec![number]).unwrap());
     }
@@ -115,4 +126,14 @@ fn references_in_a_checkpoint_outlast_a_late_restart() {
     wait_until("the references of the lost host count no more", || figures(&head).objects == 1);
     cluster.add_node(&far).unwrap();
     assert_eq!(rt.get_timeout(shelf.read(), PATIENCE).unwrap().0, [1]);
+}
+
+#[test]
+fn a_call_that_may_read_a_lost_object_is_not_replayed() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let rt = connect(cluster.address());
+    let shelf = Shelf::options().num_cpus(1).max_task_retries(-1).checkpoint_every(2).replay_calls(true).remote();
+    drop((shelf.put_own(1), shelf.put_large()));
+    signal("-KILL", rt.get(shelf.shrink()).unwrap());
+    assert_eq!(rt.get_timeout(shelf.read(), PATIENCE).unwrap().0, [1, 7]);
 }

@@ -217,3 +217,43 @@ fn a_queue_moves_with_its_items() {
         assert_eq!([(); 2].map(|()| queue.get().unwrap()), [1, 2]);
     }
 }
+
+#[test]
+fn a_detached_actor_moves_again_after_a_takeover() {
+    let (plain, with_x) = ([("CPU", 1.0)], [("CPU", 1.0), ("x", 1.0)]);
+    let mut cluster = Cluster::builder().gcs_replicas(5).start(&[&plain, &plain, &with_x, &plain, &plain]).unwrap();
+    let rt = connect(&cluster.nodes()[1].card.address.clone());
+    let tally = Tally::options().resource("x", 1.0).lifetime(Lifetime::Detached).name("t").remote();
+    assert_eq!(rt.get(tally.count()).unwrap(), 1);
+    cluster.nodes()[0].drain(PATIENCE).unwrap();
+    let next = cluster.add_node(&with_x).unwrap().pid();
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    assert_eq!((rt.get(tally.count()).unwrap(), rt.get(tally.node()).unwrap()), (2, next));
+}
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Holder(Option<ObjectRef<u64>>);
+
+#[remote]
+impl Holder {
+    fn new() -> Result<Self, actinic::Error> {
+        Ok(Self(Some(actinic::put(7)?)))
+    }
+
+    fn take(&mut self) -> Result<u64, TaskError> {
+        self.0.take().map_or(Ok(0), |object| object.get())
+    }
+}
+
+#[test]
+fn a_move_keeps_no_reference_that_the_actor_has_dropped() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let holder = Holder::options().resource("x", 1.0).remote();
+    wait_until("it runs", || rt.available_resources().of("x") < rt.cluster_resources().of("x"));
+    cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
+    wait_until("its old worker owns the object", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("workers"));
+    assert_eq!(rt.get(holder.take()).unwrap(), 7);
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+}

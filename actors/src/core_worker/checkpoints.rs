@@ -6,7 +6,7 @@
 //! - Objects that the host owns are lost with it. The checkpoint contains their values if these are ready and small.
 //! - A detached actor has no keeper. Its objects must stay alive by other references while it restarts.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
@@ -17,11 +17,16 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
     runtime::{
+        blocking,
         references::{BorrowedRef, OwnedRef},
+        shutdown,
         task::TaskEncoder,
         WireForm,
     },
 };
+
+/// The longest wait of a move for the calls that the actor has made. Two actors that move may wait for each other.
+const OWN_CALLS_MAX: Duration = Duration::from_millis(700);
 
 /// The value of a referenced object that is lost with this process, if it is ready, small and without references.
 fn own_value(reference: &AnyRef) -> Option<WireValue> {
@@ -119,9 +124,26 @@ impl CoreWorker {
         self.run_user_code(move |_| drop(unneeded));
     }
 
+    /// Releases the references of a move, once the new host has had time to register with the owners.
+    pub(super) fn release_refs(self: &Arc<Self>, actor: ActorId) {
+        let Some(refs) = self.actors.take_refs(actor) else { return };
+        let (core, delivery) = (Arc::downgrade(self), self.link.delivery());
+        self.peers.spawn(async move {
+            delivery.await;
+            if let Some(core) = core.upgrade() {
+                core.on_worker_thread(move |_| drop(refs));
+            }
+        });
+    }
+
     /// Saves the state of a hosted actor that is about to move.
     pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
         self.on_worker_thread(move |core| {
+            // Otherwise the calls of the next host could overtake those of this one.
+            if let Some(node) = core.engine().filter(|_| core.actors.has_calls()) {
+                let until = blocking::deadline_after(OWN_CALLS_MAX);
+                blocking::blocked(&node, || shutdown::wait_until(until, || !core.actors.has_calls()));
+            }
             let cell = core.engine().and_then(|node| node.actors.get(actor));
             let (Some(cell), Some(save), Some((managing_node, _))) =
                 (cell, core.hosted.saver_of(actor), core.hosted.lease_of(actor))

@@ -46,6 +46,7 @@ impl CoreWorker {
         match notice {
             ActorNotice::Linked(number) => self.query_answered(self.me(), number, QueryResult::Ready),
             ActorNotice::KeepRefs { host, refs, is_current } => self.keep_refs(actor, host, *refs, is_current),
+            ActorNotice::ReleaseRefs => self.release_refs(actor),
             ActorNotice::SaveState { round } => self.save_for_move(actor, round),
             ActorNotice::Moved(lease) => self.abandon_moved(actor, lease),
             ActorNotice::Stop(_) | ActorNotice::Restart | ActorNotice::Exited(_) | ActorNotice::Up => {

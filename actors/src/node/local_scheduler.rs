@@ -146,7 +146,10 @@ impl LocalScheduler {
                     self.shared.router.to_process(owner, NodeToWorker::Recall(lease))
                 }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
-                    self.shared.router.to_process(owner, NodeToWorker::Vacate(lease));
+                    // A lease outlasts its manager only if this node takes the actor over.
+                    let is_lost = !self.shared.router.has_node(owner.node);
+                    let manager = if is_lost { ProcessId::manager(self.shared.spec.id) } else { owner };
+                    self.shared.router.to_process(manager, NodeToWorker::Vacate(lease));
                 }
                 LocalSchedulerEffect::ResourceShortage(owner, class, lacking) => {
                     let node = self.shared.spec.id;

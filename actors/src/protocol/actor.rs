@@ -284,6 +284,8 @@ pub enum ActorNotice {
     /// To the owner: keep the references of a checkpoint that `host` has sent, instead of those of the former one. If the checkpoint
     /// is not `current`, release them.
     KeepRefs { host: ProcessId, refs: Box<WireValue>, is_current: bool },
+    /// To the owner: the actor has loaded the state of a move, and has no checkpoints. The references are no longer needed.
+    ReleaseRefs,
     /// To the sender of an [`ActorRequest::Link`] with this number.
     Linked(u64),
 }

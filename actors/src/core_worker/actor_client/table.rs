@@ -148,6 +148,11 @@ impl ActorClient {
     }
 
     #[must_use]
+    pub(in crate::core_worker) fn take_refs(&self, actor: ActorId) -> Option<KeptRefs> {
+        self.state.lock().dependants.get_mut(&actor)?.refs.take()
+    }
+
+    #[must_use]
     pub(in crate::core_worker) fn take_dependants(&self, actor: ActorId) -> Option<Dependants> {
         let dependants = self.state.lock().dependants.remove(&actor)?;
         dependants.handle.iter().for_each(|actor| actor.remove_handle());

@@ -74,6 +74,9 @@ impl Record {
     /// An actor without checkpoints needs the state of a move only once. A restart runs the constructor.
     pub(super) fn forget_moved_state(&mut self, effects: &mut Vec<ActorManagerEffect>) {
         if self.new.spec.checkpoint_every.is_none() && self.saved.checkpoint.take().is_some() {
+            if std::mem::take(&mut self.saved.has_refs) {
+                effects.push(ActorManagerEffect::Notify(self.new.owner, self.new.spec.id, ActorNotice::ReleaseRefs));
+            }
             self.saved.journal.iter_mut().for_each(|journal| journal.on_state());
             self.save(|_| (), effects);
         }

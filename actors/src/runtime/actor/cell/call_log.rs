@@ -35,8 +35,8 @@ pub(super) struct CallLog {
 
 impl CallLog {
     /// Continues the log of an earlier host.
-    pub(super) fn of(calls: Vec<Bytes>) -> Self {
-        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, ..Self::default() }
+    pub(super) fn of(calls: Vec<Bytes>, takes_calls: bool) -> Self {
+        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, has_gap: !takes_calls, running: None }
     }
 
     pub(super) fn calls(&self) -> &[Bytes] {
@@ -64,9 +64,9 @@ impl CallLog {
         Some(StateUpdate::Call { position: position as u32, call })
     }
 
-    /// A checkpoint contains all calls. If it is not recorded outside of this process, later calls cannot be appended there.
-    pub(super) fn on_checkpoint(&mut self, is_recorded: bool) {
-        *self = Self { has_gap: !is_recorded, ..Self::default() };
+    /// A checkpoint contains all calls. Unless it `takes_calls`, the next call is followed by another one.
+    pub(super) fn on_checkpoint(&mut self, takes_calls: bool) {
+        *self = Self { has_gap: !takes_calls, ..Self::default() };
     }
 }
 

@@ -10,7 +10,12 @@ use super::{
     call_log::{self, CallLog},
     CheckpointFns, StateLock,
 };
-use crate::{data::codec::Parts, panics, protocol::StateUpdate};
+use crate::{
+    data::codec::Parts,
+    panics,
+    protocol::StateUpdate,
+    runtime::references::{BorrowedRef, OwnedRef},
+};
 
 pub(super) struct Checkpoints<A> {
     functions: CheckpointFns<A>,
@@ -28,6 +33,11 @@ pub(super) enum Due {
     Checkpoint,
 }
 
+/// Whether a state refers to objects. They can be lost before a replay, which would then give another state.
+fn has_objects(state: &Parts) -> bool {
+    state.refs.iter().any(|inner| inner.is::<OwnedRef>() || inner.is::<BorrowedRef>())
+}
+
 impl<A> Checkpoints<A> {
     pub(super) fn new(functions: CheckpointFns<A>, has_log: bool) -> Self {
         Self { functions, saved: Mutex::default(), calls_done: AtomicU64::new(0), log: has_log.then(Mutex::default) }
@@ -35,9 +45,10 @@ impl<A> Checkpoints<A> {
 
     /// Sets the first state, which replaces the constructor, and the calls that have followed it.
     pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
+        let takes_calls = !saved.as_ref().is_some_and(has_objects);
         self.saved.lock().1 = saved;
         if let Some(log) = &self.log {
-            *log.lock() = CallLog::of(calls);
+            *log.lock() = CallLog::of(calls, takes_calls);
         }
     }
 
@@ -51,8 +62,8 @@ impl<A> Checkpoints<A> {
         if done <= saved.0 {
             return Some(state);
         }
-        let is_recorded = record();
-        self.log.iter().for_each(|log| log.lock().on_checkpoint(is_recorded));
+        let takes_calls = record() && !has_objects(&state);
+        self.log.iter().for_each(|log| log.lock().on_checkpoint(takes_calls));
         std::mem::replace(&mut *saved, (done, Some(state))).1
     }
 
