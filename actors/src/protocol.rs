@@ -274,6 +274,8 @@ pub enum WorkerToNode {
         managing_node: NodeId,
         request: ActorRequest,
     },
+    /// The reply to [`NodeToWorker::NodeDied`]: the tasks and calls in flight to this node count as lost.
+    LossConfirmed(NodeId),
 }
 
 /// From a node to one of its drivers or workers.

@@ -396,6 +396,7 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::NodeDied { node, reason } => {
                     core.log_output.on_flushed(node, None);
                     core.processes_of_node_died(node, &reason);
+                    core.to_node(&WorkerToNode::LossConfirmed(node));
                 }
                 NodeToWorker::Relay { from, body, .. } => core.on_relayed_message(from, decode(&body)?),
                 NodeToWorker::Segment { from, session, segment } => core.on_segment(from, session, &segment),

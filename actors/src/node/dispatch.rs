@@ -113,6 +113,7 @@ impl FrameHandler for WorkerHandler {
                     let relayed = NodeToWorker::Relay { from: self.process, body, is_refusable };
                     self.shared.router.to_process(to, relayed);
                 }
+                WorkerToNode::LossConfirmed(node) => self.shared.router.on_loss_confirmed(self.process.worker, node),
                 WorkerToNode::Segment { to, session, segment } => {
                     self.shared.router.to_process(to, NodeToWorker::Segment { from: self.process, session, segment });
                 }

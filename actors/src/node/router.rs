@@ -3,11 +3,14 @@
 //! - A message for a process of another node goes through that node.
 //! - If a relayed message from one process to another cannot be delivered, its sender is notified that the receiver is gone. It may
 //!   have sent the message after the first notice.
+//! - Tasks and calls to a node that was lost are undeliverable until their sender has confirmed the loss ([`core`]).
 //! - A segment of a session that cannot be delivered is answered with a reset.
 //! - A node that requests a source from an owner that has ended gets this answer. It may have joined after the owner's end.
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
 //! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
 //!   messages wait, because their receiver would wait for them for ever.
+
+pub mod core;
 
 use std::{
     collections::BTreeMap,
@@ -17,6 +20,7 @@ use std::{
 use actinic_gcs::{NodeId, WorkerId};
 use parking_lot::RwLock;
 
+use self::core::UnconfirmedLosses;
 use crate::{
     net::{
         connection::{FrameSender, SendError},
@@ -33,6 +37,7 @@ pub struct Router {
     pub node: NodeId,
     processes: RwLock<BTreeMap<WorkerId, FrameSender>>,
     nodes: RwLock<BTreeMap<NodeId, FrameSender>>,
+    losses: RwLock<UnconfirmedLosses>,
     manager: OnceLock<Box<dyn Fn(NodeToWorker) + Send + Sync>>,
 }
 
@@ -40,7 +45,8 @@ impl Router {
     /// A router without connections.
     #[must_use]
     pub fn new(node: NodeId) -> Arc<Self> {
-        Arc::new(Self { node, processes: RwLock::default(), nodes: RwLock::default(), manager: OnceLock::new() })
+        let (processes, nodes, losses, manager) = Default::default();
+        Arc::new(Self { node, processes, nodes, losses, manager })
     }
 
     /// Sets the receiver of messages to this node's actor manager.
@@ -54,6 +60,7 @@ impl Router {
 
     /// Returns whether the process was connected.
     pub fn remove_process(&self, worker: WorkerId) -> bool {
+        self.losses.write().on_process_ended(worker);
         self.processes.write().remove(&worker).is_some()
     }
 
@@ -68,7 +75,14 @@ impl Router {
     }
 
     pub fn remove_node(&self, node: NodeId) {
+        let processes: Vec<WorkerId> = self.processes.read().keys().copied().collect();
+        processes.into_iter().for_each(|process| self.losses.write().on_notice(process, node));
         self.nodes.write().remove(&node);
+    }
+
+    /// A process has handled the notice that `node` is lost.
+    pub fn on_loss_confirmed(&self, process: WorkerId, node: NodeId) {
+        self.losses.write().on_confirmed(process, node);
     }
 
     /// Whether there is a session with the node, even a suspended one.
@@ -113,7 +127,13 @@ impl Router {
             }
             return;
         }
-        let sender = self.nodes.read().get(&to.node).cloned();
+        let mut sender = self.nodes.read().get(&to.node).cloned();
+        if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame {
+            if sender.is_none() || self.losses.read().blocks(from.worker, to.node) {
+                self.losses.write().on_notice(from.worker, to.node);
+                sender = None;
+            }
+        }
         let frame = NodeToNode::ForProcess { to, frame: Box::new(frame) };
         let sent = sender.map(|sender| sender.send_within(bytes_max, &frame));
         let NodeToNode::ForProcess { frame, .. } = frame else { return };

@@ -110,7 +110,8 @@ fn random_faults_lose_no_task_and_no_lease() {
 
 #[test]
 fn histories_and_results_are_right_after_random_losses() {
-    for seed in 1..=300 {
+    // In the further seeds, a session begins between a dropped call and the notice of its loss.
+    for seed in (1..=300).chain([1_586, 1_822, 5_178]) {
         if let Err(error) = recovery::one(seed, None) {
             panic!("seed {seed}: {error}; `make sim-recovery SEED={seed} SEEDS=1` repeats it");
         }

@@ -205,6 +205,7 @@ impl World {
             }
             Message::FromNode(NodeToWorker::NodeDied { node, reason }) => {
                 ACTORS.into_iter().for_each(|actor| self.on_node_died(me, actor, node, &reason));
+                self.nodes.get_mut(&me.node).into_iter().for_each(|own| own.losses.on_confirmed(me.worker, node));
             }
             _ => {}
         }
@@ -250,10 +251,12 @@ impl World {
         }
         for effect in effects {
             let ActorCallEffect::Send { process, call, .. } = effect else { continue };
-            if self.nodes.get(&me.node).is_some_and(|own| own.connected.contains(&process.node)) {
+            let Some(own) = self.nodes.get_mut(&me.node) else { return };
+            if own.connected.contains(&process.node) && !own.losses.blocks(me.worker, process.node) {
                 self.send(me, process, Message::Call { call: call.0, is_retry: call.was_lost() });
             } else {
                 // The router returns this notice for a message that it cannot relay.
+                own.losses.on_notice(me.worker, process.node);
                 let notice = NodeToWorker::NodeDied { node: process.node, reason: "it is not connected".to_owned() };
                 self.remind(me.node, 50, Message::ForProcess(me, notice));
             }

@@ -8,6 +8,7 @@ use actinic_actors::{
         actor_manager::core::{ActorManagerCore, ActorManagerEffect, LoadedActor, Root},
         global_scheduler::core::{GlobalSchedulerCore, GlobalSchedulerEffect},
         local_scheduler::core::{LocalSchedulerCore, LocalSchedulerEffect},
+        router::core::UnconfirmedLosses,
         takeover::core::{ListedActor, TakeoverCore, TakeoverEffect},
     },
     placement::NodeResources,
@@ -72,6 +73,7 @@ pub(super) struct Node {
     pub(super) client: Client,
     /// The nodes with a session, including this one.
     pub(super) connected: BTreeSet<NodeId>,
+    pub(super) losses: UnconfirmedLosses,
     /// The living nodes, as last read.
     alive: Vec<NodeId>,
     workers: BTreeMap<LeaseId, ProcessId>,
@@ -110,6 +112,7 @@ impl Node {
                 .map(|replica| Replica::new(replica, crate::rng::Rng::new(seed << 8 | replica.0).number())),
             client: Client::default(),
             connected: BTreeSet::from([id]),
+            losses: UnconfirmedLosses::default(),
             alive: all.to_vec(),
             workers: BTreeMap::new(),
             objects: BTreeMap::new(),
@@ -267,6 +270,8 @@ impl World {
             }
             Message::SessionEnded(lost) => {
                 node.connected.remove(&lost);
+                let callers = self.callers.keys().filter(|caller| caller.node == id);
+                callers.for_each(|caller| node.losses.on_notice(caller.worker, lost));
                 node.local.on_peer_died(now, lost, local);
                 node.global.on_node_died(lost);
                 node.manager.on_node_died(now, lost, LOST, manager);
@@ -449,7 +454,10 @@ impl World {
                 let endpoints = Default::default();
                 self.tell(id, owner, NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent });
             }
-            LocalSchedulerEffect::Vacate(owner, lease) => self.tell(id, owner, NodeToWorker::Vacate(lease)),
+            LocalSchedulerEffect::Vacate(owner, lease) => {
+                let manager = if node.connected.contains(&owner.node) { owner } else { me };
+                self.tell(id, manager, NodeToWorker::Vacate(lease));
+            }
             LocalSchedulerEffect::Spill(demand) => node.global.on_spilled(now, *demand),
             LocalSchedulerEffect::Place(to, demand) => self.send(me, ProcessId::manager(to), Message::Place(demand)),
             LocalSchedulerEffect::Orphaned(lease, worker) => node.takeover.on_orphaned(lease, worker),

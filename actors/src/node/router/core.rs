@@ -1,0 +1,35 @@
+//! Keeps relayed tasks and calls in order across the end of a session. A core.
+//!
+//! A message to a node without a session is dropped, and its sender gets a notice of the loss. If the next session begins before the
+//! sender has read this notice, a later call could overtake the dropped one. So nothing passes until the sender confirms the notice.
+//! After that, the sender starts again with its oldest call without an answer.
+
+use std::collections::BTreeSet;
+
+use actinic_gcs::{NodeId, WorkerId};
+
+/// The notices of lost nodes that the processes of one node have not confirmed.
+#[derive(Debug, Default)]
+pub struct UnconfirmedLosses(BTreeSet<(WorkerId, NodeId)>);
+
+impl UnconfirmedLosses {
+    /// A process gets a notice that `node` is lost.
+    pub fn on_notice(&mut self, process: WorkerId, node: NodeId) {
+        self.0.insert((process, node));
+    }
+
+    /// The process has handled a notice.
+    pub fn on_confirmed(&mut self, process: WorkerId, node: NodeId) {
+        self.0.remove(&(process, node));
+    }
+
+    pub fn on_process_ended(&mut self, process: WorkerId) {
+        self.0.retain(|(other, _)| *other != process);
+    }
+
+    /// Whether the tasks and calls of `process` to `node` must be dropped, with another notice.
+    #[must_use]
+    pub fn blocks(&self, process: WorkerId, node: NodeId) -> bool {
+        self.0.contains(&(process, node))
+    }
+}
