@@ -108,6 +108,10 @@ impl<T: Data> Get for &[ObjectRef<T>] {
                     // The owners answer all requests at the same time.
                     self.iter().for_each(|object| borrowed::request(&*object.as_object()));
                 }
+                // Entering it would hide the program's own executor, on which no task may run.
+                if context::is_in_executor(&node) {
+                    return all();
+                }
                 context::with_io(&node, all)
             }
             _ => all(),

@@ -141,6 +141,25 @@ fn a_get_inside_of_an_executor_runs_no_other_task() {
     });
 }
 
+/// Within a task of Tokio, `yield_now` leaves the wake-up to the scheduler of that thread.
+#[remote]
+async fn after_a_yield(n: i64) -> i64 {
+    tokio::task::yield_now().await;
+    n
+}
+
+#[test]
+fn a_get_of_a_list_inside_of_tokio_runs_no_other_task() {
+    test(|| {
+        let (rt, tokio) = (runtime(2), tokio::runtime::Builder::new_current_thread().build().unwrap());
+        for _ in 0..50 {
+            let sum =
+                async { rt.get(&[after_a_yield.remote(1), after_a_yield.remote(2)]).unwrap().iter().sum::<i64>() };
+            assert_eq!(tokio.block_on(sum), 3);
+        }
+    });
+}
+
 #[test]
 fn references_are_awaited_in_tasks_and_outside_of_the_runtime() {
     test(|| {

@@ -174,7 +174,7 @@ fn wrong(text: &str) -> ! {
     let text = format!("{WRONG}{text}");
     // What timers and dropped tasks run goes on until the runtime ends, and gets errors then. So does a cancelled task.
     if !IS_SHUT_DOWN.load(Ordering::SeqCst) && !actinic::is_cancelled() {
-        eprintln!("{text}");
+        eprintln!("{text} (in run {} of its process, on thread {:?})", run_number(), thread::current().name());
         *WRONG_ANSWER.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(text.clone());
     }
     panic!("{text}");
