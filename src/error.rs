@@ -24,6 +24,9 @@ pub enum Error {
     /// An operation on a [`Queue`](crate::util::Queue) failed.
     #[error(transparent)]
     Queue(#[from] crate::util::QueueError),
+    /// A collective operation failed.
+    #[error(transparent)]
+    Collective(#[from] crate::collective::CollectiveError),
     /// A setting is invalid.
     #[error("the setting {name} is {value}: {hint}")]
     Setting {

@@ -93,6 +93,7 @@ mod builder;
 #[cfg(feature = "chaos")]
 pub mod chaos;
 pub mod cluster;
+pub mod collective;
 pub mod data;
 pub mod error;
 pub mod function;

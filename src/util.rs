@@ -2,6 +2,7 @@
 
 mod map;
 mod pool;
+pub(crate) mod presence;
 mod queue;
 mod under_way;
 

@@ -1,11 +1,11 @@
 //! `Queue`: a queue that tasks and actors share.
 
-use std::{collections::VecDeque, future::IntoFuture, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, future::IntoFuture, marker::PhantomData, pin::pin, time::Duration};
 
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
-    runtime::{blocking, context, engine::INLINE_BYTES_MAX, slot::Stored},
+    runtime::{blocking, context, engine::INLINE_BYTES_MAX},
 };
 use actinic_macros::remote;
 use bytes::Bytes;
@@ -14,13 +14,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::{
-    self as actinic,
-    data::Data,
-    error::TaskError,
-    object_ref::{ObjectCell, ObjectRef},
-    runtime::Cancel,
-};
+use super::presence::Presence;
+use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel};
 
 /// Why an operation on a queue failed.
 #[derive(thiserror::Error)]
@@ -68,25 +63,12 @@ fn is_on_cluster() -> bool {
     context::with_thread(|thread| thread.node.config.cluster.is_some()).unwrap_or(false)
 }
 
-/// A pending object of a caller that waits in the queue's actor. It is filled when the caller's operation ends, and gets an error when
-/// its process ends.
-struct Caller(Option<Arc<ObjectCell<()>>>);
-
-impl Caller {
-    /// An embedded runtime ends together with its callers.
-    fn new() -> Self {
-        let id = || context::with_thread(|thread| context::next_put(&thread.node).1).ok();
-        Self(id().filter(|_| is_on_cluster()).map(ObjectCell::pending))
-    }
-
-    fn object(&self) -> Option<ObjectRef<()>> {
-        self.0.clone().map(|object| ObjectRef::of(object))
-    }
-}
-
-impl Drop for Caller {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|object| object.fill(Ok(Stored::Live(()))));
+/// The presence of a caller that waits in the queue's actor. An embedded runtime ends together with its callers.
+fn caller() -> Presence {
+    if is_on_cluster() {
+        Presence::new()
+    } else {
+        Presence::default()
     }
 }
 
@@ -300,7 +282,7 @@ impl<T: Data> Queue<T> {
     }
 
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
-        let caller = Caller::new();
+        let caller = caller();
         let item = self.actor.get(timeout, caller.object()).get()?.ok_or(QueueError::Empty)?;
         match item {
             Item::Object(object) => Ok(Self::object(object)?.get()?),
@@ -315,7 +297,7 @@ impl<T: Data> Queue<T> {
     /// If the actor of the queue has ended.
     pub async fn get_async(&self) -> Result<T, QueueError> {
         let undo = |actor: &QueueActorHandle, call: &ObjectRef<Option<Item>>| drop(actor.restore(call));
-        let caller = Caller::new();
+        let caller = caller();
         let call = self.actor.get(None, caller.object());
         let mut get = Operation { actor: &self.actor, call, has_ended: false, undo };
         let value = async {

@@ -22,6 +22,7 @@ mod chaos;
 mod checkpoints;
 #[cfg(feature = "cli")]
 mod cli;
+mod collective;
 mod control;
 mod demands;
 mod drain;

@@ -1,0 +1,180 @@
+//! Collective operations among actors or tasks: allreduce, reduce-scatter, all-gather, broadcast and barrier.
+//!
+//! A [`Group`] has a fixed number of *ranks*. Each rank joins it and gets a [`Communicator`]. All ranks then call the same
+//! operations in the same order, as in MPI.
+//!
+//! ```
+//! use actinic::{collective::{CollectiveError, Communicator, Group, ReduceOp}, prelude::*};
+//!
+//! #[remote]
+//! struct Learner {
+//!     communicator: Communicator,
+//! }
+//!
+//! #[remote]
+//! impl Learner {
+//!     fn new(group: Group, rank: usize) -> Self {
+//!         Self { communicator: group.join(rank) }
+//!     }
+//!
+//!     fn sum(&mut self, mut gradient: Tensor<f32>) -> Result<Tensor<f32>, CollectiveError> {
+//!         self.communicator.allreduce(&mut gradient, ReduceOp::Sum)?;
+//!         Ok(gradient)
+//!     }
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! let group = Group::new(3);
+//! let learners: Vec<_> = (0..3).map(|rank| Learner::remote(group.clone(), rank)).collect();
+//! let sums: Vec<_> = learners.iter().map(|learner| learner.sum(Tensor::ones([1_000]))).collect();
+//! assert!(rt.get(&sums)?.iter().all(|sum| *sum == Tensor::full([1_000], 3.0)));
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! # Data and algorithms
+//!
+//! An operation is a series of *steps*. In a step, each rank writes parts of its tensor, the group's actor passes their places on,
+//! and each rank reads its parts. Only parts up to 32 KiB go through that actor. Larger ones go through the object store. On one
+//! host, reductions use 8 MiB of shared memory for each rank instead, which the others read in place.
+//!
+//! A reduction divides the tensor into one [`segment`] for each rank; see [`Algorithm`]. The elements of segment `s` are combined in
+//! the order of the ranks `s + 1`, `s + 2`, …, `s`. So the result has the same bits on all ranks, with all algorithms, embedded and
+//! on a cluster.
+//!
+//! # Failures
+//!
+//! If a rank is lost, drops its communicator, is late or calls another operation, the operation fails on all ranks that have not
+//! completed it. All later operations fail, too, and a tensor that was being reduced has unspecified values. To continue, create a
+//! new group. A group also ends with the process that created it.
+
+mod communicator;
+mod core;
+mod exchange;
+mod reduce;
+mod round;
+mod window;
+
+use std::{ops::Range, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use self::exchange::{Exchange, ExchangeHandle};
+pub use self::{communicator::Communicator, reduce::ReduceOp};
+use crate::error::TaskError;
+
+/// Why a collective operation failed.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum CollectiveError {
+    /// A rank has dropped its communicator, was lost, or could not read or write its data.
+    #[error("rank {rank} has left the collective group: {reason}; create a new group to continue")]
+    RankLost {
+        /// The rank.
+        rank: usize,
+        /// How it has left.
+        reason: String,
+    },
+    /// Some ranks did not call the operation in time.
+    #[error("the ranks {missing:?} did not reach {operation} within {timeout:?}; see `Group::timeout`")]
+    TimedOut {
+        /// The operation.
+        operation: String,
+        /// The late ranks.
+        missing: Vec<usize>,
+        /// The timeout of the group.
+        timeout: Duration,
+    },
+    /// Two ranks have called different operations, or passed different types or shapes.
+    #[error("rank {} calls {}, but rank {} calls {}; all ranks must make the same calls", .first.0, .first.1, .second.0, .second.1)]
+    Mismatch {
+        /// A rank and its call.
+        first: (usize, String),
+        /// Another rank and its call.
+        second: (usize, String),
+    },
+    /// A rank or a root is not below the size of the group.
+    #[error("there is no rank {rank} in a collective group of size {size}")]
+    NoSuchRank {
+        /// The given rank.
+        rank: usize,
+        /// The size of the group.
+        size: usize,
+    },
+    /// A rank has joined twice, for example after a restart of its actor.
+    #[error("rank {0} has joined the collective group twice; create a new group after a restart")]
+    JoinedTwice(usize),
+    /// The group's actor cannot be reached, or the calling task was cancelled.
+    #[error("the collective group is not available: {0}")]
+    Unavailable(String),
+}
+
+actinic_actors::debug_as_sentence!(CollectiveError);
+
+impl From<TaskError> for CollectiveError {
+    fn from(error: TaskError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+/// How a reduction moves data. Both algorithms move `2 (n - 1) / n` of the tensor to each of `n` ranks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Algorithm {
+    /// Each rank reads its segment from all others, then their results: two steps. The default if all ranks share memory.
+    Direct,
+    /// Each rank reads only from the rank before it: `2 (n - 1)` steps (Patarasuk and Yuan, *Bandwidth optimal all-reduce
+    /// algorithms for clusters of workstations*, 2009). The default between hosts.
+    Ring,
+}
+
+/// A group of ranks. Pass a clone to each of them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Group {
+    exchange: ExchangeHandle,
+    size: usize,
+    timeout: Duration,
+    algorithm: Option<Algorithm>,
+}
+
+impl Group {
+    /// Creates a group with the ranks `0..size`, on the runtime of this thread.
+    #[must_use]
+    pub fn new(size: usize) -> Self {
+        let exchange = Exchange::options().max_concurrency(size.saturating_mul(4).saturating_add(16)).remote(size);
+        Self { exchange, size, timeout: Duration::from_secs(300), algorithm: None }
+    }
+
+    /// How long a rank waits for the others in one step. The default is five minutes. A lost rank is detected without it.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Overrides the choice of the algorithm.
+    #[must_use]
+    pub fn algorithm(self, algorithm: Algorithm) -> Self {
+        Self { algorithm: Some(algorithm), ..self }
+    }
+
+    /// The number of ranks.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Joins as `rank`, without waiting for the others. If the rank is invalid or taken, operations return that error.
+    #[must_use]
+    pub fn join(&self, rank: usize) -> Communicator {
+        Communicator::new(self.clone(), rank)
+    }
+}
+
+/// The elements of a tensor of `len` elements that belong to `rank` among `size` ranks. The lengths differ by at most one, and the
+/// longer segments come first.
+///
+/// # Panics
+/// If `size` is zero.
+#[must_use]
+pub fn segment(len: usize, size: usize, rank: usize) -> Range<usize> {
+    let start = |rank: usize| rank * (len / size) + rank.min(len % size);
+    start(rank)..start(rank + 1)
+}

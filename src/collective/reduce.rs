@@ -1,0 +1,54 @@
+//! The arithmetic of reductions.
+
+use serde::{Deserialize, Serialize};
+
+use crate::data::Element;
+
+/// The number of elements that are combined at a time. They stay in the first-level cache.
+const BLOCK: usize = 1_024;
+
+/// How a reduction combines two elements. Integers overflow as with `+` and `*`. A NaN on any rank gives a NaN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReduceOp {
+    /// The sum.
+    Sum,
+    /// The product.
+    Product,
+    /// The smallest element.
+    Min,
+    /// The largest element.
+    Max,
+}
+
+impl ReduceOp {
+    /// Combines the slices of `earlier` in their order, then `own`. All have the same length.
+    pub(super) fn fold<T: Element>(self, earlier: &[&[T]], own: &mut [T]) {
+        let is_nan = |value: T| value.partial_cmp(&value).is_none();
+        match self {
+            Self::Sum => fold(earlier, own, |a, b| a + b),
+            Self::Product => fold(earlier, own, |a, b| a * b),
+            Self::Min => fold(earlier, own, |a, b| if b < a || is_nan(b) { b } else { a }),
+            Self::Max => fold(earlier, own, |a, b| if b > a || is_nan(b) { b } else { a }),
+        }
+    }
+}
+
+fn fold<T: Element>(earlier: &[&[T]], own: &mut [T], combine: impl Fn(T, T) -> T) {
+    let finish = |partial: &[T], own: &mut [T]| own.iter_mut().zip(partial).for_each(|(b, a)| *b = combine(*a, *b));
+    match earlier {
+        [] => {}
+        [only] => finish(only, own),
+        [first, others @ ..] => {
+            let mut partial = Vec::with_capacity(BLOCK.min(own.len()));
+            for (block, own) in own.chunks_mut(BLOCK).enumerate() {
+                let range = block * BLOCK..block * BLOCK + own.len();
+                partial.clear();
+                partial.extend_from_slice(&first[range.clone()]);
+                for other in others {
+                    partial.iter_mut().zip(&other[range.clone()]).for_each(|(a, b)| *a = combine(*a, *b));
+                }
+                finish(&partial, own);
+            }
+        }
+    }
+}

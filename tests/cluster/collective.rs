@@ -1,0 +1,153 @@
+//! Collective operations, embedded and between processes.
+
+use actinic::{
+    cluster::Cluster,
+    collective::{segment, Algorithm, CollectiveError, Communicator, Group, ReduceOp},
+    prelude::*,
+};
+
+use crate::{
+    parity::on_both,
+    processes::{connect, PATIENCE},
+};
+
+/// Numbers of very different sizes, so that their sum depends on its order.
+fn input(rank: usize, len: usize) -> Tensor<f32> {
+    (0..len).map(|at| ((at * 7 + rank * 13) % 101) as f32 * [1e-4, -1.0, 3e5][(at + rank) % 3]).collect()
+}
+
+fn expected_sum(size: usize, len: usize) -> Tensor<f32> {
+    let all: Vec<_> = (0..size).map(|rank| input(rank, len).into_vec()).collect();
+    let owners = (0..size).flat_map(|owner| segment(len, size, owner).map(move |at| (owner, at)));
+    owners.map(|(owner, at)| (1..=size).fold(0.0, |sum, next| sum + all[(owner + next) % size][at])).collect()
+}
+
+#[remote]
+struct Rank {
+    communicator: Communicator,
+}
+
+#[remote]
+impl Rank {
+    fn new(group: Group, rank: usize) -> Self {
+        Self { communicator: group.join(rank) }
+    }
+
+    fn check_sums(&mut self, len: usize) -> Result<(), CollectiveError> {
+        let (rank, size) = (self.communicator.rank(), self.communicator.size());
+        let (mut tensor, expected) = (input(rank, len), expected_sum(size, len));
+        let own = self.communicator.reduce_scatter(tensor.clone(), ReduceOp::Sum)?;
+        assert!(own.as_slice() == &expected.as_slice()[segment(len, size, rank)], "reduce_scatter of {len}");
+        self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
+        assert!(tensor == expected, "allreduce of {len}");
+        Ok(())
+    }
+
+    fn check_others(&mut self, len: usize) -> Result<(), CollectiveError> {
+        let (rank, size) = (self.communicator.rank(), self.communicator.size());
+        let of = |rank: usize| Tensor::full([rank, len], rank as i64);
+        assert_eq!(self.communicator.all_gather(&of(rank))?, (0..size).map(of).collect::<Vec<_>>());
+        let mut tensor = of(rank);
+        self.communicator.broadcast(&mut tensor, size - 1)?;
+        assert_eq!(tensor, of(size - 1));
+        for (op, expected) in [(ReduceOp::Min, 1.0), (ReduceOp::Max, 3.0), (ReduceOp::Product, 6.0)] {
+            let mut tensor = Tensor::from(vec![rank as f64 + 1.0, if rank == 1 { f64::NAN } else { 0.0 }]);
+            self.communicator.allreduce(&mut tensor, op)?;
+            assert!(tensor.get([0]) == Some(expected) && tensor.as_slice()[1].is_nan(), "{op:?}: {tensor}");
+        }
+        self.communicator.barrier()
+    }
+
+    fn sum_for_ever(&mut self) -> Result<(), CollectiveError> {
+        loop {
+            self.communicator.allreduce(&mut Tensor::<f32>::zeros([100_000]), ReduceOp::Sum)?;
+        }
+    }
+}
+
+fn ranks(group: &Group) -> Vec<RankHandle> {
+    (0..group.size()).map(|rank| Rank::remote(group.clone(), rank)).collect()
+}
+
+fn on_all(rt: &Runtime, ranks: &[RankHandle], call: impl Fn(&RankHandle) -> ObjectRef<()>) {
+    rt.get_timeout(&ranks.iter().map(call).collect::<Vec<_>>(), 4 * PATIENCE).unwrap();
+}
+
+fn failure(result: &ObjectRef<()>) -> String {
+    result.get_timeout(PATIENCE).unwrap_err().to_string()
+}
+
+#[test]
+fn reductions_have_the_same_bits_with_all_algorithms() {
+    on_both(|rt, _| {
+        for (size, algorithm) in
+            [1, 2, 5].into_iter().flat_map(|size| [(size, Algorithm::Direct), (size, Algorithm::Ring)])
+        {
+            let ranks = ranks(&Group::new(size).algorithm(algorithm));
+            // With two ranks, the last length gives one of them a piece more.
+            for len in [0, 1, 3, 1_001, 30_001, 200_003].into_iter().chain((size == 2).then_some((8 << 20) + 1)) {
+                on_all(&rt, &ranks, |rank| rank.check_sums(len));
+            }
+        }
+    });
+}
+
+#[test]
+fn gathers_and_broadcasts_keep_shapes() {
+    on_both(|rt, _| {
+        let ranks = ranks(&Group::new(3));
+        [2, 50_000].into_iter().for_each(|len| on_all(&rt, &ranks, |rank| rank.check_others(len)));
+    });
+}
+
+#[test]
+fn different_calls_fail_on_all_ranks() {
+    on_both(|_rt, _| {
+        let ranks = ranks(&Group::new(2));
+        for result in [ranks[0].check_sums(5), ranks[1].check_sums(6), ranks[0].check_sums(6)] {
+            let text = failure(&result);
+            assert!(text.contains("f32[5]") && text.contains("f32[6]"), "{text}");
+        }
+    });
+}
+
+#[test]
+fn a_late_rank_is_named_after_the_timeout() {
+    on_both(|rt, _| {
+        let group = Group::new(2).timeout(Duration::from_millis(200));
+        let _late = group.join(1);
+        let error = group.join(0).barrier().unwrap_err();
+        assert!(matches!(&error, CollectiveError::TimedOut { missing, .. } if missing == &[1]), "{error}");
+        drop(rt);
+    });
+}
+
+#[test]
+fn a_killed_rank_fails_the_others_without_a_timeout() {
+    on_both(|rt, _| {
+        let ranks = ranks(&Group::new(3));
+        on_all(&rt, &ranks, |rank| rank.check_sums(10));
+        let waiting = [ranks[0].sum_for_ever(), ranks[1].sum_for_ever()];
+        ranks[2].kill();
+        waiting.iter().map(failure).for_each(|text| assert!(text.contains("rank 2 has left"), "{text}"));
+    });
+}
+
+#[test]
+fn a_ring_between_hosts_fails_in_time_if_a_node_is_lost() {
+    let mut cluster = Cluster::local(1).unwrap();
+    for _ in 0..2 {
+        cluster.add_node_apart(&[]).unwrap();
+    }
+    let rt = connect(cluster.address());
+    let group = Group::new(3);
+    let on_node = |(rank, node): (usize, &actinic::cluster::LocalNode)| {
+        let node = SchedulingStrategy::NodeAffinity { node: node.card.node.parse().unwrap(), soft: false };
+        Rank::options().scheduling_strategy(node).remote(group.clone(), rank)
+    };
+    let ranks: Vec<_> = cluster.nodes().iter().enumerate().map(on_node).collect();
+    on_all(&rt, &ranks, |rank| rank.check_sums(300_000));
+    let running: Vec<_> = ranks.iter().map(RankHandle::sum_for_ever).collect();
+    cluster.nodes()[2].kill().unwrap();
+    running[..2].iter().map(failure).for_each(|text| assert!(text.contains("has left"), "{text}"));
+}
