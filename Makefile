@@ -4,12 +4,15 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
 
-demo: ## Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
+demo: ## Train PPO on a cluster of three processes that loses a node, serve the policy over HTTP, and play an episode.
+	$(CARGO) run --profile demo -p cartpole
+
+digits: ## Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
 	$(CARGO) run --profile demo -p digits
 
 setup:
@@ -39,6 +42,13 @@ flushing: setup ## Memory and disk of the control store under 50 million tasks; 
 
 peers: setup ## Side by side with Ray on this machine; installs it in a folder of its own (see benches/peers/README.md).
 	ONLY="$(ONLY)" benches/peers/run.sh
+
+PEERS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/paper
+
+paper: setup ## The figures and tables of Ray's paper as paper/index.html; ONLY=12a,tune picks sections, PEERS=no leaves other tools out.
+	$(if $(filter no,$(PEERS)),,@benches/paper/peers/install.sh "$(PEERS_FOLDER)")
+	$(CARGO) build --release -p actinic-bench -p actinic-scale -p actinic-paper
+	$(or $(CARGO_TARGET_DIR),target)/release/actinic-paper $(if $(ONLY),--only $(ONLY)) $(if $(filter no,$(PEERS)),,--peers "$(PEERS_FOLDER)")
 
 soak: setup ## Everything at once for ten minutes; FOR=seconds for another time.
 	ACTINIC_SOAK_SECONDS=$(or $(FOR),600) $(CARGO) test --release --test soak -- --nocapture

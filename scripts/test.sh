@@ -80,7 +80,7 @@ fi
 step "examples and programs" "$cargo" build --release --workspace --exclude actinic-actors \
     --features actinic/arrow,actinic/chaos,actinic-gcs/suite --bins --examples
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
-for file in examples/*.rs; do
+for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)
     step "example $example" bounded 120 "$target/release/examples/$example"
 done
@@ -89,23 +89,20 @@ done
 on_cluster() { ACTINIC_RUN_DIR=$results/run ACTINIC_ADDRESS=auto bounded 120 "$@"; }
 trap 'on_cluster "$target/release/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT
 step "a cluster for the examples" on_cluster "$target/release/actinic" start --head --num-cpus 4 --num-gpus 4
-for file in examples/*.rs; do
+for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)
     step "example $example on a cluster" on_cluster "$target/release/examples/$example"
 done
 step "the end of the cluster" on_cluster "$target/release/actinic" stop
 
-step "the demo" bounded 120 "$target/release/digits"
+step "the demo" bounded 60 "$target/release/cartpole"
+step "the digits" bounded 120 "$target/release/digits"
 
 # Its results go elsewhere, so that they do not replace those of a full run.
 short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" --quick); }
 step "every bench once, short" short_benches
-short_failover() { (cd "$results" && bounded 120 "$target/release/actinic-bench" --failover --quick); }
-step "failover of the control store, short" short_failover
-short_recovery() { (cd "$results" && bounded 180 "$target/release/actinic-bench" --recovery --quick); }
-step "recovery from lost nodes, short" short_recovery
-short_flushing() { (cd "$results" && bounded 120 "$target/release/actinic-bench" --flushing --quick); }
-step "the control store under endless load, short" short_flushing
+# It includes the short forms of failover, recovery and flushing.
+step "the figures of the paper, short" bounded 600 "$target/release/actinic-paper" --quick --out "$results/paper"
 
 # Ray's side, as far as that goes without Ray.
 if command -v python3 >/dev/null; then

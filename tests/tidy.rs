@@ -19,7 +19,8 @@ const LINES_SOFT: usize = 600;
 const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 4] = [
+const UNSAFE_ALLOWED: [&str; 5] = [
+    "src/collective/window.rs",
     "actors/src/before_main.rs",
     "actors/src/store/page.rs",
     "actors/src/store/shm.rs",
@@ -263,7 +264,7 @@ fn every_test_named_in_the_semantics_exists() {
 #[test]
 fn every_path_named_in_the_documents_exists() {
     let mut missing = Vec::new();
-    for name in ["README.md", "docs/ARCHITECTURE.md", "docs/CLUSTER.md", "docs/SEMANTICS.md"] {
+    for name in ["README.md", "docs/ARCHITECTURE.md", "docs/CLUSTER.md", "docs/LEARNING.md", "docs/SEMANTICS.md"] {
         let text = document(name);
         for path in quoted(&text).filter(|path| path.contains('/') && !path.contains([' ', '\n', '*', '<', '{', ':'])) {
             let ours =

@@ -9,7 +9,7 @@
 //! images are computed again, and the parameter server restarts from its last checkpoint. A second actor records which node started
 //! which step. With `--embedded` the same code runs in this process. With `ACTINIC_ADDRESS` it runs on an existing cluster.
 //!
-//! `cargo run --release -p digits` (or `make demo`)
+//! `cargo run --release -p digits` (or `make digits`)
 
 mod data;
 mod model;

@@ -7,6 +7,7 @@ pub(crate) mod control;
 pub(crate) mod empty_tasks;
 pub(crate) mod locality;
 pub(crate) mod recovery;
+pub(crate) mod simulation;
 pub(crate) mod spread;
 pub(crate) mod trouble;
 
@@ -23,6 +24,8 @@ pub enum Figure {
     Spread,
     /// An allreduce with a slow scheduler: Figure 12b of the paper.
     Allreduce,
+    /// Simulations in rounds and as independent tasks: Table 4 of the paper.
+    Simulation,
     /// The requests to the control store, and the load reports between nodes.
     Control,
     /// Lost nodes, processes and connections.
@@ -61,6 +64,9 @@ pub fn run(figures: &[Figure], options: &Options) -> Result<(), Box<dyn Error>> 
     }
     if wanted(Figure::Allreduce) {
         allreduce::figure(options)?;
+    }
+    if wanted(Figure::Simulation) {
+        simulation::figure(options)?;
     }
     if wanted(Figure::Control) {
         control::figure(options)?;

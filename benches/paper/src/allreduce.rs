@@ -1,0 +1,138 @@
+//! Figure 12a: the sum of `f32` in place, with one process for each rank, beside OpenMPI.
+
+use std::{process::Command, time::Instant};
+
+use actinic::{
+    cluster::Cluster,
+    collective::{CollectiveError, Communicator, Group, ReduceOp},
+    prelude::*,
+};
+use actinic_plot::{short, Line, Plot};
+
+use crate::{
+    median,
+    page::Block,
+    programs::{output, NOT_MEASURED},
+    Options, Outcome,
+};
+
+const SIZES: [(usize, &str); 6] = [
+    (1 << 10, "1 KiB"),
+    (64 << 10, "64 KiB"),
+    (1 << 20, "1 MiB"),
+    (10 << 20, "10 MiB"),
+    (100_000_000, "100 MB"),
+    (1 << 30, "1 GiB"),
+];
+
+fn repetitions(bytes: usize) -> usize {
+    ((1 << 30) / bytes).clamp(3, 200)
+}
+
+#[remote]
+struct Rank {
+    communicator: Communicator,
+}
+
+#[remote]
+impl Rank {
+    fn new(group: Group, rank: usize) -> Self {
+        Self { communicator: group.join(rank) }
+    }
+
+    /// The median time in milliseconds of the slowest rank, as in `peers/allreduce.c`. The first run does not count.
+    fn time(&mut self, bytes: usize, repetitions: usize) -> Result<f64, CollectiveError> {
+        let (mut tensor, mut times) = (Tensor::<f32>::ones([bytes / 4]), Vec::new());
+        self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
+        assert!(tensor.as_slice().iter().all(|sum| *sum == self.communicator.size() as f32), "the sum is wrong");
+        for _ in 0..repetitions {
+            self.communicator.barrier()?;
+            let began = Instant::now();
+            self.communicator.allreduce(&mut tensor, ReduceOp::Sum)?;
+            times.push(began.elapsed().as_secs_f64() * 1e3);
+        }
+        let mut times = Tensor::from(times);
+        self.communicator.allreduce(&mut times, ReduceOp::Max)?;
+        Ok(median(times.into_vec()))
+    }
+}
+
+/// Each rank has a node of its own. With `is_tcp`, the nodes do not map each other's memory.
+fn actinic(ranks: usize, is_tcp: bool, sizes: &[usize], repetitions: impl Fn(usize) -> usize) -> Outcome<Vec<f64>> {
+    let mut cluster = Cluster::local(if is_tcp { 1 } else { ranks })?;
+    while cluster.nodes().len() < ranks {
+        cluster.add_node_apart(&[])?;
+    }
+    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let (group, mut all) = (Group::new(ranks), Vec::new());
+    for (rank, node) in cluster.nodes().iter().enumerate() {
+        let node = SchedulingStrategy::NodeAffinity { node: node.card.node.parse()?, soft: false };
+        all.push(Rank::options().scheduling_strategy(node).remote(group.clone(), rank));
+    }
+    let time = |bytes: &usize| {
+        Ok(rt.get(&all.iter().map(|rank| rank.time(*bytes, repetitions(*bytes))).collect::<Vec<_>>())?[0])
+    };
+    sizes.iter().map(time).collect()
+}
+
+fn open_mpi(options: &Options, ranks: usize, is_tcp: bool, sizes: &[usize]) -> Outcome<Vec<f64>> {
+    let Some(program) = options.peer("allreduce") else { return Ok(Vec::new()) };
+    let mut command = Command::new("mpirun");
+    command.args([
+        "--allow-run-as-root",
+        "--oversubscribe",
+        "-n",
+        &ranks.to_string(),
+        "--mca",
+        "pml",
+        "ob1",
+        "--mca",
+        "btl",
+    ]);
+    command.args(if is_tcp { &["self,tcp", "--mca", "btl_tcp_if_include", "lo"][..] } else { &["self,vader"] });
+    command
+        .arg(program)
+        .args(sizes.iter().flat_map(|bytes| [*bytes, repetitions(*bytes)].map(|number| number.to_string())));
+    output(&mut command)?.lines().map(|line| Ok(line.parse()?)).collect()
+}
+
+pub(crate) fn figure(options: &Options) -> Outcome {
+    let sizes: Vec<usize> = SIZES[..options.size(3, SIZES.len())].iter().map(|(bytes, _)| *bytes).collect();
+    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    for (ranks, is_tcp) in [(2, false), (2, true), (4, false), (4, true)] {
+        let way = if is_tcp { "TCP" } else { "shared memory" };
+        let ours = actinic(ranks, is_tcp, &sizes, |bytes| options.size(3, repetitions(bytes)))?;
+        let theirs = open_mpi(options, ranks, is_tcp, &sizes)?;
+        for (at, ms) in ours.iter().enumerate() {
+            let peer = theirs
+                .get(at)
+                .map_or([NOT_MEASURED.to_owned(), String::new()], |peer| [short(*peer), short(peer / ms)]);
+            rows.push(
+                [format!("{ranks} ranks, {way}"), SIZES[at].1.to_owned(), short(*ms)].into_iter().chain(peer).collect(),
+            );
+        }
+        for (name, times) in
+            [("Actinic", ours), ("OpenMPI", theirs)].into_iter().filter(|(_, times)| ranks == 2 && !times.is_empty())
+        {
+            lines.push(Line {
+                name: format!("{name}, {way}"),
+                points: sizes.iter().map(|bytes| *bytes as f64).zip(times).collect(),
+            });
+        }
+    }
+    let version = options
+        .peer("allreduce")
+        .map(|_| output(Command::new("mpirun").arg("--version")))
+        .transpose()?
+        .unwrap_or_default();
+    Ok(vec![
+        Block::table(&["", "size", "Actinic, ms", "OpenMPI, ms", "ratio; above 1 is better"], rows),
+        Block::plot(&Plot { title: "Allreduce of two ranks", x: "bytes", y: "ms", lines, log: true })?,
+        Block::text(format!(
+            "Small sizes lose. Each step is a call to the group's actor and its answer, through sockets, and wakes sleeping threads. \
+             A large part also needs requests to the node's object store. The ranks of OpenMPI poll each other's memory or socket. \
+             TCP is unencrypted loopback for both. {}",
+            version.lines().next().unwrap_or_default()
+        )),
+    ])
+}

@@ -1,0 +1,237 @@
+//! Simulation and reinforcement learning: Table 4, Figures 14a and 14b, and the goals of `actinic-rl`.
+
+use std::time::Instant;
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_plot::{short, Line, Plot};
+use actinic_rl::{
+    dqn::{Dqn, DqnSettings},
+    env::VectorEnv,
+    es::{Es, EsSettings},
+    ppo::{Ppo, PpoSettings},
+    simulation::{steps_per_second, Schedule},
+    Algorithm, Curve, Point, Rng, Training,
+};
+
+use crate::{median, page::Block, programs::NOT_MEASURED, Options, Outcome};
+
+const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
+/// The mean return at which each of them counts as solved here.
+const TARGETS: [f32; 5] = [475.0, -200.0, -100.0, -130.0, -15.0];
+const SOLVED_HEADER: [&str; 6] = ["", "target", "seeds that reach it", "median seconds", "longest", "median steps"];
+
+/// 1, 2, 4, … up to the cores of this machine.
+fn cpu_counts() -> impl Iterator<Item = usize> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (0..usize::BITS).map(|power| 1 << power).take_while(move |cpus| *cpus <= cores)
+}
+
+pub(crate) fn environments(options: &Options) -> Outcome {
+    let peers: Option<Vec<f64>> =
+        options.python(include_str!("../peers/gymnasium_side.py"), &ENVS.map(str::to_owned)[..4])?;
+    let mut rows = Vec::new();
+    for (at, name) in ENVS.into_iter().enumerate() {
+        let count = if at < 4 { 1_024 } else { 4 };
+        let (mut envs, mut rng) = (VectorEnv::new(name, count, 0)?, Rng::with_seed(1));
+        let actions: Vec<f32> = (0..64 * count).map(|_| envs.spec().actions.sample(&mut rng)).collect();
+        let (began, mut steps) = (Instant::now(), 0);
+        while began.elapsed() < Duration::from_millis(options.size(1, 1_000)) {
+            actions.chunks(count).for_each(|actions| envs.step(actions));
+            steps += actions.len();
+        }
+        let peer = peers
+            .as_ref()
+            .map_or(NOT_MEASURED.to_owned(), |peers| peers.get(at).map(|rate| short(*rate)).unwrap_or_default());
+        rows.push(vec![name.to_owned(), short(steps as f64 / began.elapsed().as_secs_f64()), peer]);
+    }
+    Ok(vec![
+        Block::table(&["", "Actinic", "Gymnasium"], rows),
+        Block::text(
+            "Steps a second on one core, with random actions that are drawn before, and with resets. Gymnasium has only CartPole as \
+             arrays. Goal: 100 M for CartPole.",
+        ),
+    ])
+}
+
+pub(crate) fn simulation(options: &Options) -> Outcome {
+    let mut rows = Vec::new();
+    for (instances, rounds) in [(1, 2_000), (1_024, 200)] {
+        for cpus in cpu_counts() {
+            let _rt = Runtime::builder().num_cpus(cpus).init()?;
+            let rate = |schedule| -> Outcome<f64> {
+                let runs =
+                    (0..3).map(|_| steps_per_second("Pendulum-v1", instances, options.size(2, rounds), schedule));
+                Ok(median(runs.collect::<Result<_, _>>()?))
+            };
+            let (barriers, tasks) = (rate(Schedule::BulkSynchronous)?, rate(Schedule::Asynchronous)?);
+            rows.push(vec![
+                instances.to_string(),
+                cpus.to_string(),
+                short(barriers),
+                short(tasks),
+                format!("{:.2}", tasks / barriers),
+            ]);
+        }
+    }
+    Ok(vec![
+        Block::table(&["instances in a rollout", "CPUs", "bulk-synchronous", "asynchronous", "ratio"], rows),
+        Block::text("Steps a second, embedded, for rollouts of 10 to 1,000 steps. Both forms are tasks of Actinic."),
+    ])
+}
+
+fn training(options: &Options, env: usize) -> Training {
+    Training {
+        steps_max: options.size(2_000, 20_000_000),
+        episodes: options.size(2, 100),
+        ..Training::until(TARGETS[env])
+    }
+}
+
+/// Trains with each seed. The time includes the start of the actors, and all evaluations.
+fn curves<A: Algorithm>(
+    options: &Options,
+    training: &Training,
+    create: impl Fn(u64) -> actinic_rl::Result<A>,
+) -> Outcome<Vec<Curve>> {
+    let curve = |seed| {
+        let began = Instant::now();
+        let (mut algorithm, setup) = (create(seed)?, began.elapsed());
+        let mut curve = training.run(&mut algorithm, |_| ())?.curve;
+        curve.points.iter_mut().for_each(|point| point.seconds += setup.as_secs_f64());
+        Ok(curve)
+    };
+    (1..=options.size(1, 5)).map(curve).collect()
+}
+
+fn solved_row(name: String, target: f32, curves: &[Curve]) -> Vec<String> {
+    let last: Vec<&Point> = curves.iter().filter_map(|curve| curve.points.last()).collect();
+    let all = |value: fn(&Point) -> f64| last.iter().map(|point| value(point)).collect::<Vec<_>>();
+    let solved = format!("{} of {}", last.iter().filter(|point| point.mean_return >= target).count(), last.len());
+    let seconds = all(|point| point.seconds);
+    let numbers =
+        [median(seconds.clone()), seconds.into_iter().fold(0.0, f64::max), median(all(|point| point.steps as f64))];
+    [name, target.to_string(), solved].into_iter().chain(numbers.map(short)).collect()
+}
+
+fn line(name: String, curve: &Curve) -> Line {
+    Line { name, points: curve.points.iter().map(|point| (point.seconds, point.mean_return.into())).collect() }
+}
+
+pub(crate) fn ppo(options: &Options) -> Outcome {
+    let _rt = Runtime::builder().init()?;
+    let (mut rows, mut plots) = (Vec::new(), Vec::new());
+    for (env, name) in ENVS.into_iter().enumerate().take(2) {
+        let curves = curves(options, &training(options, env), |seed| {
+            Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(name) })
+        })?;
+        rows.push(solved_row(format!("PPO on {name}"), TARGETS[env], &curves));
+        let lines = curves.iter().zip(1..).map(|(curve, seed)| line(format!("seed {seed}"), curve)).collect();
+        plots.push(Block::plot(&Plot {
+            title: &format!("PPO on {name}"),
+            x: "seconds",
+            y: "mean return",
+            lines,
+            log: false,
+        })?);
+    }
+    let exploring = median((1..=5).map(|seed| seconds_with_exploration(options, seed)).collect::<Outcome<_>>()?);
+    let text = format!(
+        "Smaller problems than the paper's, embedded, without an MPI implementation beside them. The mean return is that of the \
+         deterministic policy in 100 new episodes. The last 100 training episodes of CartPole, with exploration, reach the target \
+         after a median of {exploring:.2} seconds. Goal for CartPole: under 2 seconds."
+    );
+    Ok([Block::table(&SOLVED_HEADER, rows), Block::text(text)].into_iter().chain(plots).collect())
+}
+
+/// The seconds until the last 100 episodes with exploration have the target of CartPole as their mean.
+fn seconds_with_exploration(options: &Options, seed: u64) -> Outcome<f64> {
+    let (began, mut returns) = (Instant::now(), Vec::new());
+    let mut ppo = Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(ENVS[0]) })?;
+    while began.elapsed() < Duration::from_secs(options.size(0, 60)) {
+        returns.extend(ppo.iterate()?.returns);
+        if returns.last_chunk::<100>().is_some_and(|last| last.iter().sum::<f32>() >= 100.0 * TARGETS[0]) {
+            break;
+        }
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+pub(crate) fn evolution(options: &Options) -> Outcome {
+    let mut rows = Vec::new();
+    for cpus in cpu_counts() {
+        let _rt = Runtime::builder().num_cpus(cpus).init()?;
+        let training = Training { evaluate_every: 30_000, steps_max: options.size(1, 500_000), ..training(options, 4) };
+        let curves = curves(options, &training, |seed| {
+            Es::new(EsSettings { seed, actors: cpus, ..EsSettings::for_env(ENVS[4]) })
+        })?;
+        rows.push(solved_row(format!("ES on {}, {cpus} CPUs", ENVS[4]), TARGETS[4], &curves));
+    }
+    Ok(vec![
+        Block::table(&SOLVED_HEADER, rows),
+        Block::text("A smaller problem than the paper's, embedded, with one actor for each CPU."),
+    ])
+}
+
+pub(crate) fn algorithms(options: &Options) -> Outcome {
+    let _rt = Runtime::builder().init()?;
+    let mut rows = Vec::new();
+    for (algorithm, env) in
+        [("PPO", 2), ("PPO", 4), ("ES", 0), ("ES", 2), ("ES", 3), ("DQN", 0), ("DQN", 2), ("DQN", 3)]
+    {
+        let (name, mut training) = (ENVS[env], training(options, env));
+        if algorithm != "ES" {
+            training.steps_max = training.steps_max.min(500_000);
+        }
+        if name == "Crane-v0" {
+            training.evaluate_every = 20_000;
+        }
+        let curves = match algorithm {
+            "PPO" => curves(options, &training, |seed| Ppo::new(PpoSettings { seed, ..PpoSettings::for_env(name) })),
+            "ES" => curves(options, &training, |seed| Es::new(EsSettings { seed, ..EsSettings::for_env(name) })),
+            _ => curves(options, &training, |seed| Dqn::new(DqnSettings { seed, ..DqnSettings::for_env(name) })),
+        };
+        rows.push(solved_row(format!("{algorithm} on {name}"), TARGETS[env], &curves?));
+    }
+    Ok(vec![Block::table(&SOLVED_HEADER, rows)])
+}
+
+/// PPO on three nodes. With `loses_node`, one is killed after the fourth evaluation.
+fn on_cluster(training: &Training, seed: u64, loses_node: bool) -> Outcome<Curve> {
+    let mut cluster = Cluster::local(3)?;
+    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    let mut ppo = Ppo::new(PpoSettings { seed, actors: 3, rollouts: 3, ..PpoSettings::for_env(ENVS[1]) })?;
+    let (mut evaluations, mut killed) = (0, Ok(()));
+    let outcome = training.run(&mut ppo, |_| {
+        evaluations += 1;
+        if loses_node && evaluations == 4 {
+            killed = cluster.nodes()[2].kill();
+        }
+    })?;
+    killed?;
+    Ok(outcome.curve)
+}
+
+pub(crate) fn node_loss(options: &Options) -> Outcome {
+    let training = Training { steps_max: options.size(30_000, 2_000_000), ..training(options, 1) };
+    let (mut rows, mut lines) = (Vec::new(), Vec::new());
+    for (name, loses_node) in [("no loss", false), ("a node is killed after 24,576 steps", true)] {
+        let curves = (1..=options.size(1, 5))
+            .map(|seed| on_cluster(&training, seed, loses_node))
+            .collect::<Outcome<Vec<_>>>()?;
+        rows.push(solved_row(name.to_owned(), TARGETS[1], &curves));
+        // A curve that has reached the target keeps its last value.
+        let at = |index: usize| {
+            median(
+                curves.iter().map(|curve| curve.points[index.min(curve.points.len() - 1)].mean_return.into()).collect(),
+            )
+        };
+        let longest = curves.iter().max_by_key(|curve| curve.points.len()).ok_or("there is no curve")?;
+        let points = longest.points.iter().enumerate().map(|(index, point)| (point.steps as f64, at(index))).collect();
+        lines.push(Line { name: name.to_owned(), points });
+    }
+    let title = "PPO on Pendulum-v1 with three nodes, median of the seeds";
+    Ok(vec![
+        Block::table(&SOLVED_HEADER, rows),
+        Block::plot(&Plot { title, x: "steps", y: "mean return", lines, log: false })?,
+    ])
+}

@@ -1,0 +1,46 @@
+//! Runs other programs: those of this project, and the peers.
+
+use std::{
+    path::PathBuf,
+    process::{Command, Stdio},
+};
+
+use serde::de::DeserializeOwned;
+
+use crate::{Options, Outcome};
+
+/// In a cell of a peer that is not installed.
+pub(crate) const NOT_MEASURED: &str = "not measured";
+
+/// Returns the standard output of a command.
+pub(crate) fn output(command: &mut Command) -> Outcome<String> {
+    let name = command.get_program().display().to_string();
+    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("cannot run {name}: {error}"))?;
+    if !output.status.success() {
+        return Err(
+            format!("{name} has ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr)).into()
+        );
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+impl Options {
+    /// A program of this project, which writes its plots to the folder of the page.
+    pub(crate) fn program(&self, name: &str) -> Outcome<Command> {
+        let mut command = Command::new(std::env::current_exe()?.with_file_name(name));
+        command.current_dir(&self.out).env_remove("ONLY");
+        Ok(command)
+    }
+
+    /// A file that `peers/install.sh` has installed.
+    pub(crate) fn peer(&self, name: &str) -> Option<PathBuf> {
+        self.peers.as_ref().map(|folder| folder.join(name)).filter(|path| path.exists() && !self.quick)
+    }
+
+    /// Runs Python code that prints JSON. `None` if the peers in Python are not installed.
+    pub(crate) fn python<T: DeserializeOwned>(&self, script: &str, arguments: &[String]) -> Outcome<Option<T>> {
+        let Some(environment) = self.peer("python") else { return Ok(None) };
+        let printed = output(Command::new(environment.join("bin/python")).args(["-c", script]).args(arguments))?;
+        Ok(Some(serde_json::from_str(printed.lines().last().unwrap_or_default())?))
+    }
+}

@@ -1,0 +1,101 @@
+//! Table 3: an actor in a worker process evaluates batches of states. It is called directly, or through an HTTP service.
+
+use std::{net::TcpListener, time::Instant};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_plot::short;
+use actinic_rl::Rng;
+use actinic_train::nn::{argmax, Activation, Mlp};
+use actix_web::{error, web, App, HttpServer};
+use ndarray::ArrayView2;
+
+use crate::{page::Block, Options, Outcome};
+
+const BATCH: usize = 64;
+
+#[remote]
+struct Server {
+    network: Mlp,
+    parameters: Vec<f32>,
+}
+
+#[remote]
+impl Server {
+    fn new(width: usize) -> Self {
+        let network = Mlp::new(width, &[64], 4, Activation::Relu);
+        Self { parameters: network.initialize(1.0, &mut Rng::with_seed(0)), network }
+    }
+
+    fn act(&self, states: Tensor<f32>) -> Result<Vec<usize>, ndarray::ShapeError> {
+        let states = ArrayView2::from_shape((BATCH, states.len() / BATCH), states.as_slice())?;
+        Ok(self.network.forward(&self.parameters, states).output().rows().into_iter().map(argmax).collect())
+    }
+}
+
+async fn respond(
+    server: web::Data<ServerHandle>,
+    form: web::Path<String>,
+    body: web::Bytes,
+) -> actix_web::Result<String> {
+    let states = match &**form {
+        "json" => Tensor::from(serde_json::from_slice::<Vec<f32>>(&body)?),
+        _ => Tensor::from_bytes([body.len() / 4], body).map_err(error::ErrorBadRequest)?,
+    };
+    Ok(serde_json::to_string(&server.act(states).await.map_err(error::ErrorInternalServerError)?)?)
+}
+
+/// The states for each second of one client: directly, with bytes over HTTP, and with JSON over HTTP.
+fn rates(width: usize, duration: Duration) -> Outcome<Vec<f64>> {
+    let (server, listener) = (web::Data::new(Server::remote(width)), TcpListener::bind("127.0.0.1:0")?);
+    let (address, shared) = (listener.local_addr()?, server.clone());
+    let app = move || {
+        App::new()
+            .app_data(shared.clone())
+            .app_data(web::PayloadConfig::new(64 << 20))
+            .route("/{form}", web::post().to(respond))
+    };
+    let running = HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run();
+    let service = running.handle();
+    std::thread::spawn(move || actix_web::rt::System::new().block_on(running));
+
+    let mut rng = Rng::with_seed(1);
+    let states: Tensor<f32> = (0..BATCH * width).map(|_| rng.f32()).collect();
+    let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let post = |form: &str, body: &[u8]| -> Outcome<Vec<usize>> {
+        Ok(serde_json::from_slice(
+            &client.post(format!("http://{address}/{form}")).send(body)?.body_mut().read_to_vec()?,
+        )?)
+    };
+    let ways: [&dyn Fn() -> Outcome<Vec<usize>>; 3] =
+        [&|| Ok(server.act(states.clone()).get()?), &|| post("bytes", &states.to_bytes()), &|| {
+            post("json", &serde_json::to_vec(states.as_slice())?)
+        }];
+    let expected = ways[0]()?;
+    let rates = ways.iter().map(|way| {
+        let (began, mut batches) = (Instant::now(), 0);
+        while began.elapsed() < duration {
+            batches += (way()? == expected).then_some(1).ok_or("the answers differ")?;
+        }
+        Ok((batches * BATCH) as f64 / began.elapsed().as_secs_f64())
+    });
+    let rates = rates.collect();
+    actix_web::rt::System::new().block_on(service.stop(false));
+    rates
+}
+
+pub(crate) fn table(options: &Options) -> Outcome {
+    let cluster = Cluster::local(1)?;
+    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    let mut rows = Vec::new();
+    for (bytes, name) in [(4_000, "4 KB"), (100_000, "100 KB")] {
+        let rates = rates(bytes / 4, Duration::from_millis(options.size(20, 3_000)))?;
+        rows.push([name.to_owned()].into_iter().chain(rates.into_iter().map(short)).collect());
+    }
+    Ok(vec![
+        Block::table(&["state", "actor call", "HTTP with bytes", "HTTP with JSON"], rows),
+        Block::text(
+            "States a second, with one batch of 64 at a time. The network has one hidden layer of 64, so it is smaller than the \
+             paper's. The HTTP service is Actix-web in front of the same actor, in place of Clipper.",
+        ),
+    ])
+}

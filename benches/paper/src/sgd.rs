@@ -1,0 +1,75 @@
+//! Figure 13: samples for each second and accuracy of data-parallel SGD, beside PyTorch's DDP.
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_plot::short;
+use actinic_train::{
+    sgd::{Sgd, Strategy},
+    Dataset,
+};
+
+use crate::{page::Block, programs::NOT_MEASURED, Options, Outcome};
+
+const STRATEGIES: [(&str, Strategy); 3] = [
+    ("allreduce", Strategy::AllReduce),
+    ("parameter server, 2 shards", Strategy::ParameterServer { shards: 2 }),
+    ("asynchronous parameter server, 2 shards", Strategy::AsyncParameterServer { shards: 2 }),
+];
+
+/// The version of PyTorch, its samples for each second and its accuracy.
+fn ddp(options: &Options, settings: &Sgd, (train, test): &(Dataset, Dataset)) -> Outcome<Option<(String, f64, f64)>> {
+    let folder = options.out.join("ddp");
+    std::fs::create_dir_all(&folder)?;
+    for (part, data) in [("train", train), ("test", test)] {
+        let features: Vec<u8> = data.features().iter().flat_map(|feature| feature.to_ne_bytes()).collect();
+        std::fs::write(folder.join(format!("{part}.features")), features)?;
+        std::fs::write(folder.join(format!("{part}.labels")), data.labels())?;
+    }
+    let result = options
+        .python(include_str!("../peers/ddp.py"), &[serde_json::to_string(settings)?, folder.display().to_string()]);
+    std::fs::remove_dir_all(folder)?;
+    result
+}
+
+fn table(options: &Options, name: &str, settings: &Sgd, data: &(Dataset, Dataset)) -> Outcome {
+    let cluster = Cluster::local(2)?;
+    let rt = Runtime::builder().address(cluster.address()).init()?;
+    let (train, mut rows) = (rt.put(data.0.clone())?, Vec::new());
+    for workers in [1, 2] {
+        // The samples in a step stay the same, so the accuracy should, too.
+        let settings = Sgd { workers, batch: settings.batch / workers, ..settings.clone() };
+        let peer = ddp(options, &settings, data)?;
+        let row = |name: &str, rate: f64, accuracy: f64| {
+            let ratio = peer.as_ref().map_or(NOT_MEASURED.to_owned(), |(_, peer, _)| format!("{:.2}", rate / peer));
+            vec![name.to_owned(), workers.to_string(), short(rate), ratio, format!("{:.1} %", 100.0 * accuracy)]
+        };
+        for (name, strategy) in &STRATEGIES[..if workers == 1 { 1 } else { 3 }] {
+            let trained = Sgd { strategy: *strategy, ..settings.clone() }.train(&train)?;
+            rows.push(row(name, trained.samples_per_second, trained.accuracy(&data.1)));
+        }
+        rows.extend(
+            peer.as_ref().map(|(version, rate, accuracy)| row(&format!("PyTorch {version}, DDP"), *rate, *accuracy)),
+        );
+    }
+    let Sgd { hidden, batch, epochs, .. } = settings;
+    Ok(vec![
+        Block::text(format!(
+            "{name}: {} samples, hidden layers {hidden:?}, {batch} samples a step, {epochs} epochs. Each worker is a process with one \
+             thread.",
+            data.0.len()
+        )),
+        Block::table(&["", "workers", "samples a second", "ratio to DDP", "accuracy on other samples"], rows),
+    ])
+}
+
+pub(crate) fn figure(options: &Options) -> Outcome {
+    let settings = Sgd { batch: 64, epochs: options.size(2, 60), ..Sgd::default() };
+    let mut blocks = table(options, "Digits", &settings, &Dataset::digits().split(360))?;
+    if let Some(folder) = options.peer("fashion-mnist") {
+        let data = (Dataset::mnist(&folder, "train")?, Dataset::mnist(&folder, "t10k")?);
+        let settings = Sgd { hidden: vec![256, 128], batch: 256, epochs: 5, ..settings };
+        blocks.extend(table(options, "Fashion-MNIST", &settings, &data)?);
+    } else {
+        blocks.push(Block::text(format!("Fashion-MNIST: {NOT_MEASURED}.")));
+    }
+    Ok(blocks)
+}

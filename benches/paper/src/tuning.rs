@@ -1,0 +1,110 @@
+//! The speed of `actinic-tune` and the quality of its TPE, beside Optuna.
+//!
+//! The test functions are from Surjanovic and Bingham's *Virtual Library of Simulation Experiments*, minus their minima.
+
+use std::{
+    f64::consts::{PI, TAU},
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_plot::short;
+use actinic_tune::{function, Config, Search, Space, Tuner};
+
+use crate::{median, page::Block, programs::NOT_MEASURED, Options, Outcome};
+
+const TRIALS: usize = 100;
+const HARTMANN: [(f64, [f64; 6], [f64; 6]); 4] = [
+    (1.0, [10.0, 3.0, 17.0, 3.5, 1.7, 8.0], [0.1312, 0.1696, 0.5569, 0.0124, 0.8283, 0.5886]),
+    (1.2, [0.05, 10.0, 17.0, 0.1, 8.0, 14.0], [0.2329, 0.4135, 0.8307, 0.3736, 0.1004, 0.9991]),
+    (3.0, [3.0, 3.5, 1.7, 10.0, 17.0, 8.0], [0.2348, 0.1451, 0.3522, 0.2883, 0.3047, 0.6650]),
+    (3.2, [17.0, 8.0, 0.05, 10.0, 0.1, 14.0], [0.4047, 0.8828, 0.8732, 0.5743, 0.1091, 0.0381]),
+];
+
+type Problem = (&'static str, &'static [(f64, f64)]);
+
+const PROBLEMS: [Problem; 6] = [
+    ("Sphere", &[(-5.0, 5.0); 2]),
+    ("Branin", &[(-5.0, 10.0), (0.0, 15.0)]),
+    ("Rosenbrock", &[(-5.0, 10.0); 4]),
+    ("Rastrigin", &[(-5.12, 5.12); 5]),
+    ("Hartmann", &[(0.0, 1.0); 6]),
+    ("Sphere", &[(-3.0, 7.0); 10]),
+];
+
+#[remote]
+fn test_function(problem: usize, config: Config) -> f64 {
+    let x: Vec<f64> = (0..PROBLEMS[problem].1.len()).map(|at| config.float(&format!("x{at}"))).collect();
+    match PROBLEMS[problem].0 {
+        "Sphere" => x.iter().map(|v| v * v).sum(),
+        "Rosenbrock" => x.windows(2).map(|v| 100.0 * (v[1] - v[0] * v[0]).powi(2) + (1.0 - v[0]).powi(2)).sum(),
+        "Rastrigin" => x.iter().map(|v| 10.0 + v * v - 10.0 * (TAU * v).cos()).sum(),
+        "Branin" => {
+            let valley = x[1] - 5.1 / (4.0 * PI * PI) * x[0] * x[0] + 5.0 / PI * x[0] - 6.0;
+            valley * valley + 10.0 * (1.0 - 1.0 / (8.0 * PI)) * x[0].cos() + 10.0 - 0.397_887
+        }
+        _ => {
+            let distance = |a: [f64; 6], p: [f64; 6]| (0..6).map(|at| a[at] * (x[at] - p[at]).powi(2)).sum::<f64>();
+            3.322_37 - HARTMANN.into_iter().map(|(weight, a, p)| weight * (-distance(a, p)).exp()).sum::<f64>()
+        }
+    }
+}
+
+/// The lowest value that a search finds.
+fn lowest(problem: usize, settings: impl FnOnce(Tuner) -> Tuner) -> Outcome<f64> {
+    let bounds = PROBLEMS[problem].1.iter().enumerate();
+    let space = bounds.fold(Space::new(), |space, (at, (low, high))| space.uniform(&format!("x{at}"), *low, *high));
+    let results = settings(Tuner::minimize(space).show_table(false))
+        .run(function(|config| test_function.remote(problem, config)))?;
+    Ok(results.best().and_then(|trial| trial.score()).ok_or("all trials have failed")?)
+}
+
+/// Trials for each second, with random search and with TPE.
+fn rates(options: &Options, concurrency: usize) -> Outcome<Vec<String>> {
+    let rate = |(search, trials): (Search, usize)| {
+        let (began, trials) = (Instant::now(), options.size(50, trials));
+        lowest(0, |tuner| tuner.search(search).trials(trials).concurrency(concurrency))?;
+        Ok(short(trials as f64 / began.elapsed().as_secs_f64()))
+    };
+    [(Search::Random, 200_000), (Search::Tpe, 20_000)].into_iter().map(rate).collect()
+}
+
+pub(crate) fn table(options: &Options) -> Outcome {
+    let seeds = options.size(1, 21);
+    let arguments = [serde_json::to_string(&(TRIALS, seeds, PROBLEMS))?];
+    let peer: Option<(String, [f64; 2], Vec<f64>)> =
+        options.python(include_str!("../peers/optuna_side.py"), &arguments)?;
+    let row = |name: &str, cells: Vec<String>| [name.to_owned()].into_iter().chain(cells).collect::<Vec<_>>();
+    let (mut speed, mut quality) = (Vec::new(), Vec::new());
+    {
+        let _rt = Runtime::builder().init()?;
+        speed.push(row("embedded, 2 trials at a time", rates(options, 2)?));
+        for (problem, (name, bounds)) in PROBLEMS.into_iter().enumerate() {
+            let of = |search| -> Outcome<String> {
+                let all = (0..seeds)
+                    .map(|seed| lowest(problem, |tuner| tuner.search(search).trials(TRIALS).seed(seed).concurrency(1)));
+                Ok(format!("{:.4}", median(all.collect::<Outcome<_>>()?)))
+            };
+            let optuna =
+                peer.as_ref().map_or(NOT_MEASURED.to_owned(), |(_, _, medians)| format!("{:.4}", medians[problem]));
+            quality.push(row(
+                &format!("{name}, {} dimensions", bounds.len()),
+                vec![of(Search::Random)?, of(Search::Tpe)?, optuna],
+            ));
+        }
+    }
+    let cluster = Cluster::local(1)?;
+    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    speed.push(row("in worker processes, 64 at a time", rates(options, 64)?));
+    speed.extend(
+        peer.map(|(version, rates, _)| row(&format!("Optuna {version}, one thread"), rates.map(short).to_vec())),
+    );
+    Ok(vec![
+        Block::text("Trials a second for a trivial function of two numbers, without a folder. Goals: 50 k and 5 k."),
+        Block::table(&["", "random", "TPE"], speed),
+        Block::text(format!(
+            "The distance from the minimum after {TRIALS} trials, one at a time: the median of {seeds} seeds."
+        )),
+        Block::table(&["", "random", "TPE", "Optuna's TPE"], quality),
+    ])
+}

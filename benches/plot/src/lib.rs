@@ -1,0 +1,125 @@
+//! Line plots as SVG, with labelled axes and a legend.
+
+use std::error::Error;
+
+use plotters::prelude::*;
+
+/// One line of a plot.
+pub struct Line {
+    /// The name in the legend.
+    pub name: String,
+    /// The points, as `(x, y)`.
+    pub points: Vec<(f64, f64)>,
+}
+
+/// A plot.
+pub struct Plot<'a> {
+    /// The title.
+    pub title: &'a str,
+    /// The label of the horizontal axis.
+    pub x: &'a str,
+    /// The label of the vertical axis.
+    pub y: &'a str,
+    /// The lines.
+    pub lines: Vec<Line>,
+    /// Whether both axes are logarithmic.
+    pub log: bool,
+}
+
+/// A number with three significant digits and separated thousands.
+#[must_use]
+pub fn short(value: f64) -> String {
+    match value.abs() {
+        v if v >= 1e9 => format!("{:.2} G", value / 1e9),
+        v if v >= 1e6 => format!("{:.2} M", value / 1e6),
+        v if v >= 1e4 => format!("{:.1} k", value / 1e3),
+        v if v >= 100.0 => format!("{value:.0}"),
+        v if v >= 1.0 => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
+    }
+}
+
+/// Longer lines have no marks at their points.
+const MARKED_POINTS_MAX: usize = 30;
+
+const COLOURS: [RGBColor; 6] = [
+    RGBColor(34, 68, 119),
+    RGBColor(204, 51, 51),
+    RGBColor(51, 136, 85),
+    RGBColor(187, 136, 34),
+    RGBColor(119, 68, 153),
+    RGBColor(102, 102, 102),
+];
+
+impl Plot<'_> {
+    /// Draws the plot. Points that are not finite are left out.
+    ///
+    /// # Errors
+    /// The error of the plotter.
+    pub fn svg(&self) -> Result<String, Box<dyn Error>> {
+        let mut text = String::new();
+        {
+            let area = SVGBackend::with_string(&mut text, (900, 420)).into_drawing_area();
+            area.fill(&WHITE)?;
+            let ((left, right), (bottom, top)) = (self.range(|point| point.0), self.range(|point| point.1));
+            let mut builder = ChartBuilder::on(&area);
+            builder.caption(self.title, ("sans-serif", 18)).margin(14).x_label_area_size(42).y_label_area_size(84);
+            if self.log {
+                let x = (left / 1.2..right * 1.2).log_scale();
+                let y = (bottom / 1.5..top * 1.5).log_scale();
+                lines(builder.build_cartesian_2d(x, y)?, self)?;
+            } else {
+                let from_zero = |least: f64, most: f64| least.min(0.0) * 1.05..(most * 1.08).max(1e-9);
+                lines(builder.build_cartesian_2d(from_zero(left, right), from_zero(bottom, top))?, self)?;
+            }
+            area.present()?;
+        }
+        Ok(text)
+    }
+
+    fn points<'l>(&self, line: &'l Line) -> impl Iterator<Item = (f64, f64)> + 'l {
+        let is_log = self.log;
+        let is_shown = move |value: f64| value.is_finite() && (value > 0.0 || !is_log);
+        line.points.iter().copied().filter(move |(x, y)| is_shown(*x) && is_shown(*y))
+    }
+
+    /// The smallest and the largest value on one axis.
+    fn range(&self, axis: fn((f64, f64)) -> f64) -> (f64, f64) {
+        let values = || self.lines.iter().flat_map(|line| self.points(line)).map(axis);
+        (values().reduce(f64::min).unwrap_or(1.0), values().reduce(f64::max).unwrap_or(1.0))
+    }
+}
+
+/// Draws the axes and the lines.
+fn lines<'a, X, Y>(
+    mut chart: ChartContext<'a, SVGBackend<'a>, Cartesian2d<X, Y>>,
+    plot: &Plot<'_>,
+) -> Result<(), Box<dyn Error>>
+where
+    X: Ranged<ValueType = f64> + plotters::coord::ranged1d::ValueFormatter<f64>,
+    Y: Ranged<ValueType = f64> + plotters::coord::ranged1d::ValueFormatter<f64>,
+{
+    chart
+        .configure_mesh()
+        .x_desc(plot.x)
+        .y_desc(plot.y)
+        .x_label_formatter(&|value| short(*value))
+        .y_label_formatter(&|value| short(*value))
+        .light_line_style(WHITE)
+        .draw()?;
+    for (at, line) in plot.lines.iter().enumerate() {
+        let colour = COLOURS[at % COLOURS.len()];
+        let series = chart.draw_series(LineSeries::new(plot.points(line), colour.stroke_width(2)))?;
+        series.label(&line.name).legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], colour));
+        if line.points.len() <= MARKED_POINTS_MAX {
+            chart.draw_series(plot.points(line).map(|point| Circle::new(point, 3, colour.filled())))?;
+        }
+    }
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::UpperLeft)
+        .background_style(WHITE.mix(0.8))
+        .border_style(BLACK)
+        .draw()?;
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! Draws on the terminal.
+
+use std::{io::IsTerminal, time::Duration};
+
+const WIDTH: usize = 61;
+const POLE_ROWS: usize = 7;
+/// The angle is drawn this much larger, since a good policy keeps it below one degree.
+const ANGLE_SCALE: f32 = 6.0;
+/// A step simulates this time.
+const STEP: Duration = Duration::from_millis(20);
+/// Without a terminal, only this step is drawn.
+const STEP_SHOWN: usize = 250;
+
+/// A bar for a share from 0 to 1.
+pub(crate) fn bar(share: f32) -> String {
+    let filled = (share.clamp(0.0, 1.0) * 30.0).round() as usize;
+    "█".repeat(filled) + &"·".repeat(30 - filled)
+}
+
+#[derive(Default)]
+pub(crate) struct Screen {
+    steps: usize,
+}
+
+impl Screen {
+    /// On a terminal, replaces the picture before, and waits for the time of a step.
+    pub(crate) fn draw(&mut self, observation: &[f32], action: f32) {
+        self.steps += 1;
+        let is_live = std::io::stdout().is_terminal();
+        if !is_live && self.steps != STEP_SHOWN {
+            return;
+        }
+        let (position, angle) = (observation[0], observation[2]);
+        let cart = (WIDTH / 2) as f32 * (1.0 + position / 2.4);
+        let at = |column: f32, text: &str| {
+            format!("{}{text}", " ".repeat(3 + column.round().clamp(0.0, WIDTH as f32) as usize))
+        };
+        // A character is about twice as high as wide.
+        let slope = 2.0 * (ANGLE_SCALE * angle).clamp(-1.2, 1.2).tan();
+        let stick = if slope.abs() < 0.4 { "│" } else { ["╲", "╱"][usize::from(slope > 0.0)] };
+        let pole =
+            (1..=POLE_ROWS).rev().map(|row| at(cart + slope * row as f32, if row == POLE_ROWS { "●" } else { stick }));
+        let mut lines: Vec<String> = pole.collect();
+        lines.push(at(cart - 4.0, if action > 0.5 { "→ ▐███▌" } else { "  ▐███▌ ←" }));
+        lines.push(at(0.0, &"▔".repeat(WIDTH)));
+        lines.push(at(
+            0.0,
+            &format!("step {:>3}   position {position:>5.2} m   angle {:>5.1}°", self.steps, angle.to_degrees()),
+        ));
+        if !is_live {
+            return println!("{}", lines.join("\n"));
+        }
+        let back = if self.steps > 1 { format!("\x1b[{}A", lines.len()) } else { String::new() };
+        println!("{back}{}\x1b[K", lines.join("\x1b[K\n"));
+        std::thread::sleep(STEP);
+    }
+}

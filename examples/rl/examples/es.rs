@@ -1,0 +1,78 @@
+//! Evolution strategies (Salimans et al., 2017) with one shared table of noise and a tree of actors.
+//!
+//! A perturbation of the policy is a slice of the table, which all actors read in place. Each actor tries some perturbations, and
+//! adds the results of its children to its own. So the driver gets one gradient, from any number of actors.
+//!
+//! `cargo run --release -p actinic-rl --example es`
+
+use actinic::prelude::*;
+use actinic_rl::{es::centered_ranks, Policy, Rng};
+use actinic_train::nn::{normal, Activation, Adam};
+
+const NOISE_LEN: usize = 100_000;
+const DEVIATION: f32 = 0.1;
+/// The perturbations of one actor in a generation. Each is tried with both signs.
+const PAIRS: usize = 4;
+
+#[remote]
+struct Node {
+    noise: Tensor<f32>,
+    children: Vec<NodeHandle>,
+}
+
+#[remote]
+impl Node {
+    fn new(noise: Tensor<f32>, children: Vec<NodeHandle>) -> Self {
+        Self { noise, children }
+    }
+
+    /// Estimates the gradient of the negative return, with all actors of this subtree.
+    fn gradient(&self, policy: Policy, seed: u64) -> actinic_rl::Result<Tensor<f32>> {
+        let mut rng = Rng::with_seed(seed);
+        let of_children: Vec<_> =
+            self.children.iter().map(|child| child.gradient(policy.clone(), rng.u64(..))).collect();
+
+        let len = policy.parameters.len();
+        let (mut directions, mut returns) = (Vec::new(), Vec::new());
+        for _ in 0..PAIRS {
+            let direction = Tensor::from(self.noise.as_slice()[rng.usize(..NOISE_LEN - len)..][..len].to_vec());
+            let episode = rng.u64(..);
+            for sign in [1.0, -1.0] {
+                let mut changed = policy.clone();
+                changed.parameters = &policy.parameters + &direction * (sign * DEVIATION);
+                returns.push(changed.evaluate(1, episode)?.0);
+                directions.push(&direction * sign);
+            }
+        }
+
+        let own = directions.iter().zip(centered_ranks(&returns)).map(|(direction, rank)| direction * -rank);
+        Ok(own.chain(actinic::get(&of_children)?).fold(Tensor::zeros([len]), |sum, part| sum + part))
+    }
+}
+
+/// A binary tree of actors.
+fn tree(noise: &ObjectRef<Tensor<f32>>, depth: u32) -> NodeHandle {
+    let children = if depth == 0 { Vec::new() } else { vec![tree(noise, depth - 1), tree(noise, depth - 1)] };
+    Node::remote(noise, children)
+}
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let rt = Runtime::init()?;
+    let mut rng = Rng::with_seed(1);
+    let noise = rt.put((0..NOISE_LEN).map(|_| normal(&mut rng)).collect())?;
+    let root = tree(&noise, 2);
+
+    let mut policy = Policy::new("CartPole-v1", &[16], Activation::Tanh, &mut rng)?;
+    let mut optimizer = Adam::new(policy.parameters.len());
+    for generation in 1..=200 {
+        let gradient = rt.get(&root.gradient(policy.clone(), rng.u64(..)))?;
+        optimizer.step(policy.parameters.make_mut(), gradient.as_slice(), 0.05);
+
+        let (mean_return, _) = policy.evaluate(100, generation)?;
+        println!("generation {generation:>3}: the pole stays up for {mean_return:.0} of 500 steps");
+        if mean_return >= 475.0 {
+            return Ok(());
+        }
+    }
+    Err("the policy should balance the pole".into())
+}

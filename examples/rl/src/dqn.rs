@@ -1,0 +1,206 @@
+//! Double DQN (van Hasselt et al., 2016) with a replay actor, arranged as Ape-X (Horgan et al., 2018) without priorities.
+//!
+//! Collector actors play ε-greedy episodes, and send their transitions to the replay actor. For each finished call of a collector,
+//! the driver learns from a sample of the replay buffer, while the next sample is drawn. So the ratio of learned to collected
+//! transitions does not depend on the speed of the machines.
+//!
+//! The buffer is not part of a checkpoint. After a resume, or a loss of the replay actor, it fills again.
+//!
+//! [`Collector`], [`ReplayBuffer`] and [`Learner`] have the arithmetic without any actor.
+
+mod learner;
+mod replay;
+
+use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    learner::Learner,
+    replay::{Collector, ReplayBuffer, Transitions},
+};
+use crate::{
+    check_fractions, check_positive,
+    env::{ActionSpace, EnvSpec},
+    gather::{is_loss, Gather},
+    Algorithm, Error, Iteration, Policy, Result,
+};
+
+/// The settings of DQN.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DqnSettings {
+    /// The name of the environment. Its actions must be discrete.
+    pub env: String,
+    /// The seed of the first parameters and of all sampling. Timing also affects the result.
+    pub seed: u64,
+    /// The number of collector actors.
+    pub actors: usize,
+    /// The instances of the environment in each actor.
+    pub envs: usize,
+    /// The steps of each instance in one call.
+    pub horizon: usize,
+    /// The number of transitions that the replay buffer keeps.
+    pub capacity: usize,
+    /// The widths of the hidden layers.
+    pub hidden: Vec<usize>,
+    /// The gradient steps for each call of a collector.
+    pub updates: usize,
+    /// The transitions in one gradient step.
+    pub minibatch: usize,
+    /// The gradient steps between two copies of the network to the target network.
+    pub target_every: usize,
+    /// The gradient steps in which ε falls from 1 to 0.05.
+    pub exploration_updates: usize,
+    /// The learning rate of Adam.
+    pub learning_rate: f32,
+    /// The discount factor γ, up to 1.
+    pub discount: f32,
+    /// The factor of rewards. Choose it so that discounted returns are about 1 to 10.
+    pub reward_scale: f32,
+}
+
+impl DqnSettings {
+    /// Settings that solve the environment, if it is CartPole, Acrobot or MountainCar. For others, they are a start.
+    #[must_use]
+    pub fn for_env(env: &str) -> Self {
+        Self {
+            env: env.to_owned(),
+            seed: 0,
+            actors: 2,
+            envs: 8,
+            horizon: 16,
+            capacity: 100_000,
+            hidden: vec![64, 64],
+            updates: 32,
+            minibatch: 64,
+            target_every: 100,
+            exploration_updates: 4_000,
+            learning_rate: 1e-3,
+            discount: 0.99,
+            reward_scale: 0.1,
+        }
+    }
+
+    fn check(&self) -> Result<()> {
+        if !matches!(EnvSpec::find(&self.env)?.actions, ActionSpace::Discrete(_)) {
+            return Err(Error::Invalid(format!(
+                "DQN needs discrete actions, but those of {} are not; use PPO",
+                self.env
+            )));
+        }
+        let Self { actors, envs, horizon, capacity, updates, minibatch, target_every, .. } = *self;
+        check_positive(&[("actors", actors), ("envs", envs), ("horizon", horizon), ("capacity", capacity)], &[])?;
+        let counts = [("updates", updates), ("minibatch", minibatch), ("target_every", target_every)];
+        check_positive(&counts, &[("learning_rate", self.learning_rate), ("reward_scale", self.reward_scale)])?;
+        check_fractions(&[("discount", self.discount)])
+    }
+}
+
+#[remote(max_restarts = -1, max_task_retries = 2)]
+struct DqnReplay {
+    buffer: ReplayBuffer,
+}
+
+#[remote]
+impl DqnReplay {
+    fn new(capacity: usize) -> Self {
+        Self { buffer: ReplayBuffer::new(capacity) }
+    }
+
+    fn add(&mut self, transitions: Transitions) {
+        self.buffer.add(&transitions);
+    }
+
+    fn sample(&self, count: usize, seed: u64) -> Transitions {
+        self.buffer.sample(count, seed)
+    }
+}
+
+#[remote(max_restarts = -1, max_task_retries = 2)]
+struct DqnCollector {
+    settings: DqnSettings,
+    replay: DqnReplayHandle,
+    collector: Option<Collector>,
+}
+
+#[remote]
+impl DqnCollector {
+    fn new(settings: DqnSettings, replay: DqnReplayHandle) -> Self {
+        Self { settings, replay, collector: None }
+    }
+
+    /// Returns the returns of the episodes that have ended.
+    fn collect(&mut self, policy: Policy, epsilon: f32, seed: u64) -> Result<Vec<f32>> {
+        let collector = self.collector.take().map_or_else(|| Collector::new(&self.settings, seed), Ok)?;
+        let (transitions, returns) = self.collector.insert(collector).collect(&policy, epsilon);
+        // Waiting bounds the mailbox of the replay actor.
+        match self.replay.add(transitions).get() {
+            Err(error) if !is_loss(&error) => Err(error.into()),
+            _ => Ok(returns),
+        }
+    }
+}
+
+/// DQN with its actors. They end when it is dropped.
+pub struct Dqn {
+    settings: DqnSettings,
+    learner: Learner,
+    replay: DqnReplayHandle,
+    collectors: Gather<DqnCollectorHandle, Vec<f32>>,
+    sample: Option<ObjectRef<Transitions>>,
+    seeds: fastrand::Rng,
+}
+
+impl Dqn {
+    /// Creates the actors on the runtime of this thread. On a cluster, the collectors are spread over the nodes.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or the actions are not discrete.
+    pub fn new(settings: DqnSettings) -> Result<Self> {
+        let learner = Learner::new(&settings)?;
+        let near = SchedulingStrategy::NodeAffinity { node: Runtime::current()?.node_id(), soft: true };
+        let replay = DqnReplay::options().scheduling_strategy(near).remote(settings.capacity);
+        let actor = |_| {
+            DqnCollector::options().scheduling_strategy(SchedulingStrategy::Spread).remote(settings.clone(), &replay)
+        };
+        let collectors = Gather::new((0..settings.actors).map(actor).collect());
+        Ok(Self {
+            learner,
+            replay,
+            collectors,
+            sample: None,
+            seeds: fastrand::Rng::with_seed(!settings.seed),
+            settings,
+        })
+    }
+}
+
+impl Algorithm for Dqn {
+    const NAME: &'static str = "DQN";
+    type State = Learner;
+
+    fn iterate(&mut self) -> Result<Iteration> {
+        let (settings, policy) = (&self.settings, self.learner.policy());
+        let epsilon = self.learner.epsilon(settings);
+        let returns = self.collectors.next(|actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
+        let next = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));
+        match self.sample.replace(next).map(|sample| sample.get()) {
+            Some(Ok(sample)) => self.learner.update(settings, &sample),
+            Some(Err(error)) if !is_loss(&error) => return Err(error.into()),
+            _ => {}
+        }
+        Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns })
+    }
+
+    fn policy(&self) -> &Policy {
+        self.learner.policy()
+    }
+
+    fn save(&self) -> Learner {
+        self.learner.clone()
+    }
+
+    fn restore(&mut self, learner: Learner) {
+        self.seeds.seed(!self.settings.seed ^ learner.updates());
+        self.learner = learner;
+    }
+}

@@ -1,0 +1,87 @@
+//! The update of double DQN, with the Huber loss.
+
+use actinic::Tensor;
+use actinic_train::nn::{argmax, Activation, Adam};
+use fastrand::Rng;
+use ndarray::{Array2, ArrayView2, Axis};
+use serde::{Deserialize, Serialize};
+
+use super::{DqnSettings, Transitions};
+use crate::{Policy, Result};
+
+const EPSILON_MIN: f32 = 0.05;
+
+/// A Q-network with its target network and optimiser.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Learner {
+    policy: Policy,
+    target: Tensor<f32>,
+    optimizer: Adam,
+    updates: u64,
+}
+
+impl Learner {
+    /// Creates a random network.
+    ///
+    /// # Errors
+    /// If a setting is invalid.
+    pub fn new(settings: &DqnSettings) -> Result<Self> {
+        settings.check()?;
+        let policy =
+            Policy::new(&settings.env, &settings.hidden, Activation::Relu, &mut Rng::with_seed(settings.seed))?;
+        Ok(Self {
+            target: policy.parameters.clone(),
+            optimizer: Adam::new(policy.parameters.len()),
+            policy,
+            updates: 0,
+        })
+    }
+
+    /// The greedy policy.
+    #[must_use]
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// The number of gradient steps so far.
+    #[must_use]
+    pub fn updates(&self) -> u64 {
+        self.updates
+    }
+
+    /// The current probability of a random action.
+    #[must_use]
+    pub fn epsilon(&self, settings: &DqnSettings) -> f32 {
+        (1.0 - self.updates as f32 / settings.exploration_updates as f32).max(EPSILON_MIN)
+    }
+
+    /// Takes one gradient step for each minibatch in the sample.
+    pub fn update(&mut self, settings: &DqnSettings, sample: &Transitions) {
+        for batch in sample.table().axis_chunks_iter(Axis(0), settings.minibatch) {
+            let gradient = self.gradient(settings, batch);
+            self.optimizer.step(self.policy.parameters.make_mut(), &gradient, settings.learning_rate);
+            self.updates += 1;
+            if self.updates.is_multiple_of(settings.target_every as u64) {
+                self.target = self.policy.parameters.clone();
+            }
+        }
+    }
+
+    fn gradient(&self, settings: &DqnSettings, batch: ArrayView2<'_, f32>) -> Vec<f32> {
+        let (network, parameters) = (self.policy.network(), self.policy.parameters.as_slice());
+        let (before, rest) = batch.split_at(Axis(1), self.policy.observation_width());
+        let (after, steps) = rest.split_at(Axis(1), self.policy.observation_width());
+        let (choices, targets) = (network.forward(parameters, after), network.forward(self.target.as_slice(), after));
+        let forward = network.forward(parameters, before);
+        let mut slopes = Array2::zeros(forward.output().raw_dim());
+        for (row, step) in steps.rows().into_iter().enumerate() {
+            let (action, reward, continues) = (step[0] as usize, step[1], step[2]);
+            let future = targets.output()[(row, argmax(choices.output().row(row)))];
+            let target = settings.reward_scale * reward + settings.discount * continues * future;
+            slopes[(row, action)] = (forward.output()[(row, action)] - target).clamp(-1.0, 1.0) / batch.nrows() as f32;
+        }
+        let mut gradient = vec![0.0; parameters.len()];
+        network.backward(parameters, before, &forward, slopes, &mut gradient);
+        gradient
+    }
+}

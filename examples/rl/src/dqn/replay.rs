@@ -1,0 +1,124 @@
+//! Transitions: how they are collected, and the buffer that keeps them.
+
+use actinic::data::bulk;
+use fastrand::Rng;
+use ndarray::ArrayView2;
+use serde::{Deserialize, Serialize};
+
+use super::DqnSettings;
+use crate::{env::VectorEnv, Policy, Result};
+
+/// Steps in an environment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Transitions {
+    /// The numbers in a row: the features before and after the step, the action, the reward, and 1 unless the state is terminal.
+    row_len: usize,
+    #[serde(with = "bulk")]
+    rows: Vec<f32>,
+}
+
+impl Transitions {
+    /// The number of transitions.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.rows.len() / self.row_len.max(1)
+    }
+
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub(super) fn table(&self) -> ArrayView2<'_, f32> {
+        ArrayView2::from_shape((self.len(), self.row_len), &self.rows).expect("invariant: all rows are complete")
+    }
+
+    fn row(&self, row: usize) -> &[f32] {
+        &self.rows[row * self.row_len..][..self.row_len]
+    }
+}
+
+/// The latest transitions of one environment.
+#[derive(Clone, Debug)]
+pub struct ReplayBuffer {
+    kept: Transitions,
+    capacity: usize,
+    added: usize,
+}
+
+impl ReplayBuffer {
+    /// An empty buffer for `capacity` transitions, at least one.
+    #[must_use]
+    pub fn new(capacity: usize) -> Self {
+        Self { kept: Transitions::default(), capacity: capacity.max(1), added: 0 }
+    }
+
+    /// Adds transitions. In a full buffer, they replace the oldest ones.
+    pub fn add(&mut self, transitions: &Transitions) {
+        for row in (0..transitions.len()).map(|row| transitions.row(row)) {
+            self.kept.row_len = row.len();
+            if self.added < self.capacity {
+                self.kept.rows.extend_from_slice(row);
+            } else {
+                self.kept.rows[self.added % self.capacity * row.len()..][..row.len()].copy_from_slice(row);
+            }
+            self.added += 1;
+        }
+    }
+
+    /// Draws `count` transitions uniformly, with repetition. An empty buffer returns none.
+    #[must_use]
+    pub fn sample(&self, count: usize, seed: u64) -> Transitions {
+        let (mut rng, len) = (Rng::with_seed(seed), self.kept.len());
+        let rows: Vec<&[f32]> =
+            (0..if len == 0 { 0 } else { count }).map(|_| self.kept.row(rng.usize(..len))).collect();
+        Transitions { row_len: self.kept.row_len, rows: rows.concat() }
+    }
+}
+
+/// Instances of an environment that continue from one call to the next.
+pub struct Collector {
+    envs: VectorEnv,
+    horizon: usize,
+    rng: Rng,
+}
+
+impl Collector {
+    /// Creates the instances.
+    ///
+    /// # Errors
+    /// If a setting is invalid.
+    pub fn new(settings: &DqnSettings, seed: u64) -> Result<Self> {
+        settings.check()?;
+        let mut rng = Rng::with_seed(seed);
+        Ok(Self { envs: VectorEnv::new(&settings.env, settings.envs, rng.u64(..))?, horizon: settings.horizon, rng })
+    }
+
+    /// Runs each instance for `horizon` steps. An action is random with the probability `epsilon`. Also returns the returns of the
+    /// episodes that have ended.
+    pub fn collect(&mut self, policy: &Policy, epsilon: f32) -> (Transitions, Vec<f32>) {
+        let (mut rows, mut returns) = (Vec::new(), Vec::new());
+        for _ in 0..self.horizon {
+            let (before, mut actions) =
+                (policy.features(self.envs.observations()), policy.act(self.envs.observations()));
+            for action in &mut actions {
+                if self.rng.f32() < epsilon {
+                    *action = policy.actions().sample(&mut self.rng);
+                }
+            }
+            self.envs.step(&actions);
+            let (mut after, last) =
+                (policy.features(self.envs.observations()), policy.features(self.envs.final_observations()));
+            for (episode, last) in self.envs.episodes().iter().zip(last.rows()) {
+                after.row_mut(episode.index).assign(&last);
+                returns.push(episode.total_reward);
+            }
+            for (at, action) in actions.into_iter().enumerate() {
+                rows.extend(before.row(at).iter().chain(after.row(at)));
+                rows.extend([action, self.envs.rewards()[at], f32::from(!self.envs.terminated()[at])]);
+            }
+        }
+        (Transitions { row_len: 2 * policy.observation_width() + 3, rows }, returns)
+    }
+}

@@ -1,0 +1,213 @@
+//! Environments, many at a time.
+//!
+//! | name | observation | action | steps at most | source |
+//! |---|---|---|---|---|
+//! | `CartPole-v1` | position, velocity, angle, angular velocity | 0 left, 1 right | 500 | Barto, Sutton and Anderson, 1983 |
+//! | `Pendulum-v1` | cos, sin, angular velocity | torque, −2 to 2 | 200 | Gymnasium |
+//! | `Acrobot-v1` | cos and sin of two angles, two angular velocities | torque: 0, 1, 2 for −1, 0, 1 | 500 | Sutton, 1996 |
+//! | `MountainCar-v0` | position, velocity | 0 left, 1 none, 2 right | 200 | Moore, 1990 |
+//! | `Crane-v0` | position and velocity of trolley and load | acceleration, −1 to 1 | 100 | a rope of 32 masses; a step takes real time |
+//!
+//! The first four follow Gymnasium step by step, in `f32`. Their random start states have the same distribution, but other values.
+//!
+//! An environment is found by its name, so every process of a cluster can create it. To add one, implement [`Env`] and register it:
+//!
+//! ```
+//! use actinic_rl::{env::{ActionSpace, Env, EnvSpec, VectorEnv}, register_env, Rng};
+//!
+//! /// Walk to the right end.
+//! #[derive(Default)]
+//! struct Corridor(f32);
+//!
+//! impl Env for Corridor {
+//!     fn reset(&mut self, _: &mut Rng) {
+//!         self.0 = 0.0;
+//!     }
+//!
+//!     fn step(&mut self, action: &[f32], _: &mut Rng) -> (f32, bool) {
+//!         self.0 = (self.0 + 2.0 * action[0] - 1.0).max(0.0);
+//!         (-1.0, self.0 >= 3.0)
+//!     }
+//!
+//!     fn observe(&self, observation: &mut [f32]) {
+//!         observation[0] = self.0;
+//!     }
+//! }
+//!
+//! register_env!(EnvSpec::of::<Corridor>("Corridor-v0", &[(0.0, 3.0)], ActionSpace::Discrete(2), 50));
+//!
+//! let mut envs = VectorEnv::new("Corridor-v0", 2, 0)?;
+//! (0..3).for_each(|_| envs.step(&[1.0, 0.0]));
+//! assert_eq!(envs.terminated(), [true, false]);
+//! assert_eq!(envs.episodes()[0].total_reward, -3.0);
+//! # Ok::<(), actinic_rl::Error>(())
+//! ```
+
+mod classic;
+mod crane;
+mod vector;
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+pub use self::vector::{Episode, VectorEnv};
+use crate::{Error, Result};
+
+/// The actions of an environment. An action is a slice of `f32`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ActionSpace {
+    /// One number: the index of one of this many choices.
+    Discrete(usize),
+    /// Several numbers, each from `-limit` to `limit`.
+    Continuous {
+        /// The count of numbers.
+        width: usize,
+        /// The largest magnitude.
+        limit: f32,
+    },
+}
+
+impl ActionSpace {
+    /// The count of numbers in one action.
+    #[must_use]
+    pub fn width(self) -> usize {
+        match self {
+            Self::Discrete(_) => 1,
+            Self::Continuous { width, .. } => width,
+        }
+    }
+
+    /// The count of outputs of a policy network.
+    #[must_use]
+    pub fn outputs(self) -> usize {
+        match self {
+            Self::Discrete(count) | Self::Continuous { width: count, .. } => count,
+        }
+    }
+
+    /// One number of a uniformly random action.
+    pub fn sample(self, rng: &mut Rng) -> f32 {
+        match self {
+            Self::Discrete(choices) => rng.usize(..choices) as f32,
+            Self::Continuous { limit, .. } => limit * (2.0 * rng.f32() - 1.0),
+        }
+    }
+}
+
+/// One instance of an environment. [`VectorEnv`] adds the time limit and starts new episodes.
+pub trait Env: Default + Send + Sync + 'static {
+    /// Begins an episode.
+    fn reset(&mut self, rng: &mut Rng);
+    /// Applies an action. Returns the reward, and whether the state is terminal.
+    fn step(&mut self, action: &[f32], rng: &mut Rng) -> (f32, bool);
+    /// Writes the observation.
+    fn observe(&self, observation: &mut [f32]);
+}
+
+/// The instances of one environment. `observations` has one run of numbers for each feature: `[width, instances]`.
+trait Batch: Send + Sync {
+    fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]);
+    fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>);
+    /// Returns false if the state cannot be set, or has another length.
+    fn set_state(&mut self, _index: usize, _state: &[f32], _observations: &mut [f32]) -> bool {
+        false
+    }
+}
+
+struct StepResults<'a> {
+    observations: &'a mut [f32],
+    rewards: &'a mut [f32],
+    terminated: &'a mut [bool],
+}
+
+fn write_observation(observations: &mut [f32], instances: usize, index: usize, observation: &[f32]) {
+    observation.iter().enumerate().for_each(|(feature, value)| observations[feature * instances + index] = *value);
+}
+
+struct Instances<E> {
+    all: Vec<E>,
+    observation: Vec<f32>,
+}
+
+impl<E: Env> Batch for Instances<E> {
+    fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
+        self.all[index].reset(rng);
+        self.all[index].observe(&mut self.observation);
+        write_observation(observations, self.all.len(), index, &self.observation);
+    }
+
+    fn step(&mut self, actions: &[f32], rng: &mut Rng, results: StepResults<'_>) {
+        let count = self.all.len();
+        for (index, (env, action)) in self.all.iter_mut().zip(actions.chunks_exact(actions.len() / count)).enumerate() {
+            (results.rewards[index], results.terminated[index]) = env.step(action, rng);
+            env.observe(&mut self.observation);
+            write_observation(results.observations, count, index, &self.observation);
+        }
+    }
+}
+
+/// The description of an environment.
+#[derive(Debug)]
+pub struct EnvSpec {
+    /// The name by which it is found.
+    pub name: &'static str,
+    /// The usual range of each number of an observation. Policies scale it to −1 to 1. Values may exceed it.
+    pub observation_ranges: &'static [(f32, f32)],
+    /// The actions.
+    pub actions: ActionSpace,
+    /// After this number of steps an episode is truncated.
+    pub steps_max: u32,
+    create: fn(instances: usize, width: usize) -> Box<dyn Batch>,
+}
+
+inventory::collect!(EnvSpec);
+
+/// Makes an [`EnvSpec`](crate::env::EnvSpec) known by its name, in all processes of this program. Use it outside of functions.
+#[macro_export]
+macro_rules! register_env {
+    ($spec:expr) => {
+        $crate::inventory::submit!($spec);
+    };
+}
+
+impl EnvSpec {
+    /// Describes the environment `E`, for [`register_env!`].
+    ///
+    /// # Panics
+    /// At compile time, if there are no observations, actions or steps, or a range is empty.
+    #[must_use]
+    pub const fn of<E: Env>(
+        name: &'static str,
+        observation_ranges: &'static [(f32, f32)],
+        actions: ActionSpace,
+        steps_max: u32,
+    ) -> Self {
+        fn create<E: Env>(instances: usize, width: usize) -> Box<dyn Batch> {
+            Box::new(Instances { all: (0..instances).map(|_| E::default()).collect(), observation: vec![0.0; width] })
+        }
+        let (ActionSpace::Discrete(outputs) | ActionSpace::Continuous { width: outputs, .. }) = actions;
+        assert!(
+            outputs > 0 && steps_max > 0 && !observation_ranges.is_empty(),
+            "an environment needs observations, actions and steps"
+        );
+        let mut ranges = observation_ranges;
+        while let [(low, high), rest @ ..] = ranges {
+            assert!(*low < *high && (*high - *low).is_finite(), "a range must be finite, with its low end first");
+            ranges = rest;
+        }
+        Self { name, observation_ranges, actions, steps_max, create: create::<E> }
+    }
+
+    /// The registered environment with this name.
+    ///
+    /// # Errors
+    /// [`Error::UnknownEnv`], or [`Error::Invalid`] if several have this name.
+    pub fn find(name: &str) -> Result<&'static Self> {
+        let all = || classic::SPECS.iter().chain([&crane::SPEC]).chain(inventory::iter::<Self>);
+        match all().filter(|spec| spec.name == name).collect::<Vec<_>>()[..] {
+            [spec] => Ok(spec),
+            [] => Err(Error::UnknownEnv { name: name.to_owned(), known: all().map(|spec| spec.name).collect() }),
+            _ => Err(Error::Invalid(format!("several environments are registered as `{name}`; rename yours"))),
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Gymnasium's classic control problems, with the equations and constants of its version 1.
+//!
+//! Each state variable is one array over the instances. A step has no branches and calls no library, so the compiler vectorises it.
+
+use std::{
+    array,
+    f32::consts::{FRAC_PI_2, PI, TAU},
+    marker::PhantomData,
+};
+
+use fastrand::Rng;
+
+use super::{write_observation, ActionSpace, Batch, EnvSpec, StepResults};
+
+const UNIT: (f32, f32) = (-1.0, 1.0);
+
+pub(super) static SPECS: [EnvSpec; 4] = [
+    EnvSpec {
+        name: "CartPole-v1",
+        observation_ranges: &[(-2.4, 2.4), (-2.0, 2.0), (-0.21, 0.21), (-2.0, 2.0)],
+        actions: ActionSpace::Discrete(2),
+        steps_max: 500,
+        create: Columns::<CartPole, 4, 4>::create,
+    },
+    EnvSpec {
+        name: "Pendulum-v1",
+        observation_ranges: &[UNIT, UNIT, (-8.0, 8.0)],
+        actions: ActionSpace::Continuous { width: 1, limit: 2.0 },
+        steps_max: 200,
+        create: Columns::<Pendulum, 2, 3>::create,
+    },
+    EnvSpec {
+        name: "Acrobot-v1",
+        observation_ranges: &[UNIT, UNIT, UNIT, UNIT, (-6.0, 6.0), (-12.0, 12.0)],
+        actions: ActionSpace::Discrete(3),
+        steps_max: 500,
+        create: Columns::<Acrobot, 4, 6>::create,
+    },
+    EnvSpec {
+        name: "MountainCar-v0",
+        observation_ranges: &[(-1.2, 0.6), (-0.07, 0.07)],
+        actions: ActionSpace::Discrete(3),
+        steps_max: 200,
+        create: Columns::<MountainCar, 2, 2>::create,
+    },
+];
+
+/// A system with `S` state variables, `O` observed numbers and one action.
+trait Dynamics<const S: usize, const O: usize>: Send + Sync + 'static {
+    /// The range of each variable in the uniformly random start state.
+    const START: [(f32, f32); S];
+
+    /// Returns the next state, the reward, and whether the state is terminal.
+    fn step(state: [f32; S], action: f32) -> ([f32; S], f32, bool);
+    fn observe(state: [f32; S]) -> [f32; O];
+}
+
+/// The number of instances that step as one block.
+const LANES: usize = 32;
+
+struct Columns<D, const S: usize, const O: usize> {
+    blocks: Vec<[[f32; LANES]; S]>,
+    count: usize,
+    dynamics: PhantomData<D>,
+}
+
+impl<D: Dynamics<S, O>, const S: usize, const O: usize> Columns<D, S, O> {
+    fn create(count: usize, _width: usize) -> Box<dyn Batch> {
+        Box::new(Self { blocks: vec![[[0.0; LANES]; S]; count.div_ceil(LANES)], count, dynamics: PhantomData })
+    }
+
+    #[inline(always)]
+    fn set(&mut self, index: usize, state: [f32; S], observations: &mut [f32]) {
+        self.blocks[index / LANES].iter_mut().zip(state).for_each(|(column, value)| column[index % LANES] = value);
+        write_observation(observations, self.count, index, &D::observe(state));
+    }
+
+    /// Steps the instances from `start` on, one for each action.
+    #[inline(always)]
+    fn step_block(&mut self, start: usize, actions: &[f32], results: &mut StepResults<'_>) {
+        let (block, lanes) = (&mut self.blocks[start / LANES], actions.len().min(LANES));
+        let (mut observed, mut rewards, mut terminated) = ([[0.0; LANES]; O], [0.0; LANES], [false; LANES]);
+        for lane in 0..lanes {
+            let state;
+            (state, rewards[lane], terminated[lane]) = D::step(array::from_fn(|at| block[at][lane]), actions[lane]);
+            let observation = D::observe(state);
+            (0..S).for_each(|at| block[at][lane] = state[at]);
+            (0..O).for_each(|at| observed[at][lane] = observation[at]);
+        }
+        for (feature, values) in observed.iter().enumerate() {
+            results.observations[feature * self.count + start..][..lanes].copy_from_slice(&values[..lanes]);
+        }
+        results.rewards[start..][..lanes].copy_from_slice(&rewards[..lanes]);
+        results.terminated[start..][..lanes].copy_from_slice(&terminated[..lanes]);
+    }
+}
+
+impl<D: Dynamics<S, O>, const S: usize, const O: usize> Batch for Columns<D, S, O> {
+    fn reset(&mut self, index: usize, rng: &mut Rng, observations: &mut [f32]) {
+        let mut uniform = || (rng.u32(..) >> 8) as f32 / (1 << 24) as f32;
+        self.set(
+            index,
+            array::from_fn(|at| D::START[at].0 + (D::START[at].1 - D::START[at].0) * uniform()),
+            observations,
+        );
+    }
+
+    fn step(&mut self, actions: &[f32], _: &mut Rng, mut results: StepResults<'_>) {
+        let (full, rest) = actions.as_chunks::<LANES>();
+        for (block, actions) in full.iter().enumerate() {
+            self.step_block(block * LANES, actions, &mut results);
+        }
+        if !rest.is_empty() {
+            self.step_block(full.len() * LANES, rest, &mut results);
+        }
+    }
+
+    fn set_state(&mut self, index: usize, state: &[f32], observations: &mut [f32]) -> bool {
+        state.try_into().map(|state| self.set(index, state, observations)).is_ok()
+    }
+}
+
+/// The equal angle from −π to π.
+#[inline(always)]
+fn wrap(angle: f32) -> f32 {
+    // A sum of this size has no fraction, so adding and subtracting it rounds.
+    const ROUNDER: f32 = 12_582_912.0;
+    angle - TAU * ((angle * (1.0 / TAU) + ROUNDER) - ROUNDER)
+}
+
+/// The Taylor series of the sine up to x¹¹. From −π/2 to π/2, its error is below 10⁻⁷.
+#[inline(always)]
+fn sine_series(x: f32) -> f32 {
+    let terms = [-1.0 / 6.0, 1.0 / 120.0, -1.0 / 5_040.0, 1.0 / 362_880.0, -1.0 / 39_916_800.0];
+    let square = x * x;
+    x + x * square * (terms[0] + square * (terms[1] + square * (terms[2] + square * (terms[3] + square * terms[4]))))
+}
+
+#[inline(always)]
+fn sin(angle: f32) -> f32 {
+    let angle = wrap(angle);
+    sine_series(if angle.abs() > FRAC_PI_2 { PI.copysign(angle) - angle } else { angle })
+}
+
+#[inline(always)]
+fn cos(angle: f32) -> f32 {
+    sine_series(FRAC_PI_2 - wrap(angle).abs())
+}
+
+struct CartPole;
+
+impl Dynamics<4, 4> for CartPole {
+    const START: [(f32, f32); 4] = [(-0.05, 0.05); 4];
+
+    #[inline(always)]
+    fn step([x, velocity, angle, spin]: [f32; 4], action: f32) -> ([f32; 4], f32, bool) {
+        const POLE_SHARE: f32 = 0.1 / 1.1;
+        const HALF_LENGTH: f32 = 0.5;
+        const SECONDS: f32 = 0.02;
+        // An episode ends at 12°, so the angle is within the range of the series.
+        let (sin, cos) = (sine_series(angle), sine_series(FRAC_PI_2 - angle.abs()));
+        let force = if action > 0.5 { 10.0 / 1.1 } else { -10.0 / 1.1 };
+        let push = force + POLE_SHARE * HALF_LENGTH * spin * spin * sin;
+        let turn = (9.8 * sin - cos * push) / (HALF_LENGTH * (4.0 / 3.0 - POLE_SHARE * cos * cos));
+        let acceleration = push - POLE_SHARE * HALF_LENGTH * turn * cos;
+        let next =
+            [x + SECONDS * velocity, velocity + SECONDS * acceleration, angle + SECONDS * spin, spin + SECONDS * turn];
+        (next, 1.0, (next[0].abs() > 2.4) | (next[2].abs() > 12.0 * PI / 180.0))
+    }
+
+    #[inline(always)]
+    fn observe(state: [f32; 4]) -> [f32; 4] {
+        state
+    }
+}
+
+struct Pendulum;
+
+impl Dynamics<2, 3> for Pendulum {
+    const START: [(f32, f32); 2] = [(-PI, PI), UNIT];
+
+    #[inline(always)]
+    fn step([angle, spin]: [f32; 2], action: f32) -> ([f32; 2], f32, bool) {
+        const SECONDS: f32 = 0.05;
+        let (angle, torque) = (wrap(angle), action.clamp(-2.0, 2.0));
+        let cost = angle * angle + 0.1 * spin * spin + 0.001 * torque * torque;
+        let spin = (spin + (15.0 * sin(angle) + 3.0 * torque) * SECONDS).clamp(-8.0, 8.0);
+        ([angle + spin * SECONDS, spin], -cost, false)
+    }
+
+    #[inline(always)]
+    fn observe([angle, spin]: [f32; 2]) -> [f32; 3] {
+        [cos(angle), sin(angle), spin]
+    }
+}
+
+struct Acrobot;
+
+impl Acrobot {
+    /// The derivative of the state (Sutton and Barto, 1998, section 11.3), for links with mass, length and inertia 1.
+    #[inline(always)]
+    fn derivative([upper, lower, upper_spin, lower_spin]: [f32; 4], torque: f32) -> [f32; 4] {
+        let (sin_lower, cos_lower) = (sin(lower), cos(lower));
+        let (d1, d2) = (3.5 + cos_lower, 1.25 + 0.5 * cos_lower);
+        let phi2 = 4.9 * sin(upper + lower);
+        let phi1 = -(0.5 * lower_spin + upper_spin) * lower_spin * sin_lower + 14.7 * sin(upper) + phi2;
+        let lower_turn =
+            (torque + d2 / d1 * phi1 - 0.5 * upper_spin * upper_spin * sin_lower - phi2) / (1.25 - d2 * d2 / d1);
+        [upper_spin, lower_spin, -(d2 * lower_turn + phi1) / d1, lower_turn]
+    }
+}
+
+impl Dynamics<4, 6> for Acrobot {
+    const START: [(f32, f32); 4] = [(-0.1, 0.1); 4];
+
+    /// One step of the classical Runge–Kutta method.
+    #[inline(always)]
+    fn step(state: [f32; 4], action: f32) -> ([f32; 4], f32, bool) {
+        const SECONDS: f32 = 0.2;
+        let after = |slope: [f32; 4], seconds: f32| array::from_fn(|at| state[at] + seconds * slope[at]);
+        let torque = action.clamp(0.0, 2.0) - 1.0;
+        let k1 = Self::derivative(state, torque);
+        let k2 = Self::derivative(after(k1, SECONDS / 2.0), torque);
+        let k3 = Self::derivative(after(k2, SECONDS / 2.0), torque);
+        let k4 = Self::derivative(after(k3, SECONDS), torque);
+        let [upper, lower, upper_spin, lower_spin]: [f32; 4] =
+            after(array::from_fn(|at| k1[at] + 2.0 * (k2[at] + k3[at]) + k4[at]), SECONDS / 6.0);
+        let next =
+            [wrap(upper), wrap(lower), upper_spin.clamp(-4.0 * PI, 4.0 * PI), lower_spin.clamp(-9.0 * PI, 9.0 * PI)];
+        let is_above = -cos(upper) - cos(upper + lower) > 1.0;
+        (next, if is_above { 0.0 } else { -1.0 }, is_above)
+    }
+
+    #[inline(always)]
+    fn observe([upper, lower, upper_spin, lower_spin]: [f32; 4]) -> [f32; 6] {
+        [cos(upper), sin(upper), cos(lower), sin(lower), upper_spin, lower_spin]
+    }
+}
+
+struct MountainCar;
+
+impl Dynamics<2, 2> for MountainCar {
+    const START: [(f32, f32); 2] = [(-0.6, -0.4), (0.0, 0.0)];
+
+    #[inline(always)]
+    fn step([position, velocity]: [f32; 2], action: f32) -> ([f32; 2], f32, bool) {
+        let push = (action.clamp(0.0, 2.0) - 1.0) * 0.001;
+        let velocity = (velocity + push - 0.0025 * cos(3.0 * position)).clamp(-0.07, 0.07);
+        let position = (position + velocity).clamp(-1.2, 0.6);
+        let velocity = if (position <= -1.2) & (velocity < 0.0) { 0.0 } else { velocity };
+        ([position, velocity], -1.0, (position >= 0.5) & (velocity >= 0.0))
+    }
+
+    #[inline(always)]
+    fn observe(state: [f32; 2]) -> [f32; 2] {
+        state
+    }
+}

@@ -1,0 +1,173 @@
+//! `VectorEnv`: many instances of an environment, with time limits and automatic resets.
+
+use fastrand::Rng;
+use ndarray::{ArrayView2, ShapeBuilder};
+
+use super::{Batch, EnvSpec, StepResults};
+use crate::{check_positive, Error, Result};
+
+/// An episode that has ended in the last step.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Episode {
+    /// The instance.
+    pub index: usize,
+    /// The sum of its rewards: its return.
+    pub total_reward: f32,
+    /// The number of its steps.
+    pub steps: u32,
+}
+
+/// Instances of one environment that step together.
+///
+/// An episode is *terminated* if it reaches a terminal state, and *truncated* if it reaches the time limit. Both can happen in one
+/// step. The instance is then reset in the same step, as with Gymnasium's `AutoresetMode.SAME_STEP`:
+/// [`observations`](Self::observations) shows the new episode, and [`final_observations`](Self::final_observations) the old one.
+pub struct VectorEnv {
+    spec: &'static EnvSpec,
+    batch: Box<dyn Batch>,
+    rng: Rng,
+    observations: Vec<f32>,
+    rewards: Vec<f32>,
+    terminated: Vec<bool>,
+    truncated: Vec<bool>,
+    /// The return and the length of each running episode.
+    returns: Vec<f32>,
+    steps: Vec<u32>,
+    episodes: Vec<Episode>,
+    final_observations: Vec<f32>,
+}
+
+impl VectorEnv {
+    /// Creates `count` instances, each at the start of an episode. The same seed and actions give the same results.
+    ///
+    /// # Errors
+    /// If the name is unknown or `count` is zero.
+    pub fn new(name: &str, count: usize, seed: u64) -> Result<Self> {
+        let spec = EnvSpec::find(name)?;
+        check_positive(&[("count", count)], &[])?;
+        let width = spec.observation_ranges.len();
+        let mut envs = Self {
+            spec,
+            batch: (spec.create)(count, width),
+            rng: Rng::with_seed(seed),
+            observations: vec![0.0; count * width],
+            rewards: vec![0.0; count],
+            terminated: vec![false; count],
+            truncated: vec![false; count],
+            returns: vec![0.0; count],
+            steps: vec![0; count],
+            episodes: Vec::new(),
+            final_observations: Vec::new(),
+        };
+        (0..count).for_each(|index| envs.batch.reset(index, &mut envs.rng, &mut envs.observations));
+        Ok(envs)
+    }
+
+    /// The description of the environment.
+    #[must_use]
+    pub fn spec(&self) -> &'static EnvSpec {
+        self.spec
+    }
+
+    /// The number of instances.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.rewards.len()
+    }
+
+    /// Applies one action to each instance: `[count, width of an action]` in row-major order.
+    ///
+    /// # Panics
+    /// If `actions` has another length.
+    pub fn step(&mut self, actions: &[f32]) {
+        let count = self.count();
+        assert_eq!(actions.len(), count * self.spec.actions.width(), "each instance needs one action");
+        let Self { observations, rewards, terminated, .. } = self;
+        self.batch.step(actions, &mut self.rng, StepResults { observations, rewards, terminated });
+        self.returns.iter_mut().zip(&self.rewards).for_each(|(sum, reward)| *sum += reward);
+        let steps_max = self.spec.steps_max;
+        for (steps, truncated) in self.steps.iter_mut().zip(&mut self.truncated) {
+            *steps += 1;
+            *truncated = *steps >= steps_max;
+        }
+        self.episodes.clear();
+        self.final_observations.clear();
+        // A mask of the ended instances avoids a branch for each instance, which the processor would often mispredict.
+        for start in (0..count).step_by(64) {
+            let mut ended = mask(&self.terminated[start..]) | mask(&self.truncated[start..]);
+            while ended != 0 {
+                self.restart(start + ended.trailing_zeros() as usize);
+                ended &= ended - 1;
+            }
+        }
+    }
+
+    fn restart(&mut self, index: usize) {
+        let (total_reward, steps) = (std::mem::take(&mut self.returns[index]), std::mem::take(&mut self.steps[index]));
+        self.episodes.push(Episode { index, total_reward, steps });
+        for feature in 0..self.spec.observation_ranges.len() {
+            self.final_observations.push(self.observations[feature * self.rewards.len() + index]);
+        }
+        self.batch.reset(index, &mut self.rng, &mut self.observations);
+    }
+
+    /// The current observations: `[count, width]`, in column-major order.
+    #[must_use]
+    pub fn observations(&self) -> ArrayView2<'_, f32> {
+        ArrayView2::from_shape((self.count(), self.spec.observation_ranges.len()).f(), &self.observations)
+            .expect("invariant: each instance has an observation")
+    }
+
+    /// The reward of each instance in the last step.
+    #[must_use]
+    pub fn rewards(&self) -> &[f32] {
+        &self.rewards
+    }
+
+    /// For each instance, whether the last step has reached a terminal state.
+    #[must_use]
+    pub fn terminated(&self) -> &[bool] {
+        &self.terminated
+    }
+
+    /// For each instance, whether the last step has reached the time limit.
+    #[must_use]
+    pub fn truncated(&self) -> &[bool] {
+        &self.truncated
+    }
+
+    /// The episodes that have ended in the last step, by index.
+    #[must_use]
+    pub fn episodes(&self) -> &[Episode] {
+        &self.episodes
+    }
+
+    /// The last observation of each of [`Self::episodes`]: `[episodes, width]`.
+    #[must_use]
+    pub fn final_observations(&self) -> ArrayView2<'_, f32> {
+        ArrayView2::from_shape((self.episodes.len(), self.spec.observation_ranges.len()), &self.final_observations)
+            .expect("invariant: each episode has an observation")
+    }
+
+    /// Sets the physical state of an instance of Gymnasium's environments, in the order of their attribute `state`.
+    ///
+    /// # Errors
+    /// For other environments, or if the index or the length is wrong.
+    pub fn set_state(&mut self, index: usize, state: &[f32]) -> Result<()> {
+        let is_set = index < self.count() && self.batch.set_state(index, state, &mut self.observations);
+        let name = self.spec.name;
+        is_set
+            .then_some(())
+            .ok_or_else(|| Error::Invalid(format!("cannot set instance {index} of {name} to {state:?}")))
+    }
+}
+
+/// The first 64 flags as bits.
+fn mask(flags: &[bool]) -> u64 {
+    let Some(flags) = flags.first_chunk::<64>() else {
+        return flags.iter().rev().fold(0, |mask, flag| mask << 1 | u64::from(*flag));
+    };
+    // The product moves the lowest bit of each of eight bytes into the highest byte.
+    let pack = |eight: &[bool; 8]| u64::from_le_bytes(eight.map(u8::from)).wrapping_mul(0x0102_0408_1020_4080) >> 56;
+    flags.as_chunks().0.iter().rev().fold(0, |mask, eight| mask << 8 | pack(eight))
+}

@@ -1,0 +1,234 @@
+//! Evolution strategies (Salimans et al., 2017), with the tree of aggregating actors of the Ray paper (section 5.3.1).
+//!
+//! A generation tries pairs of opposite perturbations of the policy. A perturbation is a slice of one table of noise in the object
+//! store, so its offset identifies it. The actors form a tree. Each one plays its share of the episodes, passes the rest to its
+//! children, and merges their results. The driver ranks the returns, and the tree then sums the weighted perturbations the same way.
+//! So the driver exchanges two messages in a generation, with any number of actors.
+
+use actinic::prelude::*;
+use actinic_train::nn::{normal, Activation, Adam};
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+use crate::{check_positive, gather::is_loss, Algorithm, Iteration, Policy, Result};
+
+/// The numbers in the table of noise, beyond the length of one perturbation.
+const NOISE_LEN: usize = 1 << 20;
+/// How often a generation is repeated after the loss of an actor.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The settings of evolution strategies.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EsSettings {
+    /// The name of the environment.
+    pub env: String,
+    /// The seed. With the same settings, a training has the same result embedded and on a cluster, also if nodes are lost.
+    pub seed: u64,
+    /// The number of actors.
+    pub actors: usize,
+    /// The number of children of an actor in the tree.
+    pub fan_out: usize,
+    /// The pairs of perturbations in a generation.
+    pub pairs: usize,
+    /// The episodes for each perturbation.
+    pub episodes: usize,
+    /// The widths of the hidden layers.
+    pub hidden: Vec<usize>,
+    /// The standard deviation σ of a perturbation.
+    pub deviation: f32,
+    /// The learning rate of Adam.
+    pub learning_rate: f32,
+}
+
+impl EsSettings {
+    /// Settings that solve CartPole, Acrobot, MountainCar and Crane. For others, they are a start. On Pendulum, many seeds end in a
+    /// local optimum.
+    #[must_use]
+    pub fn for_env(env: &str) -> Self {
+        let (env, hidden) = (env.to_owned(), vec![16]);
+        let settings = Self {
+            env,
+            seed: 0,
+            actors: 4,
+            fan_out: 2,
+            pairs: 16,
+            episodes: 1,
+            hidden,
+            deviation: 0.1,
+            learning_rate: 0.05,
+        };
+        match &*settings.env {
+            "Pendulum-v1" => Self { pairs: 32, episodes: 4, hidden: vec![16, 16], ..settings },
+            "MountainCar-v0" => Self { pairs: 32, episodes: 2, deviation: 0.5, learning_rate: 0.1, ..settings },
+            _ => settings,
+        }
+    }
+}
+
+/// The perturbation at `offset` in the table. Both of its signs play episodes from the same `seed`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Pair {
+    offset: usize,
+    seed: u64,
+}
+
+/// The mean returns with both signs, and the number of steps.
+type Fitness = ([f32; 2], u64);
+
+#[remote(max_restarts = -1, max_task_retries = 2)]
+struct EsNode {
+    settings: EsSettings,
+    noise: Tensor<f32>,
+    /// Each child with the number of actors in its subtree.
+    children: Vec<(EsNodeHandle, usize)>,
+}
+
+#[remote]
+impl EsNode {
+    fn new(settings: EsSettings, noise: Tensor<f32>, children: Vec<(EsNodeHandle, usize)>) -> Self {
+        Self { settings, noise, children }
+    }
+
+    /// Returns the fitness of each pair, in their order.
+    fn evaluate(&self, policy: Policy, pairs: Vec<Pair>) -> Result<Vec<Fitness>> {
+        let (own, delegated) = self.delegate(&pairs, |child, share| child.evaluate(policy.clone(), share));
+        let mut all = Vec::with_capacity(pairs.len());
+        for pair in own {
+            let play = |sign: f32| {
+                let mut changed = policy.clone();
+                let noise = &self.noise.as_slice()[pair.offset..];
+                add_scaled(changed.parameters.make_mut(), sign * self.settings.deviation, noise);
+                changed.evaluate(self.settings.episodes, pair.seed)
+            };
+            let (plus, minus) = (play(1.0)?, play(-1.0)?);
+            all.push(([plus.0, minus.0], plus.1 + minus.1));
+        }
+        all.extend(actinic::get(&delegated)?.concat());
+        Ok(all)
+    }
+
+    /// Returns the sum of the perturbations of `len` numbers at these offsets, each times its weight.
+    fn combine(&self, len: usize, weights: Vec<(usize, f32)>) -> Result<Vec<f32>> {
+        let (own, delegated) = self.delegate(&weights, |child, share| child.combine(len, share));
+        let mut sum = vec![0.0; len];
+        own.iter().for_each(|(offset, weight)| add_scaled(&mut sum, *weight, &self.noise.as_slice()[*offset..]));
+        actinic::get(&delegated)?.iter().for_each(|part| add_scaled(&mut sum, 1.0, part));
+        Ok(sum)
+    }
+
+    /// Divides the work evenly among the actors of this subtree. Returns the own share, which is the first, and the children's calls.
+    #[local]
+    fn delegate<'a, T: Clone, R>(&self, work: &'a [T], call: impl Fn(&EsNodeHandle, Vec<T>) -> R) -> (&'a [T], Vec<R>) {
+        let actors = 1 + self.children.iter().map(|(_, actors)| actors).sum::<usize>();
+        let border = |before: usize| work.len() * before / actors;
+        let mut before = 1;
+        let calls = self.children.iter().map(|(child, actors)| {
+            before += actors;
+            call(child, work[border(before - actors)..border(before)].to_vec())
+        });
+        (&work[..border(1)], calls.collect())
+    }
+}
+
+fn add_scaled(sum: &mut [f32], factor: f32, values: &[f32]) {
+    sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += factor * value);
+}
+
+/// The rank of each value, from −0.5 to 0.5. Equal values get the mean of their ranks.
+#[must_use]
+pub fn centered_ranks(values: &[f32]) -> Vec<f32> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f32::total_cmp);
+    let rank = |value: &f32| {
+        let below = sorted.partition_point(|other| other.total_cmp(value).is_lt());
+        (below + sorted.partition_point(|other| other.total_cmp(value).is_le())) as f32 / 2.0
+    };
+    values.iter().map(|value| rank(value) / values.len() as f32 - 0.5).collect()
+}
+
+/// All that evolution strategies have learned.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EsState {
+    policy: Policy,
+    optimizer: Adam,
+    /// The state of the random generator.
+    seed: u64,
+}
+
+/// Evolution strategies with their actors. They end when it is dropped.
+pub struct Es {
+    settings: EsSettings,
+    state: EsState,
+    root: EsNodeHandle,
+}
+
+impl Es {
+    /// Creates the table of noise and the actors on the runtime of this thread. On a cluster, they are spread over the nodes.
+    ///
+    /// # Errors
+    /// If a setting is invalid.
+    pub fn new(settings: EsSettings) -> Result<Self> {
+        let EsSettings { actors, fan_out, pairs, episodes, deviation, learning_rate, .. } = settings;
+        let counts = [("actors", actors), ("fan_out", fan_out), ("pairs", pairs), ("episodes", episodes)];
+        check_positive(&counts, &[("deviation", deviation), ("learning_rate", learning_rate)])?;
+        let mut rng = Rng::with_seed(settings.seed);
+        let policy = Policy::new(&settings.env, &settings.hidden, Activation::Tanh, &mut rng)?;
+        let noise: Tensor<f32> = (0..NOISE_LEN + policy.parameters.len()).map(|_| normal(&mut rng)).collect();
+        let noise = actinic::put(noise)?;
+        // As in a heap: the children of actor `i` begin at `i * fan_out + 1`. The driver owns all, so a lost one restarts alone.
+        let mut nodes: Vec<Option<(EsNodeHandle, usize)>> = vec![None; actors];
+        for node in (0..actors).rev() {
+            let below = nodes.iter_mut().skip(node.saturating_mul(fan_out).saturating_add(1)).take(fan_out);
+            let children: Vec<_> = below.filter_map(Option::take).collect();
+            let size = 1 + children.iter().map(|(_, actors)| actors).sum::<usize>();
+            let options = EsNode::options().scheduling_strategy(SchedulingStrategy::Spread);
+            nodes[node] = Some((options.remote(settings.clone(), &noise, children), size));
+        }
+        let (root, _) = nodes.swap_remove(0).expect("invariant: the first actor is no child");
+        let state = EsState { optimizer: Adam::new(policy.parameters.len()), policy, seed: rng.u64(..) };
+        Ok(Self { settings, state, root })
+    }
+}
+
+/// Calls again if a process was lost. The calls of the tree have no effects.
+fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
+    let is_lost = |error: &TaskError| {
+        is_loss(error) || matches!(error.downcast_ref(), Some(crate::Error::Task(of_child)) if is_loss(of_child))
+    };
+    let mut attempts = (1..ATTEMPTS_MAX).map(|_| call().get());
+    attempts.find(|result| !result.as_ref().is_err_and(is_lost)).unwrap_or_else(|| call().get())
+}
+
+impl Algorithm for Es {
+    const NAME: &'static str = "ES";
+    type State = EsState;
+
+    fn iterate(&mut self) -> Result<Iteration> {
+        let EsState { policy, optimizer, seed } = &mut self.state;
+        let mut rng = Rng::with_seed(*seed);
+        let pairs: Vec<_> =
+            (0..self.settings.pairs).map(|_| Pair { offset: rng.usize(..NOISE_LEN), seed: rng.u64(..) }).collect();
+        let fitness = with_retries(|| self.root.evaluate(policy.clone(), pairs.clone()))?;
+        let returns: Vec<f32> = fitness.iter().flat_map(|(returns, _)| *returns).collect();
+        let ranks = centered_ranks(&returns);
+        // The optimiser descends, so a better positive sign gets a negative weight.
+        let weights: Vec<_> =
+            pairs.iter().zip(ranks.chunks(2)).map(|(pair, rank)| (pair.offset, rank[1] - rank[0])).collect();
+        let gradient = with_retries(|| self.root.combine(policy.parameters.len(), weights.clone()))?;
+        optimizer.step(policy.parameters.make_mut(), &gradient, self.settings.learning_rate);
+        *seed = rng.u64(..);
+        Ok(Iteration { steps: fitness.iter().map(|(_, steps)| steps).sum(), returns })
+    }
+
+    fn policy(&self) -> &Policy {
+        &self.state.policy
+    }
+
+    fn save(&self) -> EsState {
+        self.state.clone()
+    }
+
+    fn restore(&mut self, state: EsState) {
+        self.state = state;
+    }
+}

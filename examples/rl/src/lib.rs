@@ -1,0 +1,100 @@
+//! Reinforcement learning on Actinic: simulation and training in one program.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`env`](mod@env) | vectorised environments; Gymnasium's classic control problems; your own |
+//! | [`ppo`], [`es`], [`dqn`] | the algorithms, each with its actors |
+//! | [`Training`] | runs an algorithm: evaluation, progress, learning curves, checkpoints |
+//! | [`simulation`] | rollouts as tasks, in rounds or asynchronously (Table 4 of the Ray paper) |
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_rl::{ppo::{Ppo, PpoSettings}, Training};
+//!
+//! let _rt = Runtime::init()?;
+//! let mut ppo = Ppo::new(PpoSettings::for_env("CartPole-v1"))?;
+//! let outcome = Training::until(475.0).run(&mut ppo, |point| println!("{point}"))?;
+//! assert!(outcome.is_solved);
+//! let push = outcome.policy.act_once(&[0.0, 0.0, 0.1, 0.5])?; // the pole falls to the right
+//! assert_eq!(push, [1.0]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+#![deny(missing_docs)]
+
+pub mod dqn;
+pub mod env;
+pub mod es;
+mod gather;
+mod policy;
+pub mod ppo;
+pub mod simulation;
+mod training;
+
+use std::path::PathBuf;
+
+pub use fastrand::Rng;
+#[doc(hidden)]
+pub use inventory;
+
+pub use self::{
+    policy::Policy,
+    training::{Algorithm, Curve, Iteration, Outcome, Point, Training},
+};
+
+/// An error of this crate.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No environment is registered with this name.
+    #[error("there is no environment `{name}`; there are {known:?}, and `register_env!` adds others")]
+    UnknownEnv {
+        /// The requested name.
+        name: String,
+        /// The registered names.
+        known: Vec<&'static str>,
+    },
+    /// A setting or an argument is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// A parameter or a return is not finite.
+    #[error("the training has diverged after {0} steps; check that rewards are finite, or lower the learning rate")]
+    Diverged(u64),
+    /// A checkpoint or a curve cannot be read or written.
+    #[error("cannot use {}: {reason}", path.display())]
+    File {
+        /// The file or folder.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
+    },
+    /// A task or an actor has failed.
+    #[error(transparent)]
+    Task(#[from] actinic::TaskError),
+}
+
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Checks named settings: counts must be at least 1, and rates finite and above 0.
+fn check_positive(counts: &[(&str, usize)], rates: &[(&str, f32)]) -> Result<()> {
+    let mut all = counts.iter().map(|(name, count)| (*name, *count as f32)).chain(rates.iter().copied());
+    match all.find(|(_, value)| !(*value > 0.0 && value.is_finite())) {
+        Some((name, value)) => Err(Error::Invalid(format!("the setting `{name}` is {value}; it must be positive"))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that named settings are from 0 to 1.
+fn check_fractions(fractions: &[(&str, f32)]) -> Result<()> {
+    match fractions.iter().find(|(_, value)| !(0.0..=1.0).contains(value)) {
+        Some((name, value)) => Err(Error::Invalid(format!("the setting `{name}` is {value}; it must be from 0 to 1"))),
+        None => Ok(()),
+    }
+}

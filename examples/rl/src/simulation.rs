@@ -1,0 +1,48 @@
+//! Rollouts of different lengths as tasks: Table 4 of the Ray paper.
+
+use std::time::Instant;
+
+use actinic::prelude::*;
+use fastrand::Rng;
+
+use crate::{check_positive, env::VectorEnv, Result};
+
+/// When rollouts start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Schedule {
+    /// In rounds of one rollout for each CPU, with a barrier between them, as in an MPI program.
+    BulkSynchronous,
+    /// Each one as soon as a CPU is free.
+    Asynchronous,
+}
+
+/// Steps `instances` instances with random actions. Returns the number of steps of all.
+#[remote]
+fn random_rollout(env: String, instances: usize, steps: u64, seed: u64) -> Result<u64> {
+    let (mut envs, mut rng) = (VectorEnv::new(&env, instances, seed)?, Rng::with_seed(!seed));
+    let space = envs.spec().actions;
+    let mut actions = vec![0.0; instances * space.width()];
+    for _ in 0..steps {
+        actions.fill_with(|| space.sample(&mut rng));
+        envs.step(&actions);
+    }
+    Ok(steps * instances as u64)
+}
+
+/// Runs `rounds` rollouts for each CPU of the runtime, and returns the steps for each second. A rollout has 10 to 1,000 steps, as in
+/// the paper, in each of `instances` instances. Both schedules get the same lengths.
+///
+/// # Errors
+/// If the environment is unknown, a count is zero, or a task fails.
+pub fn steps_per_second(env: &str, instances: usize, rounds: usize, schedule: Schedule) -> Result<f64> {
+    check_positive(&[("instances", instances), ("rounds", rounds)], &[])?;
+    let runtime = Runtime::current()?;
+    let cpus = (runtime.cluster_resources().of("CPU").units() as usize).max(1);
+    let (barriers, rollouts) = if schedule == Schedule::BulkSynchronous { (rounds, cpus) } else { (1, rounds * cpus) };
+    let (mut rng, mut steps, began) = (Rng::with_seed(1), 0, Instant::now());
+    for _ in 0..barriers {
+        let start = |_| random_rollout.remote(env, instances, rng.u64(10..=1_000), rng.u64(..));
+        steps += runtime.get(&(0..rollouts).map(start).collect::<Vec<_>>())?.iter().sum::<u64>();
+    }
+    Ok(steps as f64 / began.elapsed().as_secs_f64())
+}

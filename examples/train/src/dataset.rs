@@ -1,0 +1,132 @@
+//! Labelled images: the handwritten digits of UCI, and files in the format of MNIST.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    ops::Range,
+    path::Path,
+};
+
+use actinic::Tensor;
+use flate2::read::GzDecoder;
+use ndarray::ArrayView2;
+use serde::{Deserialize, Serialize};
+
+/// See `examples/data/README.md`.
+const DIGITS_CSV_GZ: &[u8] = include_bytes!("../../data/digits.csv.gz");
+
+/// Samples with their classes. In the object store, all workers of a machine read one copy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Dataset {
+    features: Tensor<f32>,
+    labels: Tensor<u8>,
+}
+
+fn invalid(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+impl Dataset {
+    /// A data set of `features`, `[samples, width]`, and one class for each sample.
+    ///
+    /// # Errors
+    /// If the shapes do not fit.
+    pub fn new(features: Tensor<f32>, labels: Vec<u8>) -> io::Result<Self> {
+        if !matches!(features.shape(), [samples, _] if *samples == labels.len()) {
+            return Err(invalid(format!(
+                "{} labels do not fit features of shape {:?}",
+                labels.len(),
+                features.shape()
+            )));
+        }
+        Ok(Self { features, labels: labels.into() })
+    }
+
+    /// 1,797 handwritten digits of 8 × 8 pixels from 0 to 1.
+    #[must_use]
+    pub fn digits() -> Self {
+        let mut csv = String::new();
+        GzDecoder::new(DIGITS_CSV_GZ).read_to_string(&mut csv).expect("invariant: the included file is valid");
+        let numbers: Vec<u8> = csv.split([',', '\n']).filter_map(|number| number.trim().parse().ok()).collect();
+        let features = Tensor::from_fn([numbers.len() / 65, 64], |at| f32::from(numbers[at[0] * 65 + at[1]]) / 16.0);
+        Self { features, labels: numbers.chunks_exact(65).map(|row| row[64]).collect() }
+    }
+
+    /// Reads `{part}-images-idx3-ubyte.gz` and `{part}-labels-idx1-ubyte.gz`, with pixels from 0 to 1. MNIST and Fashion-MNIST have
+    /// the parts `train` and `t10k`.
+    ///
+    /// # Errors
+    /// If a file is missing or has another format.
+    pub fn mnist(folder: &Path, part: &str) -> io::Result<Self> {
+        let pixels = read_idx(&folder.join(format!("{part}-images-idx3-ubyte.gz")))?;
+        let labels = read_idx(&folder.join(format!("{part}-labels-idx1-ubyte.gz")))?;
+        let samples = pixels.shape()[0];
+        let features = pixels.map(|pixel| f32::from(pixel) / 255.0).reshape([samples, pixels.len() / samples.max(1)]);
+        Self::new(features.map_err(|error| invalid(error.to_string()))?, labels.into_vec())
+    }
+
+    /// The number of samples.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.labels.len()
+    }
+
+    /// Whether there are no samples.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The features: `[samples, width]`.
+    #[must_use]
+    pub fn features(&self) -> ArrayView2<'_, f32> {
+        self.features.view().into_dimensionality().expect("invariant: features have two axes")
+    }
+
+    /// The class of each sample.
+    #[must_use]
+    pub fn labels(&self) -> &[u8] {
+        self.labels.as_slice()
+    }
+
+    /// The largest label plus one.
+    #[must_use]
+    pub fn classes(&self) -> usize {
+        self.labels().iter().max().map_or(0, |label| usize::from(*label) + 1)
+    }
+
+    /// Copies these samples.
+    ///
+    /// # Panics
+    /// If a sample does not exist.
+    #[must_use]
+    pub fn select(&self, samples: &[usize]) -> Self {
+        let rows: Vec<&[f32]> = samples.iter().map(|sample| self.features.row(*sample)).collect();
+        let features = Tensor::from_vec([samples.len(), self.features.shape()[1]], rows.concat());
+        let labels = samples.iter().map(|sample| self.labels()[*sample]).collect();
+        Self { features: features.expect("invariant: all rows have one width"), labels }
+    }
+
+    /// Separates the last `held_out` samples. Returns the others, and these.
+    #[must_use]
+    pub fn split(&self, held_out: usize) -> (Self, Self) {
+        let of = |range: Range<usize>| self.select(&range.collect::<Vec<_>>());
+        let border = self.len().saturating_sub(held_out);
+        (of(0..border), of(border..self.len()))
+    }
+}
+
+/// Reads an IDX file of bytes: `0, 0, 8`, the number of axes, their lengths as big-endian `u32`, and the elements.
+fn read_idx(path: &Path) -> io::Result<Tensor<u8>> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| GzDecoder::new(file).read_to_end(&mut bytes));
+    read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
+    let parse = || {
+        let [0, 0, 8, axes @ 1..=4, rest @ ..] = &bytes[..] else { return None };
+        let (lengths, elements) = rest.split_at_checked(4 * usize::from(*axes))?;
+        let shape: Vec<usize> =
+            lengths.as_chunks().0.iter().map(|length| u32::from_be_bytes(*length) as usize).collect();
+        Tensor::from_vec(&shape[..], elements.to_vec()).ok()
+    };
+    parse().ok_or_else(|| invalid(format!("{} is not a complete IDX file of bytes", path.display())))
+}

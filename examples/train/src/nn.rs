@@ -1,0 +1,255 @@
+//! A multi-layer perceptron and its optimisers.
+//!
+//! A network is only a shape. Its parameters are one flat slice, so they can be sent, sharded and summed as a whole. For each
+//! layer, the slice has the weights `[inputs, outputs]` in row-major order, then the biases `[outputs]`.
+
+use fastrand::Rng;
+use ndarray::{linalg::general_mat_mul, Array2, ArrayView2, ArrayViewMut2, Axis};
+use serde::{Deserialize, Serialize};
+
+/// The function after each layer but the last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Activation {
+    /// The hyperbolic tangent, with an error below 0.0001.
+    Tanh,
+    /// `max(0, x)`.
+    Relu,
+}
+
+impl Activation {
+    fn apply(self, values: &mut Array2<f32>) {
+        match self {
+            Self::Tanh => values.mapv_inplace(tanh),
+            Self::Relu => values.mapv_inplace(|x| if x > 0.0 { x } else { 0.0 }),
+        }
+    }
+
+    /// Turns the gradient of the function's results into that of its arguments.
+    fn differentiate(self, results: &Array2<f32>, gradient: &mut Array2<f32>) {
+        match self {
+            Self::Tanh => gradient.zip_mut_with(results, |slope, y| *slope *= 1.0 - y * y),
+            Self::Relu => gradient.zip_mut_with(results, |slope, y| *slope = if *y > 0.0 { *slope } else { 0.0 }),
+        }
+    }
+}
+
+/// Lambert's continued fraction with seven terms. Unlike `f32::tanh`, the compiler vectorises it.
+fn tanh(x: f32) -> f32 {
+    let x = x.clamp(-4.97, 4.97);
+    let square = x * x;
+    x * (135_135.0 + square * (17_325.0 + square * (378.0 + square)))
+        / (135_135.0 + square * (62_370.0 + square * (3_150.0 + square * 28.0)))
+}
+
+/// The shape of a multi-layer perceptron.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mlp {
+    /// The widths of the input, the hidden layers and the output.
+    widths: Vec<usize>,
+    activation: Activation,
+}
+
+/// The results of all layers for a batch.
+#[derive(Clone, Debug)]
+pub struct Forward(Vec<Array2<f32>>);
+
+impl Forward {
+    /// The results of the last layer: `[batch, outputs]`, in row-major order.
+    #[must_use]
+    pub fn output(&self) -> &Array2<f32> {
+        self.0.last().expect("invariant: a network has an output layer")
+    }
+}
+
+/// The position of a layer in the parameters.
+#[derive(Clone, Copy)]
+struct Layer {
+    start: usize,
+    inputs: usize,
+    outputs: usize,
+}
+
+impl Layer {
+    fn weights(self) -> std::ops::Range<usize> {
+        self.start..self.start + self.inputs * self.outputs
+    }
+
+    fn biases(self) -> std::ops::Range<usize> {
+        self.weights().end..self.weights().end + self.outputs
+    }
+
+    fn matrix(self, parameters: &[f32]) -> ArrayView2<'_, f32> {
+        ArrayView2::from_shape((self.inputs, self.outputs), &parameters[self.weights()])
+            .expect("invariant: the range has the size of the matrix")
+    }
+}
+
+impl Mlp {
+    /// A network with these widths of hidden layers.
+    #[must_use]
+    pub fn new(inputs: usize, hidden: &[usize], outputs: usize, activation: Activation) -> Self {
+        Self { widths: [&[inputs], hidden, &[outputs]].concat(), activation }
+    }
+
+    fn layers(&self) -> impl Iterator<Item = Layer> + '_ {
+        self.widths.windows(2).scan(0, |start, pair| {
+            let layer = Layer { start: *start, inputs: pair[0], outputs: pair[1] };
+            *start = layer.biases().end;
+            Some(layer)
+        })
+    }
+
+    /// The number of parameters.
+    #[must_use]
+    pub fn parameter_count(&self) -> usize {
+        self.layers().last().map_or(0, |layer| layer.biases().end)
+    }
+
+    /// Random parameters: normal weights with the variance `2 / inputs` (arXiv:1502.01852), and zero biases. The weights of the last
+    /// layer are multiplied by `output_gain`.
+    #[must_use]
+    pub fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
+        let mut parameters = vec![0.0; self.parameter_count()];
+        for layer in self.layers() {
+            let gain = if layer.biases().end == parameters.len() { output_gain } else { 1.0 };
+            let deviation = gain * (2.0 / layer.inputs as f32).sqrt();
+            parameters[layer.weights()].fill_with(|| deviation * normal(rng));
+        }
+        parameters
+    }
+
+    /// Runs the network on `input`, `[batch, inputs]` in any memory order. Further numbers behind the parameters are ignored.
+    ///
+    /// # Panics
+    /// If the input has another width, or parameters are missing.
+    #[must_use]
+    pub fn forward(&self, parameters: &[f32], input: ArrayView2<'_, f32>) -> Forward {
+        let mut results: Vec<Array2<f32>> = Vec::with_capacity(self.widths.len() - 1);
+        for layer in self.layers() {
+            let biases = parameters[layer.biases()].repeat(input.nrows());
+            let mut result = Array2::from_shape_vec((input.nrows(), layer.outputs), biases)
+                .expect("invariant: each row has the biases");
+            let before = results.last().map_or(input.view(), |before| before.view());
+            general_mat_mul(1.0, &before, &layer.matrix(parameters), 1.0, &mut result);
+            if results.len() + 2 < self.widths.len() {
+                self.activation.apply(&mut result);
+            }
+            results.push(result);
+        }
+        Forward(results)
+    }
+
+    /// Backpropagation. From `slopes`, the gradient of a loss by the output, writes its gradient by the parameters to `gradient`.
+    ///
+    /// # Panics
+    /// If the arguments do not belong to one call of [`Self::forward`].
+    pub fn backward(
+        &self,
+        parameters: &[f32],
+        input: ArrayView2<'_, f32>,
+        forward: &Forward,
+        mut slopes: Array2<f32>,
+        gradient: &mut [f32],
+    ) {
+        for (at, layer) in self.layers().enumerate().collect::<Vec<_>>().into_iter().rev() {
+            let before = at.checked_sub(1).map(|before| &forward.0[before]);
+            let mut weights = ArrayViewMut2::from_shape((layer.inputs, layer.outputs), &mut gradient[layer.weights()])
+                .expect("invariant: the range has the size of the matrix");
+            general_mat_mul(1.0, &before.map_or(input.view(), |before| before.view()).t(), &slopes, 0.0, &mut weights);
+            gradient[layer.biases()].iter_mut().zip(slopes.sum_axis(Axis(0))).for_each(|(bias, sum)| *bias = sum);
+            if let Some(before) = before {
+                let mut earlier = Array2::zeros(before.raw_dim());
+                general_mat_mul(1.0, &slopes, &layer.matrix(parameters).t(), 0.0, &mut earlier);
+                self.activation.differentiate(before, &mut earlier);
+                slopes = earlier;
+            }
+        }
+    }
+}
+
+/// The Adam optimiser (Kingma and Ba, 2015), with β₁ = 0.9 and β₂ = 0.999.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Adam {
+    means: Vec<f32>,
+    squares: Vec<f32>,
+    steps: i32,
+}
+
+impl Adam {
+    /// An optimiser for this number of parameters.
+    #[must_use]
+    pub fn new(parameters: usize) -> Self {
+        Self { means: vec![0.0; parameters], squares: vec![0.0; parameters], steps: 0 }
+    }
+
+    /// Moves the parameters against the gradient.
+    pub fn step(&mut self, parameters: &mut [f32], gradient: &[f32], learning_rate: f32) {
+        self.steps = self.steps.saturating_add(1);
+        let rate = learning_rate * (1.0 - 0.999_f32.powi(self.steps)).sqrt() / (1.0 - 0.9_f32.powi(self.steps));
+        let moments = self.means.iter_mut().zip(&mut self.squares);
+        for ((parameter, slope), (mean, square)) in parameters.iter_mut().zip(gradient).zip(moments) {
+            *mean = flush(0.9 * *mean + 0.1 * slope);
+            *square = flush(0.999 * *square + 0.001 * slope * slope);
+            *parameter -= rate * *mean / (square.sqrt() + 1e-8);
+        }
+    }
+}
+
+/// Gradient descent with a momentum of 0.9, in the form of PyTorch's `SGD`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Momentum {
+    velocities: Vec<f32>,
+}
+
+impl Momentum {
+    /// An optimiser for this number of parameters.
+    #[must_use]
+    pub fn new(parameters: usize) -> Self {
+        Self { velocities: vec![0.0; parameters] }
+    }
+
+    /// Moves the parameters against the gradient.
+    pub fn step(&mut self, parameters: &mut [f32], gradient: &[f32], learning_rate: f32) {
+        for ((parameter, slope), velocity) in parameters.iter_mut().zip(gradient).zip(&mut self.velocities) {
+            *velocity = flush(0.9 * *velocity + slope);
+            *parameter -= learning_rate * *velocity;
+        }
+    }
+}
+
+/// Rounds tiny numbers to zero. A decaying moment would become subnormal, and such arithmetic is slow.
+fn flush(value: f32) -> f32 {
+    if value.abs() < 1e-30 {
+        0.0
+    } else {
+        value
+    }
+}
+
+/// Scales a gradient down to a Euclidean norm of at most `norm_max`.
+pub fn clip_norm(gradient: &mut [f32], norm_max: f32) {
+    let vector = ndarray::aview1(gradient);
+    let norm = vector.dot(&vector).sqrt();
+    if norm > norm_max {
+        gradient.iter_mut().for_each(|slope| *slope *= norm_max / norm);
+    }
+}
+
+/// Replaces logits by their probabilities.
+pub fn softmax(logits: &mut [f32]) {
+    let largest = logits.iter().copied().fold(f32::NEG_INFINITY, f32::max);
+    logits.iter_mut().for_each(|logit| *logit = (*logit - largest).exp());
+    let sum: f32 = logits.iter().sum();
+    logits.iter_mut().for_each(|weight| *weight /= sum);
+}
+
+/// The index of the first largest value.
+pub fn argmax<'a>(values: impl IntoIterator<Item = &'a f32>) -> usize {
+    let larger = |best: (usize, f32), (at, value): (usize, &f32)| if *value > best.1 { (at, *value) } else { best };
+    values.into_iter().enumerate().fold((0, f32::NEG_INFINITY), larger).0
+}
+
+/// A sample of the standard normal distribution (Box and Muller, 1958).
+pub fn normal(rng: &mut Rng) -> f32 {
+    (-2.0 * (1.0 - rng.f32()).max(f32::MIN_POSITIVE).ln()).sqrt() * (std::f32::consts::TAU * rng.f32()).cos()
+}

@@ -1,0 +1,183 @@
+//! Hyperparameter search on Actinic, after Ray Tune (Liaw et al., 2018).
+//!
+//! A *trial* runs one configuration from a [`Space`]. A [`Search`] proposes the configurations. A trial takes one or more *steps*,
+//! each with a score, and a [`Scheduler`] may stop or change it between them. A [`Trainable`] turns trials into tasks or actors. These
+//! may start tasks and actors of their own.
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_tune::{function, Config, Search, Space, Tuner};
+//!
+//! #[remote]
+//! fn loss(config: Config) -> f64 {
+//!     (config.float("rate").log10() + 3.0).powi(2) + config.int("layers") as f64
+//! }
+//!
+//! let _rt = Runtime::init()?;
+//! let space = Space::new().log_uniform("rate", 1e-6, 1.0).int("layers", 1, 4);
+//! let results = Tuner::minimize(space).search(Search::Tpe).trials(200).run(function(|config| loss.remote(config)))?;
+//! let best = results.best().ok_or("all trials have failed")?;
+//! assert_eq!(best.config.int("layers"), 1);
+//! println!("{results}");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+#![deny(missing_docs)]
+
+mod folder;
+mod results;
+mod run;
+mod scheduler;
+mod search;
+mod space;
+mod trainable;
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    results::{Results, Status, Trial},
+    scheduler::Scheduler,
+    search::Search,
+    space::{Config, Space, Value},
+    trainable::{actors, function, stepwise, Trainable},
+};
+
+/// Why a search failed. A failed trial is no such error: see [`Status::Failed`].
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The space or a setting is invalid.
+    #[error("invalid search: {0}")]
+    Invalid(String),
+    /// A file of the search cannot be read or written.
+    #[error("cannot use {}: {reason}", path.display())]
+    File {
+        /// The file or folder.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
+    },
+    /// This thread has no runtime, or the runtime has ended.
+    #[error(transparent)]
+    Runtime(#[from] actinic::TaskError),
+}
+
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The settings that must stay the same when a search resumes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Study {
+    space: Space,
+    is_maximized: bool,
+    search: Search,
+    scheduler: Scheduler,
+    steps: usize,
+    seed: u64,
+}
+
+impl Study {
+    /// A score as a number for which less is better.
+    fn loss(&self, score: f64) -> f64 {
+        if self.is_maximized {
+            -score
+        } else {
+            score
+        }
+    }
+}
+
+/// The settings of a search.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Tuner {
+    study: Study,
+    trials: Option<usize>,
+    concurrency: Option<usize>,
+    checkpoint_every: Option<usize>,
+    folder: Option<PathBuf>,
+    shows_table: bool,
+}
+
+impl Tuner {
+    /// A random search for the lowest score, with one step for each trial.
+    pub fn minimize(space: Space) -> Self {
+        let study =
+            Study { space, is_maximized: false, search: Search::Random, scheduler: Scheduler::Fifo, steps: 1, seed: 0 };
+        Self { study, trials: None, concurrency: None, checkpoint_every: None, folder: None, shows_table: true }
+    }
+
+    /// A random search for the highest score, with one step for each trial.
+    pub fn maximize(space: Space) -> Self {
+        let mut tuner = Self::minimize(space);
+        tuner.study.is_maximized = true;
+        tuner
+    }
+
+    /// How configurations are proposed.
+    pub fn search(mut self, search: Search) -> Self {
+        self.study.search = search;
+        self
+    }
+
+    /// How trials are stopped or changed between their steps.
+    pub fn scheduler(mut self, scheduler: Scheduler) -> Self {
+        self.study.scheduler = scheduler;
+        self
+    }
+
+    /// The number of trials. The default is 100, or the whole grid. A resumed search may have more than before.
+    pub fn trials(self, trials: usize) -> Self {
+        Self { trials: Some(trials), ..self }
+    }
+
+    /// The steps of a trial that is not stopped early.
+    pub fn steps(mut self, steps: usize) -> Self {
+        self.study.steps = steps;
+        self
+    }
+
+    /// The number of trials that run at a time. The default is the number of CPUs. Population-based training runs all.
+    pub fn concurrency(self, trials: usize) -> Self {
+        Self { concurrency: Some(trials), ..self }
+    }
+
+    /// The seed of the proposals.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.study.seed = seed;
+        self
+    }
+
+    /// Saves a trial after every `steps` steps. After the loss of its process, or a resume, it continues from there instead of its
+    /// first step. Population-based training also saves at each of its intervals.
+    pub fn checkpoint_every(self, steps: usize) -> Self {
+        Self { checkpoint_every: Some(steps), ..self }
+    }
+
+    /// Records the search in this folder, and writes `results.csv` and `results.json` there. If the folder has a search with the
+    /// same settings, that one resumes, also after `kill -9`: no ended trial runs again, including failed ones.
+    pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
+        Self { folder: Some(folder.into()), ..self }
+    }
+
+    /// Whether a live table of the trials is shown, if standard error is a terminal. The default is `true`.
+    pub fn show_table(self, shows_table: bool) -> Self {
+        Self { shows_table, ..self }
+    }
+
+    /// Runs the search on the runtime of this thread.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub fn run(&self, trainable: impl Trainable) -> Result<Results> {
+        run::run(self, trainable)
+    }
+}

@@ -1,0 +1,55 @@
+//! The live table of a search, on standard error.
+
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use crate::{results::table, Study, Trial};
+
+const BEST_SHOWN: usize = 5;
+const RUNNING_SHOWN: usize = 8;
+/// The table may take this part of the search's time.
+const TIME_SHARE: u32 = 50;
+
+pub(super) struct LiveTable {
+    bar: ProgressBar,
+    best: Vec<Trial>,
+    spent: Duration,
+}
+
+impl LiveTable {
+    pub(super) fn new(trials: usize, is_shown: bool) -> Self {
+        let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+        let style = ProgressStyle::with_template("{msg}\n{bar:30} {pos} of {len} trials have ended, {elapsed}");
+        let style = style.expect("invariant: the template is valid");
+        let bar = ProgressBar::with_draw_target(Some(trials as u64), target).with_style(style);
+        if !bar.is_hidden() {
+            bar.enable_steady_tick(Duration::from_millis(200));
+        }
+        Self { bar, best: Vec::new(), spent: Duration::ZERO }
+    }
+
+    pub(super) fn on_ended(&mut self, study: &Study, trial: &Trial) {
+        self.bar.inc(1);
+        let place = self.best.partition_point(|other| other.rank(trial, study).is_le());
+        if place < BEST_SHOWN {
+            self.best.insert(place, trial.clone());
+            self.best.truncate(BEST_SHOWN);
+        }
+    }
+
+    /// Shows the best ended trials, and some running ones.
+    pub(super) fn draw<'a>(&'a mut self, study: &Study, running: impl Iterator<Item = &'a Trial>) {
+        if !self.bar.is_hidden() && self.spent <= Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE {
+            let began = Instant::now();
+            self.bar.set_message(table(study, self.best.iter().chain(running.take(RUNNING_SHOWN))).to_string());
+            self.spent += began.elapsed();
+        }
+    }
+}
+
+impl Drop for LiveTable {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}

@@ -1,0 +1,123 @@
+//! How trials become tasks or actors.
+
+use actinic::prelude::*;
+
+use crate::Config;
+
+/// Starts the remote work of trials. The methods run in the search's thread, and should return at once.
+///
+/// [`function`], [`stepwise`] and [`actors`] implement it with closures.
+pub trait Trainable {
+    /// A running trial. It is dropped when the trial ends or is replaced.
+    type Instance;
+
+    /// Begins a trial. `checkpoint` is empty, or a result of [`Self::save`], possibly with another configuration.
+    fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance;
+    /// Begins the next step. The result is its score.
+    fn step(&mut self, instance: &mut Self::Instance) -> ObjectRef<f64>;
+    /// The state after the last step. `None` if trials have no state.
+    fn save(&mut self, instance: &Self::Instance) -> Option<ObjectRef<Bytes>>;
+}
+
+/// Each step is a task that depends only on the configuration: `function(|config| objective.remote(config))`.
+pub fn function(submit: impl FnMut(Config) -> ObjectRef<f64>) -> impl Trainable {
+    struct Function<F>(F);
+
+    impl<F: FnMut(Config) -> ObjectRef<f64>> Trainable for Function<F> {
+        type Instance = Config;
+
+        fn start(&mut self, config: Config, _: Bytes) -> Config {
+            config
+        }
+
+        fn step(&mut self, config: &mut Config) -> ObjectRef<f64> {
+            self.0(config.clone())
+        }
+
+        fn save(&mut self, _: &Config) -> Option<ObjectRef<Bytes>> {
+            None
+        }
+    }
+
+    Function(submit)
+}
+
+/// Each step is a task that gets the state of the step before, and returns its score and the next state. The first state is empty.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{stepwise, Config, Scheduler, Space, Tuner};
+///
+/// /// One step of gradient descent on x², from x = 1.
+/// #[remote]
+/// fn descend(config: Config, state: Bytes) -> (f64, Bytes) {
+///     let x = state.first_chunk().map_or(1.0, |bytes| f64::from_le_bytes(*bytes));
+///     let x = x - config.float("rate") * 2.0 * x;
+///     (x * x, Bytes::copy_from_slice(&x.to_le_bytes()))
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::minimize(Space::new().log_uniform("rate", 1e-4, 0.4)).steps(27);
+/// let asha = tuner.scheduler(Scheduler::Asha { grace: 1, reduction: 3 });
+/// let results = asha.run(stepwise(|config, state| descend.remote(config, state)))?;
+/// assert!(results.best().and_then(|trial| trial.score()) < Some(1e-6));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>, ObjectRef<Bytes>)) -> impl Trainable {
+    struct Stepwise<F>(F);
+
+    impl<F: FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>, ObjectRef<Bytes>)> Trainable for Stepwise<F> {
+        type Instance = (Config, ObjectRef<Bytes>);
+
+        fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance {
+            (config, actinic::put(checkpoint).unwrap_or_else(ObjectRef::failed))
+        }
+
+        fn step(&mut self, (config, state): &mut Self::Instance) -> ObjectRef<f64> {
+            let score;
+            (score, *state) = self.0(config.clone(), state.clone());
+            score
+        }
+
+        fn save(&mut self, (_, state): &Self::Instance) -> Option<ObjectRef<Bytes>> {
+            Some(state.clone())
+        }
+    }
+
+    Stepwise(submit)
+}
+
+/// Each trial is an actor: `actors(|config, checkpoint| Model::remote(config, checkpoint), ModelHandle::step, ModelHandle::save)`.
+///
+/// The actor ends with its trial. `save` is called only for checkpoints and population-based training. Give the actor no restarts:
+/// the search creates a lost one again, from its last checkpoint.
+pub fn actors<H>(
+    create: impl FnMut(Config, Bytes) -> H,
+    step: impl FnMut(&H) -> ObjectRef<f64>,
+    save: impl FnMut(&H) -> ObjectRef<Bytes>,
+) -> impl Trainable {
+    struct Actors<C, S, V>(C, S, V);
+
+    impl<H, C, S, V> Trainable for Actors<C, S, V>
+    where
+        C: FnMut(Config, Bytes) -> H,
+        S: FnMut(&H) -> ObjectRef<f64>,
+        V: FnMut(&H) -> ObjectRef<Bytes>,
+    {
+        type Instance = H;
+
+        fn start(&mut self, config: Config, checkpoint: Bytes) -> H {
+            self.0(config, checkpoint)
+        }
+
+        fn step(&mut self, actor: &mut H) -> ObjectRef<f64> {
+            self.1(actor)
+        }
+
+        fn save(&mut self, actor: &H) -> Option<ObjectRef<Bytes>> {
+            Some(self.2(actor))
+        }
+    }
+
+    Actors(create, step, save)
+}
