@@ -60,7 +60,7 @@ use serde::{Deserialize, Serialize};
 
 use self::exchange::{Exchange, ExchangeHandle};
 pub use self::{communicator::Communicator, reduce::ReduceOp};
-use crate::error::TaskError;
+use crate::{error::TaskError, options::SchedulingStrategy, Runtime};
 
 /// Why a collective operation failed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -139,11 +139,16 @@ impl Group {
     /// Creates a group with the ranks `0..size`, on the runtime of this thread.
     #[must_use]
     pub fn new(size: usize) -> Self {
-        let exchange = Exchange::options().max_concurrency(size.saturating_mul(4).saturating_add(16)).remote(size);
+        // The group ends with this process anyway, so the loss of no other node needs to end it.
+        let here =
+            Runtime::current().map(|runtime| SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true });
+        let options = Exchange::options().scheduling_strategy(here.unwrap_or_default());
+        let exchange = options.max_concurrency(size.saturating_mul(4).saturating_add(16)).remote(size);
         Self { exchange, size, timeout: Duration::from_secs(300), algorithm: None }
     }
 
-    /// How long a rank waits for the others in one step. The default is five minutes. A lost rank is detected without it.
+    /// How long a rank waits for the others in one step. The default is five minutes. A rank that is lost after it has joined is detected
+    /// without it.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

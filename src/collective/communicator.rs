@@ -142,7 +142,10 @@ impl Communicator {
         if let Some(algorithm) = self.algorithm {
             return Ok(algorithm);
         }
-        let operation = &format!("{operation}, with the algorithm {:?}", self.group.algorithm);
+        let operation = &self
+            .group
+            .algorithm
+            .map_or(operation.to_owned(), |chosen| format!("{operation}, with the algorithm {chosen:?}"));
         let created = Windows::create(self.window_piece_bytes() * (self.size() - 1).max(1));
         let mut windows = created.ok().filter(|_| self.group.algorithm != Some(Algorithm::Ring));
         let own = [&[shared_memory_id()?], &windows.as_ref().map(Windows::address).unwrap_or_default()[..]].concat();

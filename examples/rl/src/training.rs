@@ -11,6 +11,7 @@ use std::{
 use actinic::prelude::*;
 use actinic_plot::{Line, Plot};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{check_positive, Error, Policy, Result};
 
@@ -223,7 +224,10 @@ impl Training {
             read => read.map_err(|error| file_error(&path, error))?,
         };
         let damaged = |error| file_error(&path, format_args!("it is damaged ({error}); remove it to start again"));
-        let saved: Checkpoint = rmp_serde::from_slice(&bytes).map_err(damaged)?;
+        let checked = bytes.split_last_chunk().filter(|(content, sum)| xxh3_64(content).to_le_bytes() == **sum);
+        let (bytes, _) = checked
+            .ok_or_else(|| file_error(&path, "it is damaged (its checksum is wrong); remove it to start again"))?;
+        let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(damaged)?;
         let describe = |name: &str, policy: &Policy| format!("{name} on {} with {:?}", policy.env(), policy.network());
         let (found, wanted) = (describe(&saved.algorithm, &saved.policy), describe(A::NAME, algorithm.policy()));
         if found != wanted {
@@ -243,7 +247,9 @@ impl Training {
         // The checkpoint is last, so that the curves of a finished training are complete.
         replace(folder, "curve.csv", curve.csv().as_bytes())?;
         replace(folder, "curve.svg", svg.as_bytes())?;
-        replace(folder, CHECKPOINT_FILE, &rmp_serde::to_vec(&checkpoint).map_err(not_encoded)?)
+        let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(not_encoded)?;
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        replace(folder, CHECKPOINT_FILE, &bytes)
     }
 }
 

@@ -75,6 +75,9 @@ pub enum SgdError {
     /// The settings are invalid, or do not fit the data.
     #[error("invalid settings for SGD: {0}")]
     Settings(String),
+    /// A parameter is not finite.
+    #[error("the training has diverged; check that the features are finite, or lower the learning rate")]
+    Diverged,
     /// A worker or a shard has failed or was lost.
     #[error(transparent)]
     Task(#[from] TaskError),
@@ -168,7 +171,11 @@ impl Sgd {
             elapsed += began.elapsed();
         }
         let samples_per_second = (self.epochs * steps * self.workers * self.batch) as f64 / elapsed.as_secs_f64();
-        Ok(Trained { network, parameters: actors.workers[0].parameters().get()?, losses, samples_per_second })
+        let parameters = actors.workers[0].parameters().get()?;
+        if !parameters.as_slice().iter().all(|parameter| parameter.is_finite()) {
+            return Err(SgdError::Diverged);
+        }
+        Ok(Trained { network, parameters, losses, samples_per_second })
     }
 
     fn shards(&self) -> Option<usize> {

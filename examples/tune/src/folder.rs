@@ -61,12 +61,13 @@ impl Folder {
         }
         let mut folder = Self { path: path.to_owned(), journal };
         let settings = serde_json::to_vec_pretty(study).map_err(|failure| error(path, failure))?;
-        match read(&path.join("study.json"))? {
-            None => folder.replace("study.json", &settings)?,
-            Some(saved) if serde_json::from_slice::<Study>(&saved).is_ok_and(|saved| saved == *study) => {}
-            Some(_) => return Err(error(path, "its study.json has other settings; choose another folder")),
-        }
         let trials = folder.ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
+        match read(&path.join("study.json"))?.map(|saved| serde_json::from_slice::<Study>(&saved)) {
+            None if trials.is_empty() => folder.replace("study.json", &settings)?,
+            Some(Ok(saved)) if saved == *study => {}
+            Some(Ok(_)) => return Err(error(path, "its study.json has other settings; choose another folder")),
+            _ => return Err(error(path, "its study.json is missing or damaged; restore it, or choose another folder")),
+        }
         Ok((folder, trials))
     }
 

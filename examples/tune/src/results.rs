@@ -85,8 +85,16 @@ impl Trial {
     }
 }
 
-fn header(study: &Study) -> impl Iterator<Item = &str> {
-    ["trial", "status", "steps", "score"].into_iter().chain(study.space.names())
+fn header(study: &Study) -> impl Iterator<Item = String> + '_ {
+    const OWN: [&str; 4] = ["trial", "status", "steps", "score"];
+    let unique =
+        |name: &str| if OWN.contains(&name) || name == "error" { format!("config.{name}") } else { name.to_owned() };
+    OWN.map(str::to_owned).into_iter().chain(study.space.names().map(unique))
+}
+
+/// A text that cannot control a terminal.
+fn printable(text: String) -> String {
+    text.replace(char::is_control, " ")
 }
 
 pub(crate) fn table<'a>(study: &Study, trials: impl Iterator<Item = &'a Trial>) -> Table {
@@ -95,8 +103,8 @@ pub(crate) fn table<'a>(study: &Study, trials: impl Iterator<Item = &'a Trial>) 
     let mut table = Table::new();
     table
         .load_preset(UTF8_BORDERS_ONLY)
-        .set_header(header(study))
-        .add_rows(trials.map(|trial| trial.cells(study, short)));
+        .set_header(header(study).map(printable))
+        .add_rows(trials.map(|trial| trial.cells(study, short).into_iter().map(printable)));
     table
 }
 
@@ -116,12 +124,13 @@ impl Results {
         best.filter(|trial| trial.loss(&self.study).is_finite())
     }
 
-    /// One row for each trial: `trial`, `status`, `steps`, the last `score`, the hyperparameters, and `error`.
+    /// One row for each trial: `trial`, `status`, `steps`, the last `score`, the hyperparameters, and `error`. A hyperparameter with
+    /// one of these names gets the prefix `config.`.
     #[must_use]
     pub fn csv(&self) -> String {
         let write = || {
             let mut writer = csv::Writer::from_writer(Vec::new());
-            writer.write_record(header(&self.study).chain(["error"])).ok()?;
+            writer.write_record(header(&self.study).chain(["error".to_owned()])).ok()?;
             for trial in &self.trials {
                 let cells = trial.cells(&self.study, |number| number.to_string());
                 writer.write_record(cells.iter().map(|cell| &**cell).chain([trial.status.error()])).ok()?;

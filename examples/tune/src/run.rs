@@ -15,7 +15,8 @@ use crate::{
 };
 
 const TRIALS_DEFAULT: usize = 100;
-/// How often a trial starts again after the loss of its process.
+/// How often a trial starts again after the loss of its process. It then gets one more start while no other trial runs, since another
+/// trial may have ended a process that they shared.
 const RESTARTS_MAX: u32 = 3;
 
 struct Running<I> {
@@ -27,6 +28,8 @@ struct Running<I> {
     history: History,
     restarts: u32,
     is_waiting: bool,
+    /// It waits for its last start.
+    is_suspect: bool,
 }
 
 struct Run<'a, T: Trainable> {
@@ -83,6 +86,7 @@ pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
         match run.scores.next() {
             Some(score) => run.on_ready(&score)?,
             None if run.running.is_empty() => break,
+            None if run.start_suspect() => {}
             None => run.end_round()?,
         }
     }
@@ -130,14 +134,15 @@ impl<T: Trainable> Run<'_, T> {
             }
         };
         let (history, is_waiting) = (self.replay(&trial), checkpoint.as_ref().is_some_and(|saved| saved.is_waiting));
-        let running = Running { trial, instance: None, checkpoint, history, restarts: 0, is_waiting };
+        let running =
+            Running { trial, instance: None, checkpoint, history, restarts: 0, is_waiting, is_suspect: false };
         self.proceed(running);
         Ok(())
     }
 
     /// Begins the next step of a trial, unless it waits for its population.
     fn proceed(&mut self, mut running: Running<T::Instance>) {
-        if !running.is_waiting {
+        if !running.is_waiting && !running.is_suspect {
             let instance = running.instance.get_or_insert_with(|| {
                 let state = running.checkpoint.as_ref().map(|checkpoint| checkpoint.state.clone());
                 self.trainable.start(running.trial.config.clone(), state.unwrap_or_default())
@@ -197,16 +202,27 @@ impl<T: Trainable> Run<'_, T> {
         use TaskErrorKind::{ActorDied, ActorUnavailable, ObjectLost, OwnerDied, WorkerLost};
         // After the end of the runtime all trials would fail, and count as ended in a resume.
         actinic::put(())?;
+        if matches!(error.kind(), TaskErrorKind::NoRuntime { .. }) {
+            return Err(error.into());
+        }
         let is_loss = matches!(
             error.kind(),
             WorkerLost { .. } | ActorDied { .. } | ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. }
         );
-        if !is_loss || running.restarts == RESTARTS_MAX {
+        if !is_loss || running.restarts > RESTARTS_MAX {
             return self.end(running, Status::Failed(error.to_string()));
         }
         running.trial.scores.truncate(running.checkpoint.as_ref().map_or(0, |saved| saved.trial.scores.len()));
-        self.proceed(Running { instance: None, restarts: running.restarts + 1, is_waiting: false, ..running });
+        let (restarts, is_suspect) = (running.restarts + 1, running.restarts == RESTARTS_MAX);
+        self.proceed(Running { instance: None, restarts, is_waiting: false, is_suspect, ..running });
         Ok(())
+    }
+
+    /// No trial runs. Returns whether one waited for that.
+    fn start_suspect(&mut self) -> bool {
+        let id = self.running.values().find(|running| running.is_suspect).map(|running| running.trial.id);
+        let suspect = id.and_then(|id| self.running.remove(&id));
+        suspect.map(|running| self.proceed(Running { is_suspect: false, ..running })).is_some()
     }
 
     fn end(&mut self, running: Running<T::Instance>, status: Status) -> Result<()> {

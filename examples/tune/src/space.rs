@@ -144,8 +144,11 @@ impl Dimension {
     fn fault(&self) -> Option<&'static str> {
         let is_finite = |value: &Value| value.number().is_none_or(f64::is_finite);
         match self {
+            Self::Uniform(low, high) | Self::LogUniform(low, high) if low == high => {
+                Some("has equal bounds; use `choice` for a fixed value")
+            }
             Self::Uniform(low, high) | Self::LogUniform(low, high) if !(low < high && (high - low).is_finite()) => {
-                Some("needs finite bounds, the lower one first")
+                Some("needs finite bounds with a finite distance, the lower one first")
             }
             Self::LogUniform(low, _) if *low <= 0.0 => Some("needs positive bounds"),
             Self::Int(low, high) if low > high => Some("needs the lower bound first"),

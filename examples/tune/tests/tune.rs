@@ -202,3 +202,33 @@ fn a_search_resumes_after_its_process_is_killed() {
         assert!(other.unwrap_err().to_string().contains("other settings"));
     }
 }
+
+#[test]
+fn trials_that_are_lost_beside_others_run_again_alone() {
+    let _rt = Runtime::init().unwrap();
+    let (tuner, mut steps) = (climbing(Scheduler::Fifo, 2).concurrency(2), 0);
+    // Both are lost four times, as if they had shared a process with a trial that aborts.
+    let step = |climber: &ClimberHandle| {
+        steps += 1;
+        if steps <= 8 {
+            climber.kill();
+        }
+        climber.step()
+    };
+    assert_eq!(tuner.run(actors(Climber::remote, step, ClimberHandle::save)).unwrap().trials, as_tasks(&tuner).trials);
+}
+
+#[test]
+fn the_loss_of_the_drivers_node_fails_no_trial() {
+    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let (_rt, mut started) = (Runtime::builder().address(cluster.address()).init().unwrap(), 0);
+    let trial = |config| {
+        started += 1;
+        if started == 5 {
+            cluster.nodes()[0].kill().unwrap();
+        }
+        bowl.remote(config)
+    };
+    assert!(matches!(Tuner::minimize(bowl_space()).folder(folder.path()).run(function(trial)), Err(Error::Runtime(_))));
+    assert!(!std::fs::read_to_string(folder.path().join("trials.jsonl")).unwrap().contains("runtime"));
+}

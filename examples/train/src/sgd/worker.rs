@@ -21,7 +21,7 @@ pub(super) enum Peers {
 }
 
 enum Updates {
-    AllReduce(Communicator, Momentum),
+    AllReduce(Box<Communicator>, Momentum),
     Shards(Vec<ShardHandle>),
 }
 
@@ -41,7 +41,7 @@ impl Worker {
     pub(super) fn new(settings: Sgd, network: Mlp, data: Dataset, peers: Peers, rank: usize) -> Self {
         let parameters = network.initialize(1.0, &mut Rng::with_seed(settings.seed));
         let updates = match peers {
-            Peers::Group(group) => Updates::AllReduce(group.join(rank), Momentum::new(parameters.len())),
+            Peers::Group(group) => Updates::AllReduce(Box::new(group.join(rank)), Momentum::new(parameters.len())),
             Peers::Shards(shards) => Updates::Shards(shards),
         };
         Self { settings, network, data, rank, updates, gradient: Tensor::zeros([parameters.len()]), parameters }
