@@ -387,7 +387,11 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
 fn save_for_move<A: ActorClass>(actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
     let (cell, fns) =
         actor.into_any().downcast::<ActorCell<A>>().ok().zip(A::checkpoints(0)).ok_or("it cannot be encoded")?;
-    cell.save_for_move(fns.save)
+    let state = cell.save_for_move(fns.save)?;
+    // The next host has no other copy of the state.
+    let loaded =
+        actinic_actors::panics::catch(|| (fns.load)(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));
+    loaded.map(|()| state).map_err(|error| format!("its encoded state cannot be decoded: {error}"))
 }
 
 /// The first life of an actor without checkpoints continues with the state that it had before a move.

@@ -160,6 +160,36 @@ fn a_drain_names_what_would_be_lost_and_can_be_cancelled() {
     rt.get(opaque.ping()).unwrap();
 }
 
+/// Its encoding lacks a field that its decoding needs.
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Forgetful {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
+}
+
+#[remote]
+impl Forgetful {
+    fn new() -> Self {
+        Self { tags: Vec::new() }
+    }
+
+    fn count(&self) -> usize {
+        self.tags.len()
+    }
+}
+
+#[test]
+fn an_actor_stays_if_its_state_cannot_be_decoded() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let actor = Forgetful::options().resource("x", 1.0).remote();
+    rt.get(actor.count()).unwrap();
+    cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
+    wait_until("it is reported", || blocked(cluster.nodes()[2].drain(BRIEF)).contains("cannot be decoded"));
+    assert_eq!(rt.get(actor.count()).unwrap(), 0);
+}
+
 #[test]
 fn the_only_replica_of_the_control_store_is_not_drained() {
     let mut cluster = Cluster::local(2).unwrap();

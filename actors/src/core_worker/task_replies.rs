@@ -103,6 +103,10 @@ impl Dependent for TaskReply {
         if self.left.fetch_sub(1, Ordering::AcqRel) != 1 {
             return;
         }
+        // This worker is about to exit, and the task may have failed for that reason. Its owner must see a lost worker instead.
+        if self.core.is_gone() {
+            return;
+        }
         let now = Instant::now();
         // First: from `on_done` on, a cancel finds the children only here.
         self.core.remember_children(&self.task, self.owner);
