@@ -24,6 +24,7 @@ check: ## The fast loop: clippy on the libraries, and the tests of all cores, wi
 
 test: setup ## Every test, every example once, every bench once in its short form.
 	@scripts/setup.sh network
+	@scripts/setup.sh browser
 	@CARGO="$(CARGO)" scripts/test.sh
 
 bench: setup ## The bench table, then the figures of recovery; ONLY=pattern picks rows, ALLOCATOR=system leaves mimalloc out.

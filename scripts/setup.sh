@@ -53,6 +53,15 @@ if [[ ${1:-} == network ]]; then
     exit 0
 fi
 
+# `setup.sh browser`: for the tests of the dashboard, which are skipped by name where it cannot be had.
+if [[ ${1:-} == browser ]]; then
+    command -v chromedriver >/dev/null && exit 0
+    browser() { as_root apt-get install -y --no-install-recommends chromium chromium-driver >/dev/null 2>&1; }
+    command -v apt-get >/dev/null && { browser || { as_root apt-get update >/dev/null 2>&1 && browser; }; } ||
+        echo "chromedriver is not installed (Debian: chromium-driver): tests in a browser are skipped"
+    exit 0
+fi
+
 has_libclang && exit 0
 echo "installing libclang, which the bindings of RocksDB are made with"
 if ! install || ! has_libclang; then

@@ -56,7 +56,9 @@ tests() {
 }
 
 # What the caller's shell says to programs of a cluster does not concern the tests.
-unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD
+unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD
+
+PATH=$PATH:$(scripts/tools.sh)
 
 # Tests that this machine does not permit say so here by their names, since what a test prints that passes is not shown.
 export ACTINIC_PASSED_OVER=$results/passed-over
@@ -67,7 +69,7 @@ tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow --n
 # One build tests all, with Arrow record batches. The test programs themselves are not optimised, since that would take most of the
 # build; the libraries that they call are.
 tests "tests and doctests of the workspace" "$cargo" test --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
+    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -78,7 +80,7 @@ fi
 
 # Tests are there; what is run below is linked from the same pieces.
 step "examples and programs" "$cargo" build --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic-gcs/suite --bins --examples
+    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic-gcs/suite --bins --examples
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)

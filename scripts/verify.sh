@@ -11,7 +11,7 @@ check() {
 }
 
 check "$cargo" fmt --all --check
-check "$cargo" clippy --release --workspace --all-targets --features arrow,chaos,suite -- -D warnings
+check "$cargo" clippy --release --workspace --all-targets --features arrow,chaos,opentelemetry,suite -- -D warnings
 # The fuzzers, which are outside of the workspace: their types only, so that neither libFuzzer nor a nightly toolchain is needed.
 # With the versions and the folder of the workspace, most of what they are made of is there.
 cp Cargo.lock fuzz/Cargo.lock

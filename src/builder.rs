@@ -7,9 +7,11 @@ use actinic_actors::{
     protocol::{is_anonymous, DEFAULT_NAMESPACE},
     runtime::{
         engine::{EngineConfig, GcsStorage, INLINE_BYTES_MAX},
+        observer::TASK_EVENTS_DEFAULT,
         start::RunningEngine,
         threads::ThreadPoolLimits,
     },
+    state::archive::ArchiveWriter,
     store::StoreConfig,
 };
 use actinic_gcs::{
@@ -33,7 +35,7 @@ pub struct RuntimeBuilder {
     memory: Option<u64>,
     resources: ResourceSet,
     namespace: Option<String>,
-    record_graph: Option<usize>,
+    observation: Observation,
     object_store_memory: Option<usize>,
     store: StoreConfig,
     inline_bytes_max: usize,
@@ -43,6 +45,16 @@ pub struct RuntimeBuilder {
     cluster: ClusterSettings,
     #[cfg(feature = "chaos")]
     chaos: Option<crate::chaos::Chaos>,
+}
+
+/// What the runtime records and shows.
+#[derive(Clone, Debug, Default)]
+struct Observation {
+    record_graph: Option<usize>,
+    task_events: Option<usize>,
+    history_folder: Option<PathBuf>,
+    #[cfg(feature = "dashboard")]
+    dashboard: Option<String>,
 }
 
 /// Settings that have an effect on a cluster only.
@@ -68,7 +80,7 @@ impl Default for RuntimeBuilder {
             memory: None,
             resources: ResourceSet::new(),
             namespace: None,
-            record_graph: None,
+            observation: Observation::default(),
             object_store_memory: None,
             store: StoreConfig::default(),
             inline_bytes_max: INLINE_BYTES_MAX,
@@ -122,7 +134,29 @@ impl RuntimeBuilder {
 
     /// Records the task graph of the whole run, up to this number of tasks.
     pub fn record_graph(mut self, tasks_max: usize) -> Self {
-        self.record_graph = Some(tasks_max);
+        self.observation.record_graph = Some(tasks_max);
+        self
+    }
+
+    /// The budget of task events in each process: so many at once, and a quarter of it each second. Tasks beyond it are only counted.
+    /// An embedded runtime also keeps this many, with about 250 bytes each. The default is 10,000; `0` turns events off.
+    pub fn task_events(mut self, events: usize) -> Self {
+        self.observation.task_events = Some(events);
+        self
+    }
+
+    /// Writes the history of an embedded runtime to a new folder in `folder`, for [`State::open`](crate::state::State::open) and
+    /// `actinic list --history`. It takes at most 32 MiB. Of the histories of ended runtimes, the latest eight are kept.
+    pub fn history_folder(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.observation.history_folder = Some(folder.into());
+        self
+    }
+
+    /// Serves the [dashboard](crate::dashboard), the HTTP API and `/metrics` at this address, such as `127.0.0.1:8265`. A login link is
+    /// printed to standard error. The environment variable `ACTINIC_DASHBOARD` has the same effect.
+    #[cfg(feature = "dashboard")]
+    pub fn dashboard(mut self, address: impl Into<String>) -> Self {
+        self.observation.dashboard = Some(address.into());
         self
     }
 
@@ -260,11 +294,43 @@ impl RuntimeBuilder {
     }
 
     fn start(self, address: Option<String>) -> Result<Runtime> {
-        let Some(address) = address else {
-            return Ok(Runtime::own(RunningEngine::start(self.config()?)?));
+        #[cfg(feature = "dashboard")]
+        let dashboard = self.observation.dashboard.clone().or_else(|| {
+            let address = actinic_actors::environment::variable("ACTINIC_DASHBOARD")?.into_string().ok()?;
+            // A second runtime of the process must not take the port again.
+            (!address.is_empty() && Runtime::current().is_err()).then_some(address)
+        });
+        let runtime = match address {
+            Some(address) => self.connect(&address)?,
+            None => self.embed()?,
         };
+        #[cfg(feature = "dashboard")]
+        dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
+        Ok(runtime)
+    }
+
+    fn embed(self) -> Result<Runtime> {
+        let folder = self.observation.history_folder.clone();
+        let runtime = Runtime::own(RunningEngine::start(self.config()?)?);
+        if let Some(folder) = folder {
+            let archive = ArchiveWriter::create(&folder, runtime.node.id, runtime.node.id).map_err(|error| {
+                let (value, hint) = (folder.display().to_string(), format!("cannot write there: {error}"));
+                Error::Setting { name: "history_folder", value, hint }
+            })?;
+            runtime.node.observer.write_to(archive);
+        }
+        Ok(runtime)
+    }
+
+    fn connect(self, address: &str) -> Result<Runtime> {
         self.check_for_cluster()?;
-        let mut env = self.cluster.env.clone();
+        let mut env = Vec::new();
+        #[cfg(feature = "opentelemetry")]
+        env.extend(crate::telemetry::variables());
+        env.extend(
+            self.observation.task_events.map(|events| (cluster::EVENTS_VARIABLE.to_owned(), events.to_string())),
+        );
+        env.extend(self.cluster.env.clone());
         if self.cluster.max_lineage_bytes != LINEAGE_BYTES_MAX {
             env.push((cluster::LINEAGE_VARIABLE.to_owned(), self.cluster.max_lineage_bytes.to_string()));
         }
@@ -274,7 +340,7 @@ impl RuntimeBuilder {
             env,
             functions: functions.len() as u32,
         };
-        let connection = NodeConnection::driver(&address, info)?;
+        let connection = NodeConnection::driver(address, info)?;
         let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
         core.log_to_driver(self.cluster.log_to_driver);
         core.limit_lineage(self.cluster.max_lineage_bytes);
@@ -302,6 +368,11 @@ impl RuntimeBuilder {
                 "--resource object_store_memory=BYTES",
             ),
             ("gcs_folder", gcs_folder, "--gcs-folder"),
+            (
+                "history_folder",
+                self.observation.history_folder.as_ref().map(|path| path.display().to_string()),
+                "--history-folder",
+            ),
         ];
         settings.into_iter().filter_map(|(name, value, option)| Some((name, value?, option))).collect()
     }
@@ -376,7 +447,8 @@ impl RuntimeBuilder {
             job: JobId(1),
             kv_namespace: namespace.clone(),
             namespace,
-            record_graph: self.record_graph,
+            record_graph: self.observation.record_graph,
+            task_events: self.observation.task_events.unwrap_or(TASK_EVENTS_DEFAULT),
             pool: ThreadPoolLimits { threads_max: self.threads_max, ..ThreadPoolLimits::default() },
             inline_bytes_max: self.inline_bytes_max,
             arbiters: 2,

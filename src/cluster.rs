@@ -28,7 +28,7 @@ pub use actinic_actors::{
 pub use actinic_actors::{net::tls::TlsFiles, node::settings::IDLE_WORKER_TIMEOUT};
 pub use actinic_gcs::Quantity;
 
-pub(crate) use self::role::{functions, LINEAGE_VARIABLE};
+pub(crate) use self::role::{functions, EVENTS_VARIABLE, LINEAGE_VARIABLE};
 pub use self::{
     drain::{drain_node, DrainError},
     local::{run_node, spawn_node, Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},

@@ -75,6 +75,9 @@ pub enum Error {
     /// The control store refused the request, or cannot be reached.
     #[error("the control store: {0}")]
     Gcs(#[from] actinic_actors::gcs::client::GcsError),
+    /// A request of the state API failed.
+    #[error(transparent)]
+    State(#[from] crate::state::StateError),
     /// An I/O operation failed.
     #[error("an I/O operation failed: {0}")]
     Io(#[from] std::io::Error),

@@ -106,6 +106,7 @@ impl<F: Function> Invoke for FunctionCall<F> {
         };
         let gpus = cell.head.grant().map(|grant| grant.gpus.clone());
         let task: Arc<dyn Task> = cell.clone();
+        node.observer.on_start(&cell.head);
         context::push_frame(Frame::of(task, gpus));
         let ran = cell.run_body(node, || F::run(params));
         let frame = context::pop_frame();
@@ -201,15 +202,13 @@ pub fn function_id<F: Function>() -> FunctionId {
 ///
 /// # Errors
 /// If the number of arguments is wrong.
-pub fn import<F: Function>(args: ReceivedArgs<'_>, run: RunTask) -> Result<ReceivedTask, TaskError> {
-    let RunTask { id, parent, attempt, num_returns, gpus, name, .. } = run;
+pub fn import<F: Function>(args: ReceivedArgs<'_>, mut run: RunTask) -> Result<ReceivedTask, TaskError> {
+    let (num_returns, gpus, name) = (run.num_returns, std::mem::take(&mut run.gpus), run.name.take());
     let args = F::Args::import(args)?;
     let options = (num_returns != 1 || name.is_some())
         .then(|| Arc::new(TaskOptions { num_returns: Some(num_returns as usize), name, ..TaskOptions::default() }));
     let kind = TaskKind::Function;
-    let cell = TaskCell::<FunctionCall<F>>::imported((parent, id, attempt), (F::NAME, kind), args, options, || {
-        FunctionCall(PhantomData)
-    });
+    let cell = TaskCell::<FunctionCall<F>>::imported(run, (F::NAME, kind), args, options, || FunctionCall(PhantomData));
     if !gpus.is_empty() {
         cell.head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

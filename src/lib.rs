@@ -94,20 +94,26 @@ mod builder;
 pub mod chaos;
 pub mod cluster;
 pub mod collective;
+mod control_store;
+#[cfg(feature = "dashboard")]
+pub mod dashboard;
 pub mod data;
 pub mod error;
 pub mod function;
 mod group;
 pub mod message;
 pub mod method;
+pub mod metrics;
 pub mod object_ref;
 pub mod options;
 pub mod output;
 mod runtime;
-mod state;
+pub mod state;
 pub mod stream;
 mod supervisor;
 pub mod task_cell;
+#[cfg(feature = "opentelemetry")]
+pub mod telemetry;
 pub mod util;
 
 use actinic_actors::runtime::{blocking, context};
@@ -244,6 +250,7 @@ pub fn get<G: Get>(refs: G) -> Result<G::Value, TaskError> {
 ///
 /// # Errors
 /// As [`Runtime::put`].
+#[track_caller]
 pub fn put<T: Data>(value: T) -> Result<ObjectRef<T>, TaskError> {
     Runtime::current()?.put(value)
 }

@@ -181,6 +181,8 @@ impl<M: Method> Call<M::Actor> for TaskCell<MethodCall<M>> {
                 let future = M::start(state, params);
                 #[cfg(feature = "chaos")]
                 let future = crate::chaos::inject::around_future(self.head.name, future);
+                #[cfg(feature = "opentelemetry")]
+                let future = crate::telemetry::around_future(&self.head, self.trace.as_deref(), future);
                 Box::pin(self.settle_later(node, future))
             }
             // The call keeps its future until it ends, so it may end only once it has one.
@@ -342,7 +344,7 @@ pub fn import_call<M: Method>(
     actor: Arc<dyn AnyActor>,
     run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
-    let RunTask { id, parent, caller, attempt, num_returns, .. } = run;
+    let RunTask { parent, caller, num_returns, .. } = run;
     let of_class = actor.into_any().downcast::<ActorCell<M::Actor>>();
     let actor = of_class.map_err(|_| {
         TaskErrorKind::codec(std::any::type_name::<M::Actor>(), "the actor is of another class".to_owned())
@@ -351,8 +353,10 @@ pub fn import_call<M: Method>(
     let several = || TaskOptions { num_returns: Some(num_returns as usize), ..TaskOptions::default() };
     let options = (num_returns != 1).then(|| Arc::new(several()));
     let name_and_kind = (M::INFO.name, TaskKind::Method(actor.id()));
-    let cell = TaskCell::<MethodCall<M>>::imported((parent, id, attempt), name_and_kind, args, options, || {
-        MethodCall { actor: actor.clone(), caller: caller.unwrap_or(parent), method: PhantomData }
+    let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, args, options, || MethodCall {
+        actor: actor.clone(),
+        caller: caller.unwrap_or(parent),
+        method: PhantomData,
     });
     let objects = M::Out::objects(&cell);
     let task: Arc<dyn Task> = cell.clone();

@@ -306,11 +306,17 @@ pub(crate) fn seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: ObjectI
 
 /// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
 fn store<T>(node: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<T> {
-    if let Some(cluster) = CoreWorker::of(node) {
-        return cluster.objects.put(node, id, encoded).map(Stored::Remote);
-    }
-    let put = node.store().and_then(|store| store.put(id, encoded));
-    Ok(Stored::InStore(put.map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?))
+    let stored = if let Some(cluster) = CoreWorker::of(node) {
+        Stored::Remote(cluster.objects.put(node, id, encoded)?)
+    } else {
+        let put = node.store().and_then(|store| store.put(id, encoded));
+        let object = put.map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?;
+        node.observer.on_object(&object, (id, object.size_bytes() as u64, node.id), true);
+        Stored::InStore(object)
+    };
+    let maker = context::current_task().map_or("the driver".to_owned(), |task| task.head().name().to_owned());
+    node.observer.on_object_made(id, if id.is_put() { format!("an argument in {maker}") } else { maker });
+    Ok(stored)
 }
 
 /// Creates an object of `value` if it is large. `None` if it is small or cannot be encoded.

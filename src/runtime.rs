@@ -15,6 +15,7 @@ use actinic_actors::{
         counters::RuntimeStats,
         engine::Engine,
         explain::explain,
+        slot::Stored,
         start::RunningEngine,
         task::Object,
         task_graph::{graph_of, TaskGraph},
@@ -52,11 +53,15 @@ pub struct EnterGuard<'a> {
 }
 
 /// Ends the runtime when its last clone is dropped. Running tasks may still use its threads meanwhile.
-struct Owner(Arc<RunningEngine>);
+struct Owner {
+    running: Arc<RunningEngine>,
+    #[cfg(feature = "dashboard")]
+    dashboard: std::sync::OnceLock<crate::dashboard::Dashboard>,
+}
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.shut_down();
+        self.running.shut_down();
     }
 }
 
@@ -256,7 +261,35 @@ impl Runtime {
         let mut all = RUNNING.write();
         all.retain(|node| node.strong_count() > 0);
         all.push(Arc::downgrade(&running));
-        Self { node: running.node().clone(), _owner: Some(Arc::new(Owner(running))) }
+        let node = running.node().clone();
+        let owner = Owner {
+            running,
+            #[cfg(feature = "dashboard")]
+            dashboard: std::sync::OnceLock::new(),
+        };
+        Self { node, _owner: Some(Arc::new(owner)) }
+    }
+
+    #[cfg(feature = "dashboard")]
+    pub(crate) fn start_dashboard(&self, address: &str) -> Result<()> {
+        use crate::{
+            dashboard::{Dashboard, Permission},
+            error::Error,
+        };
+        let dashboard = Dashboard::start(self.state(), address).map_err(|error| {
+            let hint = format!("cannot listen there ({error}); use IP:PORT, with port 0 for any free one");
+            Error::Setting { name: "dashboard", value: address.to_owned(), hint }
+        })?;
+        eprintln!("actinic: dashboard at {}", dashboard.login_link(Permission::Full));
+        let _ = self._owner.as_ref().map(|owner| owner.dashboard.set(dashboard));
+        Ok(())
+    }
+
+    /// The server that [`RuntimeBuilder::dashboard`] has started. `None` also for a value from [`Runtime::current`].
+    #[cfg(feature = "dashboard")]
+    #[must_use]
+    pub fn dashboard(&self) -> Option<&crate::dashboard::Dashboard> {
+        self._owner.as_ref()?.dashboard.get()
     }
 
     /// The runtime of this thread: the one of the current task, the one that the thread has started or [entered](Self::enter), or
@@ -396,10 +429,15 @@ impl Runtime {
     ///
     /// # Errors
     /// If the value cannot be encoded, or the store and its disk are full. Other objects are not affected.
+    #[track_caller]
     pub fn put<T: Data>(&self, value: T) -> Result<ObjectRef<T>, TaskError> {
+        let place = std::panic::Location::caller();
         context::with_thread(|thread| {
             let (_, id) = context::next_put(&thread.node);
             let stored = seal(&thread.node, &thread.counters, id, value)?;
+            if !matches!(stored, Stored::Live(_)) {
+                thread.node.observer.on_object_made(id, format!("put at {}:{}", place.file(), place.line()));
+            }
             Ok(ObjectRef::of(ObjectCell::filled(id, Ok(stored))))
         })?
     }

@@ -23,11 +23,11 @@ use actinic_actors::{
     runtime::{
         actor::inflight::{End, Inflight},
         context::{self, Frame, ThreadState},
-        counters::Count,
         engine::Engine,
+        observer::{self, Ending},
         run_queue::Turn,
         slot::{ResultSlot, Waiter, WaiterKey},
-        task::{CallsBefore, Object, RemoteStream, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
+        task::{CallsBefore, Object, RemoteStream, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
         RemoteObject, WireForm,
     },
 };
@@ -127,6 +127,9 @@ pub struct TaskCell<K: Invoke> {
     /// The running future. There may be no waker that refers to it, so the cell keeps it until the call ends.
     inflight: Mutex<Option<Arc<Inflight>>>,
     pub(crate) kind: K,
+    /// The span in which the call was made.
+    #[cfg(feature = "opentelemetry")]
+    pub(crate) trace: Option<Box<actinic_actors::protocol::TraceParent>>,
 }
 
 impl<K: Invoke> TaskCell<K> {
@@ -154,18 +157,22 @@ impl<K: Invoke> TaskCell<K> {
             out,
             inflight: Mutex::default(),
             kind,
+            #[cfg(feature = "opentelemetry")]
+            trace: crate::telemetry::current(),
         })
     }
 
     /// Creates a call from another process, with its ids and the number of earlier attempts.
     pub(crate) fn imported(
-        (parent, id, attempt): (TaskId, TaskId, u32),
+        run: RunTask,
         (name, task_kind): (&'static str, TaskKind),
         args: K::Args,
         options: Option<Arc<TaskOptions>>,
         kind: impl FnOnce() -> K,
     ) -> Arc<Self> {
-        let (out, dependencies) = (K::Out::new(id, options.as_deref()), args.dependencies());
+        let RunTask { id, parent, attempt, inputs, .. } = run;
+        let out = K::Out::new(id, options.as_deref());
+        let dependencies = if inputs.is_empty() { args.dependencies() } else { Some(inputs.into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         head.set_attempts(attempt);
         Arc::new(Self {
@@ -175,6 +182,8 @@ impl<K: Invoke> TaskCell<K> {
             out,
             inflight: Mutex::default(),
             kind: kind(),
+            #[cfg(feature = "opentelemetry")]
+            trace: run.trace,
         })
     }
 
@@ -235,6 +244,8 @@ impl<K: Invoke> TaskCell<K> {
     ) -> Ran<<K::Out as Output>::Value> {
         #[cfg(feature = "chaos")]
         let body = || crate::chaos::inject::around_body(self.head.name, K::IS_ASYNC, body);
+        #[cfg(feature = "opentelemetry")]
+        let body = || crate::telemetry::around_body(&self.head, self.trace.as_deref(), body);
         let filled = panics::catch(|| match body() {
             Body::Now(given) => Ok(self.fill(node, given)),
             Body::Later(future) => Err(future),
@@ -296,6 +307,7 @@ impl<K: Invoke> TaskCell<K> {
             let error = match self.is_retried(&error) {
                 Ok(true) if !node.is_down() => {
                     tracing::debug!(task = self.head.name(), %error, "a task runs again");
+                    node.observer.on_end(&self.head, Ending::Retried(&error));
                     self.head.mark_requeued();
                     return node.enqueue(self.clone(), None);
                 }
@@ -304,12 +316,13 @@ impl<K: Invoke> TaskCell<K> {
             };
             return self.end_without_retry(node, error);
         }
+        node.observer.on_end(&self.head, Ending::Finished);
         self.close(node);
     }
 
     /// Ends the call with `error`, whatever its options say.
     pub(crate) fn end_without_retry(&self, node: &Engine, error: TaskError) {
-        let _ = context::with_thread(|thread| thread.counters.add(Count::TasksFailed, 1));
+        node.observer.on_end(&self.head, Ending::Failed(&error));
         self.out.fail(error);
         self.close(node);
     }
@@ -338,7 +351,6 @@ impl<K: Invoke> TaskCell<K> {
         if self.head.options.is_some() {
             node.task_done(&self.head);
         }
-        let _ = context::with_thread(|thread| thread.counters.add(Count::TasksFinished, 1));
     }
 
     /// The error for an `Err` of user code. Its value is encoded now, while user code may run.
@@ -427,6 +439,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn fail(&self, error: TaskError) {
+        observer::on_failed(&self.head, &error);
         self.out.fail(error);
         self.head.finish();
         // Also that of an earlier attempt, if the call was to run again.
@@ -501,6 +514,15 @@ impl<K: Invoke> Task for TaskCell<K> {
             has_cpu: self.head.options.as_ref().is_none_or(|options| options.has_cpu()),
             is_additional: false,
             name: self.head.options.as_ref().and_then(|options| options.name.clone()),
+            inputs: self
+                .head
+                .dependencies
+                .as_ref()
+                .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
+            #[cfg(feature = "opentelemetry")]
+            trace: self.trace.clone(),
+            #[cfg(not(feature = "opentelemetry"))]
+            trace: None,
         };
         let exported = panics::catch(|| args.export(exporter)).unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);
@@ -508,6 +530,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        self.head.set_run_mark(RunMark::Elsewhere);
         let parts: Result<Vec<WireForm>, TaskError> = outcomes.into_iter().collect();
         let filled = parts.and_then(|parts| self.out.fill_encoded(parts));
         if let (Err(error), true) = (&filled, K::may_retry(&self, None)) {

@@ -264,11 +264,20 @@ fn every_test_named_in_the_semantics_exists() {
 #[test]
 fn every_path_named_in_the_documents_exists() {
     let mut missing = Vec::new();
-    for name in ["README.md", "docs/ARCHITECTURE.md", "docs/CLUSTER.md", "docs/LEARNING.md", "docs/SEMANTICS.md"] {
+    for name in [
+        "README.md",
+        "docs/ARCHITECTURE.md",
+        "docs/CLUSTER.md",
+        "docs/LEARNING.md",
+        "docs/OBSERVABILITY.md",
+        "docs/SEMANTICS.md",
+    ] {
         let text = document(name);
         for path in quoted(&text).filter(|path| path.contains('/') && !path.contains([' ', '\n', '*', '<', '{', ':'])) {
-            let ours =
-                SOURCES.iter().chain(&["docs", "scripts", ".ci"]).any(|top| path.starts_with(&format!("{top}/")));
+            let ours = SOURCES
+                .iter()
+                .chain(&["docs", "scripts", "deploy", ".ci"])
+                .any(|top| path.starts_with(&format!("{top}/")));
             if ours && !root().join(path).exists() {
                 missing.push(format!("{name}: `{path}`"));
             }

@@ -117,24 +117,28 @@ use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     protocol::{
-        ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateUpdate,
-        SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
+        ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateMessage,
+        StateUpdate, SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
     },
     runtime::{
         cluster_port::{ClusterPort, ConnectionPoller},
         engine::Engine,
+        observer::Ending,
         references::BorrowedRef,
         shutdown,
         slot::Latch,
         task::{Task, TaskHead, TaskKind, TaskState},
         threads::leader::PollerState,
     },
+    state::Batch,
     supervision::Exit,
 };
 use bytes::Bytes;
 
 /// Retries of a task after the loss of its worker, unless its options set another number (as in Ray).
 pub const MAX_RETRIES_DEFAULT: u32 = 3;
+/// Unsent bytes to the node, beyond which task events are dropped.
+const BATCHES_BYTES_MAX: usize = 64 << 20;
 /// Decodes a received task of one remote function.
 pub type Importer = fn(ReceivedArgs<'_>, RunTask) -> Result<ReceivedTask, TaskError>;
 
@@ -238,6 +242,16 @@ impl ClusterPort for CoreWorker {
 
     fn explain(&self, task: &dyn Task) -> Option<String> {
         Self::explain(self, task)
+    }
+
+    fn send_batch(&self, batch: &Batch) {
+        // A node that does not read gets none.
+        if let (Ok(bytes), false) = (rmp_serde::to_vec(batch), self.is_gone()) {
+            let _ = self
+                .link
+                .sender()
+                .send_within(BATCHES_BYTES_MAX, &WorkerToNode::State(StateMessage::Batch(bytes.into())));
+        }
     }
 
     fn hosts(&self, actor: ActorId) -> bool {
@@ -559,6 +573,9 @@ impl CoreWorker {
             _ if head.is_cancelled() => task.fail(head.cancelled_error()),
             (AfterLoss::RunAlone | AfterLoss::RunAgain, Some(node)) => {
                 tracing::info!(task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
+                let (name, reason) = (head.name().to_owned(), reason.to_owned());
+                let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
+                node.observer.on_end_elsewhere(head, Ending::Retried(&error));
                 if next == AfterLoss::RunAlone {
                     head.mark_suspect();
                 } else {
@@ -622,6 +639,7 @@ impl CoreWorker {
             self.actors.drop_watches();
             self.actors.end_owned("the runtime was shut down");
             shutdown::wait_until(Some(until), || self.is_gone() || !self.actors.owns_any());
+            self.link.flush_history(self.hello.code.job);
             self.log_output.finish(&self.link);
         }
     }

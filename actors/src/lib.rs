@@ -29,6 +29,7 @@
 //! | [`net`] | frames, handshake and encryption of connections |
 //! | [`gcs`] | clients and replicas of the control store |
 //! | [`protocol`] | messages between the processes of a cluster |
+//! | [`state`] | rows, queries and history of the state API |
 //! | [`runtime`] | the engine that runs tasks and actors in one process |
 //! | [`core_worker`] | the part of a driver or worker that takes part in the cluster |
 //! | [`node`] | the node process |
@@ -63,6 +64,7 @@ pub mod protocol;
 mod random_cases;
 mod recent;
 pub mod runtime;
+pub mod state;
 pub mod store;
 pub mod supervision;
 mod sync;

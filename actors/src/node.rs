@@ -12,6 +12,7 @@
 //! | `members` | the node's lease in the control store, and the list of nodes |
 //! | `takeover` | continues detached actors after the loss of their managing node |
 //! | `drainer` | moves actors and objects away before the node ends |
+//! | `state_server` | the node's task events and output; requests of the state API |
 //! | `gcs_membership` | the node's replica of the control store |
 //! | [`restart`] | the folder from which a node starts again |
 //!
@@ -52,10 +53,11 @@ pub mod restart;
 pub mod router;
 mod sessions;
 pub mod settings;
+mod state_server;
 pub mod takeover;
 pub mod worker_pool;
 
-use std::{io, net::TcpListener, sync::Arc};
+use std::{io, net::TcpListener, path::PathBuf, sync::Arc};
 
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 use actix::prelude::*;
@@ -79,6 +81,7 @@ use self::{
     restart::{NodeFolder, SavedNode, MAJORITY_WAIT_MAX},
     router::Router,
     sessions::NodeSessions,
+    state_server::{Reporter, StateEvent},
     worker_pool::WorkerPoolEvent,
 };
 pub use self::{
@@ -98,6 +101,7 @@ use crate::{
         run_dir::{NodeCard, NodeRunDir},
         Endpoints, NodeToNode, ProcessId,
     },
+    state::archive::ArchiveWriter,
 };
 
 /// State that all components of a node share.
@@ -217,6 +221,7 @@ impl NodeShared {
         self.router.remove_process(process.worker);
         let Some(code) = self.processes.remove(process.worker) else { return };
         let _ = std::fs::remove_file(self.folder.process_socket(process.worker));
+        self.addresses.state(StateEvent::Ended(Reporter::Process(process)));
         self.local(LocalSchedulerEvent::Ended(process, reason.to_owned()));
         if process == code.driver {
             self.processes.on_job_ended(code.job);
@@ -405,6 +410,10 @@ async fn serve(
     let objects = ObjectManager::new(shared.clone(), config)?;
     let store = objects.store();
     shared.addresses.set_objects(ObjectManager::start_in_arbiter(&bulk.handle(), |_| objects));
+    let observing = Arbiter::new();
+    let create = |root: &PathBuf| ArchiveWriter::create(root, NodeId(shared.membership.cluster), shared.spec.id);
+    let archive = settings.history_folder.as_ref().map(create).transpose().map_err(NodeError::Folder)?;
+    shared.addresses.start_state_server(&shared, &observing.handle(), archive);
     shared.addresses.start(&shared, &scheduling.handle(), &processes.handle(), settings.idle_worker_timeout);
     // Before the node registers: other nodes may then place demands here, and their workers connect to this socket.
     local_listener::open(shared.clone())?;
@@ -423,6 +432,10 @@ async fn serve(
         _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
         () = input_closed(input) => tracing::info!("the node ends: its standard input was closed"),
     }
+    if shared.lifecycle.fenced().is_none() {
+        shared.addresses.save_history().await;
+    }
+    observing.stop();
     fence.abort();
     memory.abort();
     drop((members, groups));

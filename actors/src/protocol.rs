@@ -276,6 +276,7 @@ pub enum WorkerToNode {
     },
     /// The reply to [`NodeToWorker::NodeDied`]: the tasks and calls in flight to this node count as lost.
     LossConfirmed(NodeId),
+    State(StateMessage),
 }
 
 /// From a node to one of its drivers or workers.
@@ -416,6 +417,23 @@ pub enum NodeToWorker {
     ActorNotice(ActorId, ActorNotice),
     /// To an actor manager: the node of this lease is drained, so its actor must move.
     Vacate(LeaseId),
+    State(StateMessage),
+}
+
+/// A message of the [state API](crate::state). Its contents stay encoded until a thread has time for them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum StateMessage {
+    Request {
+        number: u64,
+        want: Bytes,
+    },
+    /// The answer to the request with this number.
+    Report {
+        number: u64,
+        report: Bytes,
+    },
+    /// From a process to its node.
+    Batch(Bytes),
 }
 
 /// Unsent bytes to a process or node, beyond which the output of workers is dropped. It must not displace other messages.
@@ -466,9 +484,26 @@ pub struct RunTask {
     pub is_additional: bool,
     /// The name that the caller gave this call.
     pub name: Option<Arc<str>>,
+    /// The first objects among the arguments, for the state API. Small ones arrive as values.
+    #[serde(default)]
+    pub inputs: Vec<ObjectId>,
+    /// The span in which the call was made.
+    #[serde(default)]
+    pub trace: Option<Box<TraceParent>>,
+}
+
+/// A span of a distributed trace (W3C Trace Context, section 3.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceParent {
+    pub trace: u128,
+    pub span: u64,
+    pub flags: u8,
 }
 
 impl RunTask {
+    /// The maximum length of `inputs`.
+    pub const INPUTS_MAX: usize = 16;
+
     /// Arguments in object stores, with their sizes in bytes.
     #[must_use]
     pub fn large_inputs(&self) -> BTreeMap<StoredId, u64> {

@@ -41,6 +41,7 @@ pub mod driver_task;
 pub mod engine;
 pub mod explain;
 pub mod log_label;
+pub mod observer;
 pub mod portable;
 pub mod recursion;
 pub mod references;

@@ -1,4 +1,4 @@
-//! The `actinic` command: starts, stops and shows the nodes of a cluster.
+//! The `actinic` command: starts, inspects and stops clusters, and runs programs on them.
 
 use std::{collections::BTreeMap, io::Write as _, net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
@@ -7,11 +7,15 @@ use actinic::cluster::{
     spawn_node, Caller, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT,
     MAJORITY_WAIT_MAX,
 };
+use actinic::{
+    dashboard::{token_of, DashboardAccess, Permission},
+    state::{NodeRow, State, StateQuery, LIMIT_MAX},
+};
 use actinic_actors::{
     error::sentence,
     protocol::run_dir::{by_cluster, clusters_at, is_auto},
 };
-use clap::{ArgGroup, Args, Parser, Subcommand};
+use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 
 /// Prints a line. Ignores a closed output, as in `actinic status | head -1`.
 macro_rules! say {
@@ -20,12 +24,31 @@ macro_rules! say {
     }};
 }
 
+#[path = "actinic/inspect.rs"]
+mod inspect;
+#[path = "actinic/jobs.rs"]
+mod jobs;
+#[path = "actinic/output.rs"]
+mod output;
 #[path = "actinic/status.rs"]
 mod status;
 
-/// Manages the nodes of an Actinic cluster.
+use self::{
+    inspect::{Filters, KindName, Subject, Summarised, View},
+    output::Format,
+};
+
+/// The exit code of a command that has worked, and has found something wrong.
+const CHECK_FAILED: u8 = 3;
+
+/// Ends the command with this code and no message.
+#[derive(Debug, thiserror::Error)]
+#[error("exit code {0}")]
+struct Exit(u8);
+
+/// Starts, inspects and stops Actinic clusters, and runs programs on them.
 #[derive(Parser)]
-#[command(name = "actinic", version, about)]
+#[command(name = "actinic", version, after_help = include_str!("actinic/examples.txt"))]
 struct Command {
     #[command(subcommand)]
     what: What,
@@ -35,13 +58,16 @@ struct Command {
 enum What {
     /// Starts a node on this machine.
     Start(Box<Start>),
-    /// Stops the nodes of a cluster on this machine.
+    /// Stops the nodes of a cluster on this machine. With --cluster, also those on other machines.
     Stop {
         #[command(flatten)]
         which: Which,
         /// Stops the nodes of all clusters of this user.
         #[arg(long)]
         all: bool,
+        /// Stops only the node with an id that begins like this, on any machine. `actinic drain` loses nothing.
+        #[arg(long, value_name = "ID", conflicts_with = "all")]
+        node: Option<String>,
     },
     /// Moves the actors and objects of a node to other nodes, lets its tasks end, and stops it. Nothing is lost.
     Drain {
@@ -60,13 +86,124 @@ enum What {
     Status {
         #[command(flatten)]
         which: Which,
-        /// Prints one JSON object.
-        #[arg(long)]
+        /// The form of the output.
+        #[arg(long, short = 'o', default_value = "table")]
+        format: Format,
+        /// The same as --format json.
+        #[arg(long, conflicts_with = "format")]
         json: bool,
+        /// Exits with 3 if a node or process does not answer, or a replica of the control store is lost.
+        #[arg(long)]
+        check: bool,
     },
     /// Prints the token with which nodes of other machines join the cluster.
-    Token(Which),
+    Token {
+        #[command(flatten)]
+        which: Which,
+        /// Prints a token for the HTTP API and /metrics instead, which allows only reading or everything.
+        #[arg(long, value_parser = ["read", "full"])]
+        http: Option<String>,
+    },
+    /// Starts a cluster on this machine, runs a program on it, and ends it. Exits with the status of the program.
+    #[command(after_help = "Example: actinic run --nodes 3 --dashboard -- ./train --epochs 9")]
+    Run(jobs::Run),
+    /// Runs programs on a cluster, also without a terminal.
+    #[command(
+        subcommand,
+        after_help = "Example: id=$(actinic job submit --no-wait -- ./train); actinic job logs -f $id"
+    )]
+    Job(jobs::JobCommand),
+    /// Lists nodes, workers, jobs, actors, tasks, objects and more.
+    #[command(after_help = LIST_EXAMPLES)]
+    List(inspect::List),
+    /// Shows all columns of one row.
+    #[command(after_help = "Example: actinic get task 3fa9c2d1 --format json")]
+    Get {
+        kind: KindName,
+        /// The id, or its beginning.
+        id: String,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Counts tasks, actors or objects.
+    #[command(after_help = "Example: actinic summary tasks --filter job=2")]
+    Summary {
+        of: Summarised,
+        #[command(flatten)]
+        filters: Filters,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Shows which process holds which large object, and where it was made.
+    Memory {
+        #[command(flatten)]
+        filters: Filters,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Prints the output of workers.
+    #[command(after_help = "Example: actinic logs --job 2 --filter text~error --follow")]
+    Logs(inspect::Logs),
+    /// Shows the tasks on each thread of a process, and what they wait for.
+    Stack {
+        /// An id of `actinic list workers`, such as 3fa9c2d1/4.
+        worker: String,
+        /// Adds backtraces, by eu-stack or gdb. This pauses the process for a moment.
+        #[arg(long)]
+        native: bool,
+        #[command(flatten)]
+        which: Which,
+    },
+    /// Writes when and where tasks have run, as a Chrome trace.
+    Timeline {
+        /// The file, or - for standard output.
+        #[arg(default_value = "timeline.json")]
+        file: PathBuf,
+        #[command(flatten)]
+        filters: Filters,
+        #[command(flatten)]
+        subject: Subject,
+    },
+    /// Says what a task, object, actor or placement group waits for.
+    Explain {
+        /// The id, or its beginning.
+        id: String,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Shows the busiest processes, functions and actors, every second until Ctrl-C.
+    Top {
+        /// Prints one screen. This is the default without a terminal.
+        #[arg(long)]
+        once: bool,
+        #[command(flatten)]
+        which: Which,
+    },
+    /// Cancels a task, kills an actor, or stops a job.
+    #[command(after_help = "Example: actinic kill actor 3fa9c2d1")]
+    Kill {
+        #[arg(value_parser = ["task", "actor", "job"])]
+        kind: String,
+        /// The id, or its beginning.
+        id: String,
+        #[command(flatten)]
+        which: Which,
+    },
+    /// Prints a login link for the dashboard. Serves the dashboard, unless a node of this machine does.
+    Dashboard(inspect::Serve),
+    /// Prints the completions for a shell.
+    #[command(after_help = "Example: source <(actinic completions bash)")]
+    Completions { shell: clap_complete::Shell },
+    /// Prints the man page, or writes those of all commands to a folder.
+    #[command(after_help = "Example: actinic man | man -l -")]
+    Man { folder: Option<PathBuf> },
 }
+
+const LIST_EXAMPLES: &str = "Examples:
+  actinic list tasks --filter 'state=waiting|queued' --filter name=square
+  actinic list tasks --sort -duration_us --limit 10 --columns id,name,duration_us
+  actinic list actors --filter 'restarts>3' --expect none
+  actinic list nodes --format json";
 
 /// Selects one of several clusters.
 #[derive(Args)]
@@ -74,6 +211,9 @@ struct Which {
     /// The address of any node of the cluster. Required if nodes of several clusters run on this machine.
     #[arg(long, value_name = "HOST:PORT", env = "ACTINIC_ADDRESS")]
     address: Option<String>,
+    /// The beginning of the id of the cluster, instead of an address.
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
 }
 
 #[derive(Args)]
@@ -126,6 +266,18 @@ struct Start {
     /// The part of the memory of the machine (or cgroup) above which the node ends a worker.
     #[arg(long, default_value = "0.95", env = "ACTINIC_MEMORY_THRESHOLD", value_name = "0..1", value_parser = part)]
     memory_threshold: f64,
+    #[command(flatten)]
+    observation: NodeObservation,
+}
+
+#[derive(Args)]
+struct NodeObservation {
+    /// Serves the dashboard, the HTTP API and /metrics; by default at 127.0.0.1:8265.
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = actinic::dashboard::DEFAULT_ADDRESS)]
+    dashboard: Option<SocketAddr>,
+    /// The folder for task events and output, which outlive the cluster. The default is the run directory.
+    #[arg(long, value_name = "FOLDER")]
+    history_folder: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -188,23 +340,58 @@ fn part(text: &str) -> Result<f64, String> {
 
 fn main() -> ExitCode {
     actinic::cluster::play_role();
-    let outcome = match Command::parse().what {
-        What::Start(start) => begin(*start),
-        What::Stop { which, all } => stop(&which, all),
-        What::Drain { node, which, timeout, cancel } => drain(&node, &which, Duration::from_secs(timeout), cancel),
-        What::Status { which, json } => status(&which, json),
-        What::Token(which) => token(&which),
-    };
-    match outcome {
+    match dispatch(Command::parse().what) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("actinic: {}", sentence(&*error));
-            ExitCode::FAILURE
-        }
+        Err(error) => match error.downcast_ref() {
+            Some(Exit(code)) => ExitCode::from(*code),
+            None => {
+                eprintln!("actinic: {}", sentence(&*error));
+                ExitCode::FAILURE
+            }
+        },
     }
 }
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
+type Outcome = Fallible<()>;
+
+fn dispatch(what: What) -> Outcome {
+    match what {
+        What::Start(start) => begin(*start),
+        What::Stop { which, node: Some(node), .. } => kill("node", &node, &which),
+        What::Stop { which, all, .. } => stop(&which, all),
+        What::Drain { node, which, timeout, cancel } => drain(&node, &which, Duration::from_secs(timeout), cancel),
+        What::Status { which, format, json, check } => status(&which, if json { Format::Json } else { format }, check),
+        What::Token { which, http } => token(&which, http.as_deref()),
+        What::Run(run) => jobs::run(&run),
+        What::Job(command) => jobs::job(command),
+        What::List(list) => inspect::list(list),
+        What::Get { kind, id, view } => inspect::get(&kind, &id, &view),
+        What::Summary { of, filters, view } => inspect::summary(of, &filters, &view),
+        What::Memory { filters, view } => inspect::memory(&filters, &view),
+        What::Logs(logs) => inspect::logs(&logs),
+        What::Stack { worker, native, which } => inspect::stack(&worker, native, &which),
+        What::Timeline { file, filters, subject } => inspect::timeline(&file, &filters, &subject),
+        What::Explain { id, view } => inspect::explain(&id, &view),
+        What::Top { once, which } => inspect::top(once, &which),
+        What::Kill { kind, id, which } => kill(&kind, &id, &which),
+        What::Dashboard(serve) => inspect::dashboard(&serve),
+        What::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Command::command(), "actinic", &mut script);
+            say!("{}", String::from_utf8_lossy(&script));
+            Ok(())
+        }
+        What::Man { folder: Some(folder) } => Ok(clap_mangen::generate_to(Command::command(), folder)?),
+        What::Man { folder: None } => Ok(clap_mangen::Man::new(Command::command()).render(&mut std::io::stdout())?),
+    }
+}
+
+fn kill(kind: &str, id: &str, which: &Which) -> Outcome {
+    State::of_node(&any_node(which)?).kill(kind, id)?;
+    say!("{kind} {id} is ending");
+    Ok(())
+}
 
 fn begin(start: Start) -> Outcome {
     let is_restart = start.gcs_folder.as_deref().is_some_and(has_saved_node);
@@ -240,6 +427,8 @@ fn begin(start: Start) -> Outcome {
         resources,
         labels: start.label.into_iter().collect(),
         gcs_folder: start.gcs_folder,
+        history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
+        dashboard: start.observation.dashboard,
         gcs_replicas: start.gcs_replicas,
         memory_threshold: start.memory_threshold,
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,
@@ -261,6 +450,11 @@ fn begin(start: Start) -> Outcome {
 /// Prints that a node runs.
 fn tell(card: &NodeCard, log: &str) {
     say!("node {} runs at {} (process {}, {log})", &card.node[..8], card.address, card.pid);
+    let own = find().unwrap_or_default().into_iter().find(|found| found.card.node == card.node);
+    if let Some(dashboard) = own.as_ref().and_then(DashboardAccess::of_node) {
+        // This output may become a log, so it has no login link.
+        say!("its dashboard is at http://{}; `actinic dashboard` prints a login link", dashboard.address());
+    }
     if card.is_head {
         advise(card);
     }
@@ -282,7 +476,7 @@ fn advise(card: &NodeCard) {
         "" => say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key .."),
         token => say!("add one elsewhere:     ACTINIC_TOKEN={token} actinic start --join {address}"),
     }
-    say!("see it:                actinic status");
+    say!("see it:                actinic status; actinic dashboard");
     say!("end it:                actinic stop");
 }
 
@@ -300,14 +494,15 @@ impl Which {
     /// The nodes of this machine, grouped by cluster. Only those of the selected cluster, if there is a selection.
     fn clusters(&self) -> std::io::Result<Vec<Vec<Found>>> {
         let nodes = find()?;
-        Ok(match self.address() {
-            Some(address) => clusters_at(nodes, address),
-            None => by_cluster(nodes),
+        Ok(match (&self.cluster, self.address()) {
+            (Some(id), _) => by_cluster(nodes.into_iter().filter(|node| node.card.cluster.starts_with(id)).collect()),
+            (None, Some(address)) => clusters_at(nodes, address),
+            (None, None) => by_cluster(nodes),
         })
     }
 
     fn none(&self) -> String {
-        match self.address() {
+        match self.cluster.as_deref().or(self.address()) {
             Some(address) => format!("no node of the cluster {address} runs here"),
             None => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
         }
@@ -320,11 +515,17 @@ fn addresses(clusters: &[Vec<Found>]) -> String {
     addresses.join(", ")
 }
 
-/// A node of the selected cluster on this machine.
-fn any_node(which: &Which) -> Result<Found, Box<dyn std::error::Error>> {
+/// A node of the selected cluster on this machine. If other clusters run here, this says which one is meant.
+fn any_node(which: &Which) -> Fallible<Found> {
     match &which.clusters()?[..] {
         [] => Err(which.none().into()),
-        [nodes] => Ok(nodes[0].clone()),
+        [nodes] => {
+            let card = &nodes[0].card;
+            if find()?.iter().any(|other| other.card.cluster != card.cluster) {
+                eprintln!("actinic: cluster {:.8} at {}", card.cluster, card.address);
+            }
+            Ok(nodes[0].clone())
+        }
         several => Err(format!("several clusters run here; choose one by --address: {}", addresses(several)).into()),
     }
 }
@@ -360,8 +561,15 @@ fn drain(name: &str, which: &Which, timeout: Duration, cancel: bool) -> Outcome 
     Ok(())
 }
 
-fn token(which: &Which) -> Outcome {
+fn token(which: &Which, http: Option<&str>) -> Outcome {
     let found = any_node(which)?;
+    if let Some(permission) = http.map(|name| if name == "full" { Permission::Full } else { Permission::Read }) {
+        let served = which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node);
+        let derived = || (!found.card.token.is_empty()).then(|| token_of(&found.card.token, permission));
+        let token = served.map(|dashboard| dashboard.token(permission)).or_else(derived);
+        say!("{}", token.ok_or("this cluster has no token; start a node with --dashboard")?);
+        return Ok(());
+    }
     if found.card.token.is_empty() {
         return Err("this cluster has no token: its nodes authenticate with certificates (--tls-ca)".into());
     }
@@ -372,6 +580,7 @@ fn token(which: &Which) -> Outcome {
 fn stop(which: &Which, all: bool) -> Outcome {
     let clusters = match all {
         true => by_cluster(find()?),
+        false if which.cluster.is_some() => which.clusters()?,
         // Without an address, temporary clusters are left to the programs that started them.
         false => clusters_at(find()?, which.address().unwrap_or("auto")),
     };
@@ -383,12 +592,16 @@ fn stop(which: &Which, all: bool) -> Outcome {
     let nodes: Vec<Found> = clusters.into_iter().flatten().collect();
     if nodes.is_empty() {
         match which.address() {
+            _ if which.cluster.is_some() => return Err(which.none().into()),
             None if !find()?.is_empty() => {
                 say!("only temporary clusters run here, which end with their programs; --all ends them")
             }
             _ => say!("{}", which.none()),
         }
         return Ok(());
+    }
+    if which.cluster.is_some() && !all {
+        stop_elsewhere(&nodes)?;
     }
     // Heads last, so that the others can leave normally.
     for found in nodes.iter().rev() {
@@ -411,28 +624,37 @@ fn stop(which: &Which, all: bool) -> Outcome {
     Err(format!("these node processes have not ended in 5 s: {}; `kill -9` ends them", left()?.join(" ")).into())
 }
 
-fn status(which: &Which, json: bool) -> Outcome {
+/// Stops the nodes of other machines. `here` are those of this one.
+fn stop_elsewhere(here: &[Found]) -> Outcome {
+    let state = State::of_node(&here[0]);
+    let nodes = state.list::<NodeRow>(&StateQuery::new().filter("state!=dead").sort("is_head").limit(LIMIT_MAX))?.rows;
+    for node in nodes.iter().filter(|node| here.iter().all(|own| own.card.node != node.id.to_string())) {
+        match state.stop_node(&node.id.to_string()) {
+            Ok(()) => say!("node {} is ending", node.id.short()),
+            Err(error) => say!("node {}: {error}", node.id.short()),
+        }
+    }
+    Ok(())
+}
+
+fn status(which: &Which, format: Format, check: bool) -> Outcome {
     let clusters = which.clusters()?;
     let mut silent = None;
     for found in clusters.iter().flatten() {
         // Another node may answer if one is ending.
-        match ask(found, Caller::Status) {
-            Ok(status) if json => {
-                say!("{}", status::to_json(found, &status));
-                return Ok(());
+        let Ok(status) = ask(found, Caller::Status).map_err(|error| _ = silent.get_or_insert(error)) else { continue };
+        format.print(&status::to_json(found, &status), || {
+            status::show(found, &status);
+            let others: Vec<_> =
+                clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
+            if !others.is_empty() {
+                let addresses = addresses(&others);
+                say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
             }
-            Ok(status) => {
-                status::show(found, &status);
-                let others: Vec<_> =
-                    clusters.iter().filter(|nodes| nodes[0].card.cluster != found.card.cluster).cloned().collect();
-                if !others.is_empty() {
-                    let addresses = addresses(&others);
-                    say!("\nother clusters run here; `actinic status --address HOST:PORT` shows them: {addresses}");
-                }
-                return Ok(());
-            }
-            Err(error) => silent = silent.or(Some(error)),
-        }
+        });
+        let faults = if check { State::of_node(found).snapshot()?.faults() } else { Vec::new() };
+        faults.iter().for_each(|fault| eprintln!("actinic: {}", status::plain(fault)));
+        return if faults.is_empty() { Ok(()) } else { Err(Exit(CHECK_FAILED).into()) };
     }
     Err(silent.map_or_else(|| which.none().into(), Into::into))
 }

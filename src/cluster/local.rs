@@ -142,6 +142,7 @@ pub struct Cluster {
 pub struct ClusterBuilder {
     gcs_replicas: u32,
     gcs_folder: Option<PathBuf>,
+    history_folder: Option<PathBuf>,
     memory_threshold: f64,
     idle_worker_timeout: Duration,
     tls: NodeTls,
@@ -162,6 +163,14 @@ impl ClusterBuilder {
     #[must_use]
     pub fn gcs_folder(mut self, folder: impl Into<PathBuf>) -> Self {
         self.gcs_folder = Some(folder.into());
+        self
+    }
+
+    /// Writes the history of the cluster to a new folder in `folder`, for [`State::open`](crate::state::State::open). By default it
+    /// ends with the nodes.
+    #[must_use]
+    pub fn history_folder(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.history_folder = Some(folder.into());
         self
     }
 
@@ -218,6 +227,7 @@ impl Cluster {
         ClusterBuilder {
             gcs_replicas: 1,
             gcs_folder: None,
+            history_folder: None,
             memory_threshold: MEMORY_THRESHOLD,
             idle_worker_timeout: IDLE_WORKER_TIMEOUT,
             tls: NodeTls::default(),
@@ -301,6 +311,8 @@ impl Cluster {
             resources: resources.iter().map(|(name, units)| ((*name).to_owned(), *units)).collect(),
             labels: std::collections::BTreeMap::new(),
             gcs_folder: self.settings.gcs_folder.as_ref().map(|folder| folder.join(format!("node-{index}"))),
+            history_folder: self.settings.history_folder.clone(),
+            dashboard: None,
             gcs_replicas: self.settings.gcs_replicas,
             memory_threshold: self.settings.memory_threshold,
             idle_worker_timeout: self.settings.idle_worker_timeout,
@@ -341,10 +353,53 @@ impl Drop for Cluster {
 /// # Errors
 /// [`NodeError`].
 pub fn run_node(settings: NodeSettings, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
-    node::run_in_session(settings, |card| {
-        ready(card);
+    let mut dashboard = NodeDashboard::of(&settings);
+    let ended = node::run_in_session(settings, |card| dashboard.start(card).map(|()| ready(card)));
+    dashboard.end(ended)
+}
+
+/// The dashboard that a node serves, if its settings ask for one.
+pub(super) struct NodeDashboard {
+    address: Option<SocketAddr>,
+    failure: Option<NodeError>,
+    #[cfg(feature = "dashboard")]
+    server: Option<crate::dashboard::Dashboard>,
+}
+
+impl NodeDashboard {
+    pub(super) fn of(settings: &NodeSettings) -> Self {
+        Self {
+            address: settings.dashboard,
+            failure: None,
+            #[cfg(feature = "dashboard")]
+            server: None,
+        }
+    }
+
+    /// After an error the node ends, and [`NodeDashboard::end`] has the reason.
+    pub(super) fn start(&mut self, card: &NodeCard) -> io::Result<()> {
+        let Some(address) = self.address else { return Ok(()) };
+        self.serve(card, address).inspect_err(|error| {
+            self.failure = Some(NodeError::Refused(format!("cannot serve the dashboard at {address}: {error}")));
+        })
+    }
+
+    #[cfg(feature = "dashboard")]
+    fn serve(&mut self, card: &NodeCard, address: SocketAddr) -> io::Result<()> {
+        let own =
+            super::find()?.into_iter().find(|found| found.card.node == card.node).ok_or(io::ErrorKind::NotFound)?;
+        self.server = Some(crate::dashboard::Dashboard::start_in_node(&own, address)?);
         Ok(())
-    })
+    }
+
+    #[cfg(not(feature = "dashboard"))]
+    fn serve(&mut self, _: &NodeCard, _: SocketAddr) -> io::Result<()> {
+        Err(io::Error::other("this program was built without the feature `dashboard`"))
+    }
+
+    pub(super) fn end(self, ended: Result<(), NodeError>) -> Result<(), NodeError> {
+        self.failure.map_or(ended, Err)
+    }
 }
 
 /// Starts a node from this executable and waits until it can be used. An attached node ends with this process, any other has a

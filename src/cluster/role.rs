@@ -24,12 +24,16 @@ use actinic_actors::{
 };
 use actinic_gcs::FunctionId;
 
+use super::local::NodeDashboard;
 use crate::{builder::RuntimeBuilder, function::RegisteredFunction};
 
 /// The exit code of a process that could not take its role.
 const FAILED: i32 = 3;
 /// The environment variable of workers with [`RuntimeBuilder::max_lineage_bytes`].
 pub(crate) const LINEAGE_VARIABLE: &str = "ACTINIC_MAX_LINEAGE_BYTES";
+
+/// The environment variable of workers with [`RuntimeBuilder::task_events`].
+pub(crate) const EVENTS_VARIABLE: &str = "ACTINIC_TASK_EVENTS";
 
 /// The environment variable with the log level of nodes that write to standard error.
 #[cfg(feature = "cli")]
@@ -86,8 +90,13 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
     let lineage_bytes = environment::variable(LINEAGE_VARIABLE).and_then(|bytes| bytes.to_str()?.parse().ok());
     lineage_bytes.into_iter().for_each(|bytes| core.limit_lineage(bytes));
+    let events = environment::variable(EVENTS_VARIABLE).and_then(|events| events.to_str()?.parse().ok());
+    let builder = events.into_iter().fold(RuntimeBuilder::default(), RuntimeBuilder::task_events);
+    #[cfg(feature = "opentelemetry")]
+    let export =
+        crate::telemetry::export_from_env().inspect_err(|error| eprintln!("actinic: cannot export spans: {error}"));
     // One lease at a time. A task that waits lends its CPU to the next one.
-    let runtime = match RuntimeBuilder::default().num_cpus(1).join(core.clone()) {
+    let runtime = match builder.num_cpus(1).join(core.clone()) {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("actinic: a worker cannot start: {error}");
@@ -97,9 +106,15 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     if let Err(error) = log_label::take_up(&socket, worker) {
         eprintln!("actinic: the log lines of this worker will not have the names of its tasks: {error}");
     }
+    #[cfg(feature = "opentelemetry")]
+    if let Ok(Some(export)) = &export {
+        let _ = runtime.node.observer.on_job_end.set(Box::new(export.flusher()));
+    }
     core.ready();
     // The node has the other end of this pipe.
     input.wait();
+    #[cfg(feature = "opentelemetry")]
+    drop(export);
     // Running tasks are not awaited, since their results are no longer needed. But shared memory must be removed.
     if let Some(store) = runtime.node.store_if_open() {
         store.close();
@@ -131,11 +146,13 @@ fn run_node(settings: node::NodeSettings, log: Option<PathBuf>) -> i32 {
             return FAILED;
         }
     }
+    let mut dashboard = NodeDashboard::of(&settings);
     let ended = node::run(settings, |card| {
+        dashboard.start(card)?;
         // Fails if the process that started the node has ended in the meantime.
         writeln!(std::io::stdout(), "{}", serde_json::to_string(card).unwrap_or_default())
     });
-    match ended {
+    match dashboard.end(ended) {
         Ok(()) => 0,
         Err(error) => {
             // The process that started the node may no longer read its output.

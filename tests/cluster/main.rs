@@ -54,6 +54,8 @@ mod replay;
 #[cfg(feature = "rocksdb")]
 mod restart;
 mod scheduling;
+#[path = "../support/skips.rs"]
+mod skips;
 mod streams;
 mod supervision;
 mod takeover;

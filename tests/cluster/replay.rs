@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     parity::on_both,
-    processes::{connect, signal, PATIENCE},
+    processes::{connect, here, report_here, signal, wait_until, PATIENCE},
 };
 
 #[remote(max_restarts = -1, checkpoint_every = 50, replay_calls = true)]
@@ -38,6 +38,12 @@ impl Ledger {
         Ok(self.append(entries[0].get()?))
     }
 
+    fn append_unless_cancelled(&mut self, folder: std::path::PathBuf) {
+        report_here(&folder);
+        wait_until("it is cancelled", || actinic::is_cancelled() || actinic::is_replaying());
+        self.append(u64::from(actinic::is_cancelled()));
+    }
+
     fn spoil(&mut self) -> usize {
         self.entries.clear();
         panic!("on purpose");
@@ -62,6 +68,18 @@ fn a_restart_replays_the_calls_after_the_last_checkpoint() {
             // The first call after a crash is followed by a checkpoint.
             assert!(rt.get(&count).unwrap() <= replayed && (end > 20 || rt.get(count).unwrap() == 20));
         }
+    });
+}
+
+#[test]
+fn a_cancelled_call_is_not_replayed() {
+    on_both(|rt, folder| {
+        let ledger = Ledger::remote();
+        let call = ledger.append_unless_cancelled(folder.to_owned());
+        wait_until("it runs", || !here(folder).is_empty());
+        rt.cancel(&call);
+        rt.get(ledger.spoil()).unwrap_err();
+        assert_eq!(rt.get(ledger.read().0).unwrap(), [1]);
     });
 }
 

@@ -98,6 +98,8 @@ pub(crate) fn node_settings(join: Option<&str>, token: Option<&str>) -> NodeSett
         resources: [("CPU".to_owned(), 1.0)].into(),
         labels: Default::default(),
         gcs_folder: None,
+        history_folder: None,
+        dashboard: None,
         gcs_replicas: 1,
         memory_threshold: 1.0,
         idle_worker_timeout: Duration::from_secs(10),

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{code_of, first_word, report, rust_files, File};
 
 /// The folders and files of `actors/src`, the highest first. Those in one line do not import each other.
-const LAYERS: [&[&str]; 12] = [
+const LAYERS: [&[&str]; 13] = [
     &["fuzzing", "interleavings"],
     &["node", "core_worker"],
     &["runtime"],
+    &["state"],
     &["protocol"],
     &["gcs"],
     &["net"],

@@ -17,8 +17,9 @@ use crate::{
     },
     protocol::{
         run_dir::{self, Found},
-        Caller, ClusterStatus, Hello, HelloReply, NodeToWorker,
+        Caller, ClusterStatus, Hello, HelloReply, NodeToWorker, StateMessage,
     },
+    state::{Report, Want},
 };
 
 /// Limit for the node's reply: the node may have to read a large executable first.
@@ -143,8 +144,7 @@ impl NodeConnection {
                 stream.set_nonblocking(true).map_err(failed)?;
                 Ok(Self { stream, poller, socket: socket.to_owned(), hello: *hello, is_driver })
             }
-            NodeToWorker::Refused(why) => Err(ConnectError::Refused(why)),
-            _ => Err(ConnectError::Refused("unexpected reply; does the node run another version?".to_owned())),
+            other => Err(refusal(other)),
         }
     }
 }
@@ -238,18 +238,39 @@ pub(super) fn ask_at(socket: &Path, caller: Caller) -> Result<ClusterStatus, Con
     ask_within(socket, caller, ANSWER_MAX)
 }
 
+/// Requests state of the whole cluster from a node of this machine.
+///
+/// # Errors
+/// [`ConnectError`].
+pub fn ask_state(node: &Found, want: &Want) -> Result<Report, ConnectError> {
+    match exchange(&node.socket(), Caller::State(want.encode()), ANSWER_MAX)? {
+        NodeToWorker::State(StateMessage::Report { report, .. }) => Ok(Report::decode(&report)),
+        other => Err(refusal(other)),
+    }
+}
+
 fn ask_within(socket: &Path, caller: Caller, within: Duration) -> Result<ClusterStatus, ConnectError> {
+    match exchange(socket, caller, within)? {
+        NodeToWorker::Status(status) => Ok(*status),
+        other => Err(refusal(other)),
+    }
+}
+
+fn refusal(reply: NodeToWorker) -> ConnectError {
+    match reply {
+        NodeToWorker::Refused(why) => ConnectError::Refused(why),
+        _ => ConnectError::Refused("unexpected reply; does the node run another version?".to_owned()),
+    }
+}
+
+pub(super) fn exchange(socket: &Path, caller: Caller, within: Duration) -> Result<NodeToWorker, ConnectError> {
     let failed = |source: io::Error| match is_silence(&source) {
         true => ConnectError::Silent { socket: socket.to_owned(), waited: within },
         false => ConnectError::Io { socket: socket.to_owned(), source },
     };
     let mut stream = connect_unix(socket, &Hello { version: PROTOCOL_VERSION, caller }).map_err(failed)?;
     stream.set_read_timeout(Some(within)).map_err(failed)?;
-    match read_frame::<NodeToWorker>(&mut stream).map_err(failed)? {
-        NodeToWorker::Status(status) => Ok(*status),
-        NodeToWorker::Refused(why) => Err(ConnectError::Refused(why)),
-        _ => Err(ConnectError::Refused("unexpected reply; does the node run another version?".to_owned())),
-    }
+    read_frame(&mut stream).map_err(failed)
 }
 
 #[cfg(test)]

@@ -36,9 +36,15 @@ use crate::{
     panics,
     protocol::{
         ActorRequest, ActorStatus, Caller, ClassId, Hello, LeaseEnd, LeaseId, NodeToWorker, ProcessId, RunTask,
-        WireOutcome, WorkerToNode, WorkerToWorker,
+        StateMessage, WireOutcome, WorkerToNode, WorkerToWorker,
     },
-    runtime::{cancel, context, engine::Engine, task::Grant},
+    runtime::{
+        cancel, context,
+        engine::Engine,
+        task::{Grant, RunMark},
+        WireForm,
+    },
+    state::Want,
 };
 
 /// Pause after a failed `accept`.
@@ -63,6 +69,7 @@ impl CoreWorker {
             Err(error) => tracing::warn!(%error, "cannot open the socket for other processes"),
         }
         self.open_listener();
+        node.observer.start_timer();
         actix_rt::spawn(tick(self.clone()));
     }
 
@@ -217,6 +224,11 @@ impl CoreWorker {
         let outcomes: Vec<_> =
             outcomes.into_iter().map(|outcome| outcome.map(|value| self.import(from, value))).collect();
         if let (Some(task), Some(node)) = (task, self.engine()) {
+            for outcome in &outcomes {
+                if let Ok(WireForm::Remote(object)) = outcome {
+                    node.observer.on_object_made(object.locator().object, task.head().name().to_owned());
+                }
+            }
             let entered = self.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
             task.settle(&node, outcomes);
             if let Some(task) = entered {
@@ -243,12 +255,22 @@ impl CoreWorker {
             }
             // The completion handler does not find the task and sends nothing.
             self.receiver.on_stolen(*id, ReplyTo::Task(lease));
+            task.head().set_run_mark(RunMark::Elsewhere);
             task.fail(task.head().cancelled_error());
             true
         });
         if !tasks.is_empty() {
             let _ = self.to_process_soon(to, &WorkerToWorker::TasksStolen { lease, tasks }, true);
         }
+    }
+
+    /// Answers a request for state, on a thread that may block.
+    fn report(self: &Arc<Self>, number: u64, want: &[u8]) {
+        let (core, Some(engine), Some(want)) = (self.clone(), self.engine(), Want::decode(want)) else { return };
+        engine.io.clone().spawn_blocking(move || {
+            let report = engine.report(&want).encode();
+            let _ = core.link.sender().send(&WorkerToNode::State(StateMessage::Report { number, report }));
+        });
     }
 
     fn cancel_here(&self, task: TaskId) {
@@ -411,7 +433,9 @@ impl FrameHandler for NodeHandler {
                 NodeToWorker::TakeOver { actor, lease } => core.on_taken_over(actor, lease),
                 NodeToWorker::AbandonActor(lease) => core.abandon_actor(lease),
                 NodeToWorker::ActorNotice(actor, notice) => core.on_actor_notice(actor, notice),
+                NodeToWorker::State(StateMessage::Request { number, want }) => core.report(number, &want),
                 NodeToWorker::Accepted(_)
+                | NodeToWorker::State(_)
                 | NodeToWorker::Refused(_)
                 | NodeToWorker::Status(_)
                 | NodeToWorker::Vacate(_) => {}

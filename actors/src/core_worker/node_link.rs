@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::NodeId;
+use actinic_gcs::{JobId, NodeId};
 use parking_lot::Mutex;
 use tokio::{
     net::UnixStream,
@@ -26,10 +26,13 @@ use crate::{
         session::DELAY_MS_MAX,
     },
     protocol::{relay_bytes_max, Caller, ClusterStatus, ProcessId, WorkerToNode, WorkerToWorker},
+    state::Want,
 };
 
 /// Within this time, a message arrives from any process, or the node reports a suspended session.
 const DELIVERY_MAX: Duration = Duration::from_secs(5);
+
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Sends to the node, and remembers whether it has ended.
 pub(super) struct NodeLink {
@@ -125,6 +128,13 @@ impl NodeLink {
         let mut head = self.head.lock();
         if *head == node {
             *head = own;
+        }
+    }
+
+    /// Waits a moment until all processes of the job have sent their task events.
+    pub(super) fn flush_history(&self, job: JobId) {
+        if !self.is_gone() {
+            let _ = connect::exchange(&self.socket, Caller::State(Want::Flush(job).encode()), FLUSH_WAIT_MAX);
         }
     }
 

@@ -7,6 +7,7 @@ use std::{
 
 use actinic_gcs::WorkerId;
 use actix::prelude::*;
+use bytes::Bytes;
 
 use super::{
     actor_manager::{ActorManager, ActorManagerEvent, Unsettled},
@@ -14,11 +15,15 @@ use super::{
     global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
     local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Vacate, Waiting},
     object_manager::{BulkCaller, Figures, LastCopies, ObjectEvent, ObjectManager},
+    state_server::{Backlog, SaveTables, StateEvent, StateServer, ToolRequest},
     takeover::{Takeover, TakeoverEvent},
     worker_pool::{Processes, WorkerPool, WorkerPoolEvent},
     NodeShared,
 };
-use crate::protocol::ClusterStatus;
+use crate::{protocol::ClusterStatus, state::archive::ArchiveWriter};
+
+/// The time that a node at its end waits for the control store, to complete its history.
+const SAVE_WAIT_MAX: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
 pub(super) struct ActorAddresses {
@@ -29,6 +34,8 @@ pub(super) struct ActorAddresses {
     actors: OnceLock<Addr<ActorManager>>,
     takeover: OnceLock<Addr<Takeover>>,
     drainer: OnceLock<Addr<Drainer>>,
+    state: OnceLock<Addr<StateServer>>,
+    pub(super) backlog: Backlog,
 }
 
 fn send<A, E>(to: &OnceLock<Addr<A>>, event: E)
@@ -68,6 +75,33 @@ impl ActorAddresses {
         let _ = self.takeover.set(Takeover::start_in_arbiter(processes, |_| takeover));
         let drainer = Drainer::new(shared.clone());
         let _ = self.drainer.set(Drainer::start_in_arbiter(processes, |_| drainer));
+    }
+
+    pub(super) fn start_state_server(
+        &self,
+        shared: &Arc<NodeShared>,
+        on: &ArbiterHandle,
+        archive: Option<ArchiveWriter>,
+    ) {
+        let shared = shared.clone();
+        let _ = self.state.set(StateServer::start_in_arbiter(on, |_| StateServer::new(shared, archive)));
+    }
+
+    pub(super) fn state(&self, event: StateEvent) {
+        if self.backlog.admits(&event) {
+            send(&self.state, event);
+        }
+    }
+
+    /// The encoded report for a tool. `None` once the node ends.
+    pub(super) async fn report(&self, want: Bytes) -> Option<Bytes> {
+        self.state.get()?.send(ToolRequest(want)).await.ok()
+    }
+
+    pub(super) async fn save_history(&self) {
+        if let Some(server) = self.state.get() {
+            let _ = server.send(SaveTables).timeout(SAVE_WAIT_MAX).await;
+        }
     }
 
     pub(super) fn drainer(&self, event: DrainerEvent) {

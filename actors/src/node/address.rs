@@ -173,6 +173,8 @@ mod tests {
             resources: Default::default(),
             labels: Default::default(),
             gcs_folder: None,
+            history_folder: None,
+            dashboard: None,
             gcs_replicas: 1,
             memory_threshold: 1.0,
             idle_worker_timeout: Default::default(),

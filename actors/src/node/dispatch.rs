@@ -10,7 +10,13 @@ use actix::prelude::*;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{drainer::DrainerEvent, sessions, takeover::TakeoverEvent, NodeShared};
+use super::{
+    drainer::DrainerEvent,
+    sessions,
+    state_server::{Reporter, StateEvent},
+    takeover::TakeoverEvent,
+    NodeShared,
+};
 use crate::{
     gcs::server::{ConnectionSink, InboundConnection},
     net::{
@@ -117,6 +123,9 @@ impl FrameHandler for WorkerHandler {
                 WorkerToNode::Segment { to, session, segment } => {
                     self.shared.router.to_process(to, NodeToWorker::Segment { from: self.process, session, segment });
                 }
+                WorkerToNode::State(message) => {
+                    self.shared.addresses.state(StateEvent::Received(Reporter::Process(self.process), message))
+                }
                 WorkerToNode::Object(ask) => self.shared.objects(ObjectEvent::Ask(self.process, ask)),
             }
         }
@@ -187,6 +196,9 @@ impl RemoteNodeHandler {
                 shared.pool(WorkerPoolEvent::Part(exe, offset, bytes))
             }
             NodeToNode::Drain(message) => shared.addresses.drainer(DrainerEvent(self.spec.id, message)),
+            NodeToNode::State(message) => {
+                shared.addresses.state(StateEvent::Received(Reporter::Node(self.spec.id), message))
+            }
             NodeToNode::Object(frame) => shared.objects(ObjectEvent::Frame(self.spec.id, frame)),
         }
     }
@@ -210,6 +222,7 @@ impl FrameHandler for RemoteNodeHandler {
         }
         self.shared.router.remove_node(node);
         self.shared.cluster.on_closed(node);
+        self.shared.addresses.state(StateEvent::Ended(Reporter::Node(node)));
         self.shared.local(LocalSchedulerEvent::NodeDied(node));
         self.shared.global(GlobalSchedulerEvent::NodeDied(node));
         self.shared.pool(WorkerPoolEvent::NodeDied(node));

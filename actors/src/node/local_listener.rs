@@ -17,7 +17,7 @@ use actinic_gcs::{
 };
 use tokio::net::{UnixListener, UnixStream};
 
-use super::{dispatch::WorkerHandler, NodeShared};
+use super::{dispatch::WorkerHandler, state_server::StateEvent, NodeShared};
 use crate::{
     gcs::client::GcsError,
     log_rate::LogRateLimit,
@@ -28,7 +28,7 @@ use crate::{
     node::worker_pool::WorkerPoolEvent,
     protocol::{
         anonymous_namespace, Caller, ClusterStatus, DrainMessage, ExecutableHash, Hello, HelloReply, JobCode,
-        NodeToWorker, ProcessId,
+        NodeToWorker, ProcessId, StateMessage,
     },
 };
 
@@ -100,6 +100,10 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                 shared.to_drainer(node, DrainMessage::Request(is_on));
                 return reply(stream, NodeToWorker::Status(Box::default()));
             }
+            Caller::State(want) => match shared.addresses.report(want).await {
+                Some(report) => return reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report })),
+                None => return,
+            },
             Caller::Process(_) => Err("this is a node's socket, not a process's".to_owned()),
         },
         Err(why) => Err(why),
@@ -172,11 +176,12 @@ async fn driver(
             .adopt(&executable_of(pid, &exe))
             .map_err(|error| format!("the driver's executable {exe} cannot be used: {error}"))?;
         (code.exe, code.exe_bytes, code.driver) = (hash, bytes, process);
-        enter_job(&taking, &mut code, entrypoint).map_err(|error| error.to_string())?;
+        enter_job(&taking, &mut code, entrypoint, pid).map_err(|error| error.to_string())?;
         Ok::<_, String>(code)
     });
     let code = taken.await.map_err(|error| error.to_string())??;
     shared.processes.insert(worker, &code);
+    shared.addresses.state(StateEvent::DriverStarted(worker, pid.filter(|pid| *pid > 0)));
     let ahead = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
     shared.pool(WorkerPoolEvent::Job(Box::new(code.clone()), ahead.min(AHEAD_MAX)));
     Ok((process, Arc::new(code)))
@@ -186,7 +191,7 @@ async fn driver(
 const AHEAD_MAX: usize = 16;
 
 /// Registers a job, and sets its id and, unless the driver named one, its namespace.
-fn enter_job(shared: &NodeShared, code: &mut JobCode, entrypoint: String) -> Result<(), GcsError> {
+fn enter_job(shared: &NodeShared, code: &mut JobCode, entrypoint: String, pid: Option<i32>) -> Result<(), GcsError> {
     code.job = match shared.gcs.write(JobWrite::NextId)? {
         Reply::JobId(job) => job,
         _ => return Err(GcsError::Closed),
@@ -200,7 +205,7 @@ fn enter_job(shared: &NodeShared, code: &mut JobCode, entrypoint: String) -> Res
         namespace: code.namespace.as_str().into(),
         entrypoint,
         executable: None,
-        metadata: std::collections::BTreeMap::new(),
+        metadata: pid.map(|pid| ("pid".to_owned(), pid.to_string())).into_iter().collect(),
     };
     shared.gcs.write(JobWrite::Add(Box::new(spec)))?;
     Ok(())

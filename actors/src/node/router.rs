@@ -70,13 +70,18 @@ impl Router {
         self.processes.read().contains_key(&worker)
     }
 
+    /// All connected processes.
+    #[must_use]
+    pub fn processes(&self) -> Vec<WorkerId> {
+        self.processes.read().keys().copied().collect()
+    }
+
     pub fn add_node(&self, node: NodeId, sender: FrameSender) {
         self.nodes.write().insert(node, sender);
     }
 
     pub fn remove_node(&self, node: NodeId) {
-        let processes: Vec<WorkerId> = self.processes.read().keys().copied().collect();
-        processes.into_iter().for_each(|process| self.losses.write().on_notice(process, node));
+        self.processes().into_iter().for_each(|process| self.losses.write().on_notice(process, node));
         self.nodes.write().remove(&node);
     }
 

@@ -28,6 +28,12 @@ pub struct NodeSettings {
     /// The folder for this node's replicas of the control store; `None` for a temporary folder. If a node has run with it, this one
     /// returns to that node's cluster, with its address and token.
     pub gcs_folder: Option<PathBuf>,
+    /// The folder in which the node writes task events and output, so that they outlive the cluster; `None` for memory only.
+    #[serde(default)]
+    pub history_folder: Option<PathBuf>,
+    /// The address at which the node serves the dashboard. This needs the feature `dashboard`.
+    #[serde(default)]
+    pub dashboard: Option<SocketAddr>,
     /// Intended number of replicas of a new cluster's control store, once there are enough nodes; an odd number.
     pub gcs_replicas: u32,
     /// The fraction of the memory of this machine, or of the node's cgroup, that may be in use before the node ends a worker; from

@@ -28,7 +28,7 @@ use self::core::{exits::Exits, WorkerPoolCore, WorkerPoolEffect};
 pub use self::start::{Role, ROLE};
 use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
-    NodeShared,
+    state_server::StateEvent, NodeShared,
 };
 use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseFor, LeaseId, NodeToNode, NodeToWorker, ProcessId};
 
@@ -106,6 +106,8 @@ pub struct WorkerPool {
     pipes: BTreeMap<WorkerId, Pipes>,
     /// Killed workers that have not ended yet, with the reason.
     killed: BTreeMap<WorkerId, String>,
+    /// Workers that were told to exit, since they are no longer needed.
+    stopped: BTreeSet<WorkerId>,
     exits: Exits,
     /// Partially received executables.
     arriving: BTreeMap<ExecutableHash, IncomingExecutable>,
@@ -117,7 +119,17 @@ impl WorkerPool {
         let (running, pipes, killed, arriving) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
         let core = WorkerPoolCore::new(shared.spec.id).with_hosts_max(cpus).with_idle_max(idle_max);
-        Self { shared, core, effects: Vec::new(), running, pipes, killed, exits: Exits::default(), arriving }
+        Self {
+            shared,
+            core,
+            effects: Vec::new(),
+            running,
+            pipes,
+            killed,
+            stopped: BTreeSet::new(),
+            exits: Exits::default(),
+            arriving,
+        }
     }
 
     fn carry_out(&mut self, ctx: &mut Context<Self>) {
@@ -128,7 +140,9 @@ impl WorkerPool {
                     let worker = ProcessId { node: self.shared.spec.id, worker };
                     self.shared.local(LocalSchedulerEvent::Worker(lease, worker));
                 }
-                WorkerPoolEffect::Stop(worker) => drop(self.running.remove(&worker)),
+                WorkerPoolEffect::Stop(worker) => {
+                    self.stopped.extend(self.running.remove(&worker).map(|_| worker));
+                }
                 WorkerPoolEffect::AskRetiredToExit(worker, question) => self.ask_to_exit(worker, question, true),
                 WorkerPoolEffect::AskToExit(worker, question) => self.ask_to_exit(worker, question, false),
                 WorkerPoolEffect::Fetch(exe, from) => self.fetch(exe, from),
@@ -182,9 +196,9 @@ impl WorkerPool {
                 let (pid, pipes, driver) = (child.id().unwrap_or(0), output::pipes_of(&child), code.driver);
                 self.running.insert(worker, Running { stop, pid });
                 self.pipes.insert(worker, Pipes { driver, pipes });
-                let node = self.shared.clone();
+                let (node, job) = (self.shared.clone(), code.job);
                 actix_rt::spawn(async move {
-                    let how = start::attend(child, log_label, stopped, &node, worker, driver).await;
+                    let how = start::attend(child, log_label, stopped, &node, worker, (driver, job)).await;
                     me.do_send(Exited { worker, how });
                 });
             }
@@ -318,6 +332,10 @@ impl Handler<Exited> for WorkerPool {
         self.running.remove(&worker);
         self.pipes.remove(&worker);
         let reason = self.killed.remove(&worker).unwrap_or(reason);
+        if !self.stopped.remove(&worker) {
+            let process = ProcessId { node: self.shared.spec.id, worker };
+            self.shared.addresses.state(StateEvent::WorkerDied(process, reason.clone()));
+        }
         // A killed process leaves its shared memory behind.
         actix_rt::task::spawn_blocking(crate::store::reclaim);
         self.core.on_exit(worker, &reason, &mut self.effects);

@@ -11,7 +11,7 @@
 //! task      id (16)  parent (16)  function (16)  attempt (4)  num_returns (4)  flags (1)  [caller (16)]  values
 //! ```
 
-use actinic_gcs::{ActorId, FunctionId, NodeId, TaskId};
+use actinic_gcs::{ActorId, FunctionId, NodeId, ObjectId, TaskId};
 use bytes::Bytes;
 
 use super::{LeaseId, RunTask, WireArg, WireOutcome, WireValue, WorkerToWorker};
@@ -28,6 +28,8 @@ const ANSWER: u8 = 3;
 const HAS_CPU: u8 = 1;
 const IS_ADDITIONAL: u8 = 2;
 const HAS_CALLER: u8 = 4;
+/// The other bits of the flags are the number of inputs.
+const INPUTS_SHIFT: u8 = 3;
 
 /// Appends a message.
 ///
@@ -92,15 +94,34 @@ fn put_id(kind: u8, id: u128, out: &mut Vec<u8>) {
 }
 
 fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
-    let RunTask { id, parent, caller, attempt, function, num_returns, args, gpus, has_cpu, is_additional, name } = run;
-    if !gpus.is_empty() || name.is_some() {
+    let RunTask {
+        id,
+        parent,
+        caller,
+        attempt,
+        function,
+        num_returns,
+        args,
+        gpus,
+        has_cpu,
+        is_additional,
+        name,
+        inputs,
+        trace,
+    } = run;
+    if !gpus.is_empty() || name.is_some() || trace.is_some() || inputs.len() > RunTask::INPUTS_MAX {
         return None;
     }
     [id.0, parent.0, function.0].iter().for_each(|id| out.extend_from_slice(&id.to_le_bytes()));
     [attempt, num_returns].iter().for_each(|number| out.extend_from_slice(&number.to_le_bytes()));
     let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
-    out.push(flag(HAS_CPU, *has_cpu) | flag(IS_ADDITIONAL, *is_additional) | flag(HAS_CALLER, caller.is_some()));
+    let flags = flag(HAS_CPU, *has_cpu) | flag(IS_ADDITIONAL, *is_additional) | flag(HAS_CALLER, caller.is_some());
+    out.push(flags | (inputs.len() as u8) << INPUTS_SHIFT);
     caller.iter().for_each(|caller| out.extend_from_slice(&caller.0.to_le_bytes()));
+    for input in inputs {
+        out.extend_from_slice(&input.task.0.to_le_bytes());
+        out.extend_from_slice(&input.index.to_le_bytes());
+    }
     put_values(args.iter().map(|arg| if let WireArg::Value(value) = arg { Some(value) } else { None }), out)
 }
 
@@ -163,10 +184,27 @@ impl Input<'_> {
         let (id, parent, function) = (TaskId(self.id()?), TaskId(self.id()?), FunctionId(self.id()?));
         let (attempt, num_returns, [flags]) = (self.u32()?, self.u32()?, self.take()?);
         let caller = if flags & HAS_CALLER == 0 { None } else { Some(TaskId(self.id()?)) };
+        let mut inputs = Vec::new();
+        for _ in 0..flags >> INPUTS_SHIFT {
+            inputs.push(ObjectId { task: TaskId(self.id()?), index: self.u32()? });
+        }
         let (has_cpu, is_additional) = (flags & HAS_CPU != 0, flags & IS_ADDITIONAL != 0);
-        let (args, gpus, name) = (self.values(WireArg::Value)?, Vec::new(), None);
-        let run =
-            RunTask { id, parent, caller, attempt, function, num_returns, args, gpus, has_cpu, is_additional, name };
+        let (args, gpus, name, trace) = (self.values(WireArg::Value)?, Vec::new(), None, None);
+        let run = RunTask {
+            id,
+            parent,
+            caller,
+            attempt,
+            function,
+            num_returns,
+            args,
+            gpus,
+            has_cpu,
+            is_additional,
+            name,
+            inputs,
+            trace,
+        };
         Some(Box::new(run))
     }
 
@@ -202,6 +240,8 @@ mod tests {
         (fields, prop::collection::vec(any_value(), 0..3)).prop_map(|((kind, ids, numbers, flags), values)| {
             let (lease, task) = (LeaseId { node: NodeId(ids[0]), number: numbers[0].into() }, TaskId(ids[1]));
             let run = Box::new(RunTask {
+                inputs: vec![ObjectId::of_return(task, 1); numbers[0] as usize % 20],
+                trace: None,
                 id: task,
                 parent: TaskId(ids[2]),
                 caller: flags[0].then_some(TaskId(ids[3])),

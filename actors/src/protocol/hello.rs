@@ -52,6 +52,8 @@ pub enum Caller {
     Stop,
     /// A tool begins or cancels the drain of any node of the cluster.
     Drain { node: NodeId, is_on: bool },
+    /// A tool sends a request of the state API.
+    State(Bytes),
 }
 
 /// The first message on a Unix socket.

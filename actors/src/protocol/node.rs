@@ -103,6 +103,7 @@ pub enum NodeToNode {
     },
     Object(ObjectMessage),
     Drain(DrainMessage),
+    State(StateMessage),
 }
 
 /// Between two nodes, about the drain of one of them.

@@ -16,6 +16,7 @@ use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     protocol::{ExitReport, LeaseId, ProcessId, StateUpdate, SupervisorCommand},
+    state::Batch,
     supervision::Exit,
 };
 
@@ -79,6 +80,9 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
 
     /// Why a task has not started, as far as its owner knows.
     fn explain(&self, task: &dyn Task) -> Option<String>;
+
+    /// Sends task events and counts to the history of the node.
+    fn send_batch(&self, batch: &Batch);
 
     /// Whether this process hosts an actor for the cluster.
     fn hosts(&self, actor: ActorId) -> bool;

@@ -263,6 +263,16 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
     Ok(f(&state))
 }
 
+/// The engine with this number, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
+pub(super) fn running_engine(tag: Option<u32>) -> Option<Arc<Engine>> {
+    let own = state().map(|state| state.node.clone()).filter(|own| tag.is_none_or(|tag| own.tag == tag));
+    let other = || {
+        let all: Vec<_> = STARTED.read().iter().filter_map(Weak::upgrade).collect();
+        all.into_iter().find(|node| Some(node.tag) == tag)
+    };
+    own.or_else(other).filter(|node| !node.is_down())
+}
+
 #[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
     let running: Vec<_> =

@@ -11,12 +11,17 @@ use std::sync::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{task::TaskHead, task_graph::Recorder};
+use super::{
+    observer::counters::{FunctionCounters, FunctionCounts},
+    task::TaskHead,
+    task_graph::Recorder,
+};
 
 /// The counters of one thread.
 #[derive(Debug, Default)]
 pub struct Counters {
     cells: [AtomicU64; COUNTS],
+    pub(super) functions: FunctionCounters,
 }
 
 const COUNTS: usize = 8;
@@ -92,6 +97,7 @@ struct AllCounters {
     threads: Vec<Arc<Counters>>,
     /// The sum for threads that have ended.
     gone: RuntimeStats,
+    gone_functions: FunctionCounts,
 }
 
 impl TaskStatistics {
@@ -104,11 +110,12 @@ impl TaskStatistics {
     pub(super) fn add_thread(&self) -> Arc<Counters> {
         let counters = Arc::new(Counters::default());
         let mut all = self.counters.lock();
-        let AllCounters { threads, gone } = &mut *all;
+        let AllCounters { threads, gone, gone_functions } = &mut *all;
         threads.retain(|of_thread| {
             let alive = Arc::strong_count(of_thread) > 1;
             if !alive {
                 of_thread.sum_into(gone);
+                of_thread.functions.sum_into(gone_functions);
             }
             alive
         });
@@ -124,6 +131,14 @@ impl TaskStatistics {
             counters.sum_into(&mut sum);
         }
         sum
+    }
+
+    /// The sums by function.
+    pub(super) fn functions(&self) -> FunctionCounts {
+        let all = self.counters.lock();
+        let mut sums = all.gone_functions.clone();
+        all.threads.iter().for_each(|counters| counters.functions.sum_into(&mut sums));
+        sums
     }
 
     /// A task was submitted.

@@ -19,8 +19,9 @@ use crate::{
         actor::Directory,
         cluster_port::ClusterPort,
         context,
-        counters::{Counters, RuntimeStats, TaskStatistics},
+        counters::{Counters, RuntimeStats},
         driver_task::DriverTask,
+        observer::Observer,
         resource_scheduler::{GrantedTurn, SchedulerPort},
         run_queue::{RunQueue, Work},
         shutdown,
@@ -49,6 +50,8 @@ pub struct EngineConfig {
     pub kv_namespace: String,
     /// The number of tasks to keep in a record of the whole run. `None` if only living tasks are kept.
     pub record_graph: Option<usize>,
+    /// The budget of task events, and the size of their history.
+    pub task_events: usize,
     /// The bounds of the worker threads.
     pub pool: crate::runtime::threads::ThreadPoolLimits,
     /// The maximum size of objects that are kept in memory without encoding them.
@@ -75,6 +78,7 @@ impl EngineConfig {
             namespace: "default".to_owned(),
             kv_namespace: "default".to_owned(),
             record_graph: None,
+            task_events: 0,
             pool: crate::runtime::threads::ThreadPoolLimits::default(),
             inline_bytes_max: INLINE_BYTES_MAX,
             arbiters: 1,
@@ -130,7 +134,7 @@ pub struct Engine {
     pub io: tokio::runtime::Handle,
     /// The graph of blocking waits.
     pub waits: Mutex<WaitGraph>,
-    pub(super) statistics: TaskStatistics,
+    pub observer: Observer,
     pub actors: Directory,
     /// The port to the `ResourceScheduler`.
     pub scheduler: SchedulerPort,
@@ -160,7 +164,7 @@ impl Engine {
     #[must_use]
     pub fn new(config: EngineConfig, id: NodeId, io: tokio::runtime::Handle) -> Arc<Self> {
         let cpus = (config.resources.of(actinic_gcs::resources::CPU).0 / actinic_gcs::Quantity::UNIT) as u32;
-        Arc::new(Self {
+        Arc::new_cyclic(|engine| Self {
             tag: new_tag(),
             id,
             name: match &config.cluster {
@@ -172,7 +176,7 @@ impl Engine {
             threads: Threads::default(),
             io,
             waits: Mutex::default(),
-            statistics: TaskStatistics::new(config.record_graph),
+            observer: Observer::new(engine.clone(), &config),
             actors: Directory::default(),
             scheduler: SchedulerPort::default(),
             supervisor: SupervisorPort::default(),
@@ -226,7 +230,7 @@ impl Engine {
         task_registry::enter(self.tag, head.live(), task);
         context::add_child(head);
         thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
-        self.statistics.record(head);
+        self.observer.statistics.record(head);
     }
 
     /// The arguments of a task are ready: queues it, or requests its resources.
@@ -293,13 +297,13 @@ impl Engine {
 
     /// Creates the counters of a thread.
     pub fn add_counters(&self) -> Arc<Counters> {
-        self.statistics.add_thread()
+        self.observer.statistics.add_thread()
     }
 
     /// The sum of all counters.
     #[must_use]
     pub fn stats(&self) -> RuntimeStats {
-        self.statistics.sum()
+        self.observer.statistics.sum()
     }
 
     /// Returns a CPU permit to the run queue, or to the scheduler if it has reclaimed one.

@@ -24,7 +24,7 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     explain_task(node, &task, 0)
 }
 
-fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
+pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let name = head.name();
     match head.state() {

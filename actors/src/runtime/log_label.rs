@@ -165,6 +165,7 @@ struct CurrentLabel {
     shown: Option<LabelSource>,
     actors: BTreeMap<ActorId, String>,
     pipe_checks: u64,
+    process_name: String,
 }
 
 /// Maps the page that the node has created for this worker.
@@ -174,7 +175,8 @@ struct CurrentLabel {
 pub fn take_up(socket: &Path, worker: WorkerId) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path_of(socket, worker))?;
     let (page, actors) = (Page::of(&file)?, BTreeMap::new());
-    let current_label = CurrentLabel { page, running: Vec::new(), shown: None, actors, pipe_checks: 0 };
+    let current_label =
+        CurrentLabel { page, running: Vec::new(), shown: None, actors, pipe_checks: 0, process_name: String::new() };
     let fresh = CURRENT_LABEL.set(Mutex::new(current_label)).is_ok();
     HAS_PAGE.store(fresh, Ordering::Release);
     Ok(())
@@ -222,6 +224,20 @@ fn pop_label(current_label: &Mutex<CurrentLabel>) {
     }
 }
 
+/// Shows the current name in `ps` and `top`. The kernel keeps 15 bytes (proc(5), `/proc/PID/comm`).
+pub(crate) fn name_process() {
+    let Some(mut label) = current_label().map(Mutex::lock) else { return };
+    let name = match label.running.last() {
+        Some((_, source)) => label.name_of(*source),
+        None => label.actors.values().next().map_or("idle", String::as_str),
+    };
+    let name = format!("ac:{name}");
+    if label.process_name != name {
+        let _ = fs::write("/proc/self/comm", &name);
+        label.process_name = name;
+    }
+}
+
 /// This process hosts the actor from now on.
 pub(crate) fn hosts(actor: ActorId, class: &str, name: Option<&str>) {
     let Some(current_label) = current_label() else { return };
@@ -238,6 +254,16 @@ pub(crate) fn hosts_no_more(actor: ActorId) {
 }
 
 impl CurrentLabel {
+    fn name_of(&self, source: LabelSource) -> &str {
+        match source {
+            LabelSource::Function(name) => short(name),
+            LabelSource::Actor(actor, method) => match self.actors.get(&actor) {
+                Some(name) => name,
+                None => short(method.rsplit_once("::").map_or(method, |(class, _)| class)),
+            },
+        }
+    }
+
     fn show(&mut self, source: LabelSource) {
         if self.shown.is_some_and(|shown| shown.is(source)) {
             return;
@@ -249,13 +275,7 @@ impl CurrentLabel {
             until_all_is_read();
         }
         self.shown = Some(source);
-        let name = match source {
-            LabelSource::Function(name) => short(name),
-            LabelSource::Actor(actor, method) => match self.actors.get(&actor) {
-                Some(name) => name,
-                None => short(method.rsplit_once("::").map_or(method, |(class, _)| class)),
-            },
-        };
+        let name = self.name_of(source);
         let bytes = &name.as_bytes()[..name.len().min(NAME_BYTES_MAX)];
         let version = words[VERSION].load(Ordering::Relaxed);
         words[VERSION].store(version + 1, Ordering::Relaxed);

@@ -186,6 +186,7 @@ impl RunningEngine {
             cluster.finish_job(until.max(Instant::now() + THREADS_GRACE));
         } else {
             self.node.gcs.job_finished(self.node.config.job, JobOutcome::Succeeded);
+            self.node.observer.save();
         }
         for actor in self.node.actors.all() {
             let name = actor.options().name.clone();

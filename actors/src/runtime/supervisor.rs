@@ -82,6 +82,7 @@ enum SupervisorEvent {
     StopSupervisor(SupervisorId, mpsc::SyncSender<Vec<ActorId>>),
     /// Reply once the events before this one have taken effect.
     Sync(mpsc::SyncSender<()>),
+    Supervised(mpsc::SyncSender<Vec<(ActorId, Vec<String>)>>),
 }
 
 /// The port to the `NodeSupervisor`.
@@ -191,6 +192,13 @@ impl SupervisorPort {
     pub fn stop_supervisor(&self, supervisor: SupervisorId) -> Vec<ActorId> {
         let (reply, answer) = mpsc::sync_channel(1);
         self.events.push(SupervisorEvent::StopSupervisor(supervisor, reply));
+        answer.recv().unwrap_or_default()
+    }
+
+    /// Each actor with a supervisor of this process, and the supervisors above it.
+    pub(super) fn supervised(&self) -> Vec<(ActorId, Vec<String>)> {
+        let (reply, answer) = mpsc::sync_channel(1);
+        self.events.push(SupervisorEvent::Supervised(reply));
         answer.recv().unwrap_or_default()
     }
 
@@ -318,6 +326,10 @@ impl NodeSupervisor {
             }
             SupervisorEvent::StopSupervisor(supervisor, reply) => drop(reply.send(self.stop(supervisor))),
             SupervisorEvent::Sync(reply) => drop(reply.send(())),
+            SupervisorEvent::Supervised(reply) => {
+                let child = |id| if self.proxies.contains(&id) { proxy_of(id) } else { id };
+                let _ = reply.send(self.core.supervised().map(|(id, above)| (child(id), above)).collect());
+            }
         }
     }
 

@@ -78,6 +78,21 @@ pub enum TaskKind {
     Method(ActorId),
 }
 
+/// Whether the current attempt of a task has started in this process, for the state API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunMark {
+    NotStarted,
+    /// It has started, and gets no event.
+    Untimed,
+    /// Another process reports it.
+    Elsewhere,
+    /// It has started at this Unix time. Twelve bits of the thread's number are kept.
+    Timed {
+        at_us: u64,
+        thread: u16,
+    },
+}
+
 /// What is known of a task beside its state.
 struct TaskMarks {
     /// It was requested to end.
@@ -92,7 +107,11 @@ struct TaskMarks {
     abandoned: AtomicBool,
     /// Its arguments remain after its end.
     keeps_args: AtomicBool,
+    /// Its outcome was counted.
+    counted: AtomicBool,
     arguments_hash: AtomicU32,
+    /// A packed [`RunMark`].
+    run: AtomicU64,
 }
 
 impl TaskMarks {
@@ -105,7 +124,9 @@ impl TaskMarks {
             suspect: unset(),
             abandoned: unset(),
             keeps_args: unset(),
+            counted: unset(),
             arguments_hash: AtomicU32::new(0),
+            run: AtomicU64::new(0),
         }
     }
 
@@ -338,8 +359,40 @@ impl TaskHead {
         self.marks.arguments_hash.store(hash, Ordering::Release);
     }
 
+    #[must_use]
+    #[inline]
+    pub fn run_mark(&self) -> RunMark {
+        match self.marks.run.load(Ordering::Relaxed) {
+            0 => RunMark::NotStarted,
+            1 => RunMark::Untimed,
+            2 => RunMark::Elsewhere,
+            packed => RunMark::Timed { at_us: packed >> 12, thread: packed as u16 & 0xfff },
+        }
+    }
+
+    #[inline]
+    pub fn set_run_mark(&self, mark: RunMark) {
+        let packed = match mark {
+            RunMark::NotStarted => 0,
+            RunMark::Untimed => 1,
+            RunMark::Elsewhere => 2,
+            RunMark::Timed { at_us, thread } => at_us << 12 | u64::from(thread & 0xfff),
+        };
+        self.marks.run.store(packed, Ordering::Relaxed);
+    }
+
+    /// Returns whether the outcome was not counted before. If a shutdown races with the end of a task, both may count.
+    #[must_use]
+    #[inline]
+    pub fn mark_counted(&self) -> bool {
+        let is_first = !self.marks.counted.load(Ordering::Relaxed);
+        self.marks.counted.store(true, Ordering::Relaxed);
+        is_first
+    }
+
     /// The task failed and may run again.
     pub fn mark_requeued(&self) {
+        self.set_run_mark(RunMark::NotStarted);
         self.attempts.fetch_add(1, Ordering::Relaxed);
         self.marks.set_inflight(false);
         self.state.store(TaskState::Queued as u8, Ordering::Release);

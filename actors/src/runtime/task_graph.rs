@@ -93,7 +93,7 @@ pub fn graph_of(node: &Engine) -> TaskGraph {
     let mut graph = TaskGraph { driver: node.driver.id().to_string(), ..TaskGraph::default() };
     let mut alive: Vec<TaskNode> = task_registry::snapshot(node.tag).iter().map(|task| describe(task.head())).collect();
     alive.sort_by(|a, b| a.id.cmp(&b.id));
-    if let Some(recorder) = node.statistics.recorder() {
+    if let Some(recorder) = node.observer.statistics.recorder() {
         let record = recorder.record.lock();
         graph.left_out = record.left_out;
         let mut calls = std::collections::BTreeMap::<ActorId, u64>::new();

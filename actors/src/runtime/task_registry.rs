@@ -62,6 +62,14 @@ impl Drop for LiveKey {
     }
 }
 
+impl LiveKey {
+    /// The number of the engine with which the task is registered.
+    pub(super) fn engine(&self) -> Option<u32> {
+        let (shard, key) = unpack(self.0.load(Ordering::Relaxed));
+        LIVE.get(shard)?.lock().get(key).map(|entry| entry.node)
+    }
+}
+
 /// The maximum number of tasks that [`Children::latest`] returns.
 const LATEST_CHILDREN: usize = 64;
 

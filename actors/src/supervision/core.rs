@@ -66,6 +66,20 @@ pub struct SupervisionCore {
 }
 
 impl SupervisionCore {
+    /// Each actor that is not directly below the root, with its supervisors, the outermost first.
+    pub fn supervised(&self) -> impl Iterator<Item = (ActorId, Vec<String>)> + '_ {
+        let below_root = |id: SupervisorId| {
+            let branch = self.tree.branches.get(&id)?;
+            Some((format!("supervisor {} ({:?})", id.0, branch.spec.strategy), branch.parent?.0))
+        };
+        self.tree.members.iter().filter_map(move |(actor, member)| {
+            let upwards = std::iter::successors(below_root(member.supervisor), |(_, parent)| below_root(*parent));
+            let mut above: Vec<String> = upwards.map(|(name, _)| name).collect();
+            above.reverse();
+            (!above.is_empty()).then_some((*actor, above))
+        })
+    }
+
     /// The number of dead actors that are remembered. Older ones are unknown.
     pub const GRAVES_MAX: usize = 65_536;
 

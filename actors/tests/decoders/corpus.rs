@@ -309,6 +309,8 @@ fn cluster(add: Add<'_>) {
     let bytes = Ok(Bytes::from_static(b"part"));
     add("node_frame", packed(&NodeToNode::ExecutableChunk { exe: ExecutableHash([1; 32]), offset: 8, bytes }));
     let task = RunTask {
+        inputs: Vec::new(),
+        trace: None,
         id: TaskId::driver(JobId(1)),
         parent: TaskId::driver(JobId(1)),
         caller: None,
@@ -410,6 +412,8 @@ fn files(add: Add<'_>) {
         resources: BTreeMap::from([("CPU".to_owned(), 1.0)]),
         labels: BTreeMap::new(),
         gcs_folder: None,
+        history_folder: None,
+        dashboard: None,
         gcs_replicas: 1,
         memory_threshold: 0.95,
         idle_worker_timeout: Duration::from_secs(10),

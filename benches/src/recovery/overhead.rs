@@ -69,20 +69,30 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
     let runs = if quick { 1 } else { 9 };
     println!("The cost when nothing fails, medians of {runs} runs in turns (goal: under 5 %)");
     for (name, load, count) in loads {
-        let count = if quick { count / 40 } else { count };
-        let mut rates = [Vec::new(), Vec::new()];
-        // The first run starts the workers.
-        for turn in 0..2 * (runs + 1) {
-            let (rt, began) = (&runtimes[turn % 2], Instant::now());
-            let _entered = rt.enter();
-            load(rt, count, turn % 2 == 1)?;
-            rates[turn % 2].extend((turn >= 2).then(|| count as f64 / began.elapsed().as_secs_f64() / 1e3));
-        }
-        rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
-        let [without, with] = rates.each_ref().map(|rates| rates[runs / 2]);
-        let spread = 100.0 * (rates[0][runs - 1] - rates[0][0]) / without;
-        let cost = 100.0 * (1.0 - with / without);
-        println!("  {name:29} {with:6.1} k/s, without {without:6.1} k/s: {cost:+3.0} % (spread {spread:.0} %)");
+        compare(name, load, if quick { count / 40 } else { count }, &runtimes, runs)?;
     }
+    drop(runtimes);
+    let (count, runs) = if quick { (2_500, 1) } else { (100_000, 101) };
+    println!("The cost of task events, medians of {runs} runs in turns (goal: under 3 %)");
+    let embedded = [Runtime::builder().task_events(0).init()?, Runtime::init()?];
+    compare("empty tasks, embedded", empty_tasks, count, &embedded, runs)?;
+    compare("empty tasks in workers", empty_tasks, count, &[builder().task_events(0).init()?, builder().init()?], runs)
+}
+
+/// Prints the rates of a load on a runtime without a feature, and on one with it.
+fn compare(name: &str, load: Load, count: usize, runtimes: &[Runtime; 2], runs: usize) -> Outcome<()> {
+    let mut rates = [Vec::new(), Vec::new()];
+    // The first run starts the workers.
+    for turn in 0..2 * (runs + 1) {
+        let (rt, began) = (&runtimes[turn % 2], Instant::now());
+        let _entered = rt.enter();
+        load(rt, count, turn % 2 == 1)?;
+        rates[turn % 2].extend((turn >= 2).then(|| count as f64 / began.elapsed().as_secs_f64() / 1e3));
+    }
+    rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
+    let [without, with] = rates.each_ref().map(|rates| rates[runs / 2]);
+    let spread = 100.0 * (rates[0][runs - 1] - rates[0][0]) / without;
+    let cost = 100.0 * (1.0 - with / without);
+    println!("  {name:29} {with:6.1} k/s, without {without:6.1} k/s: {cost:+3.0} % (spread {spread:.0} %)");
     Ok(())
 }

@@ -111,6 +111,8 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
         resources: [("CPU".to_owned(), WORKERS as f64), (name.to_owned(), WORKERS as f64)].into(),
         labels: Default::default(),
         gcs_folder: None,
+        history_folder: None,
+        dashboard: None,
         gcs_replicas: 1,
         memory_threshold: 1.0,
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,

@@ -145,13 +145,15 @@ impl Machine {
         pids.filter(is_ours).filter(|pid| !has_ended(*pid)).collect()
     }
 
-    /// Waits until ended nodes have left only logs. `pids` are all their processes.
+    /// Waits until ended nodes have left only logs and their history. `pids` are all their processes.
     pub(crate) fn is_empty_soon(&self, pids: &BTreeSet<u32>) {
         wait_until("all processes have ended", || self.processes().is_empty());
         wait_until("no shared memory is left", || segments_of(pids).is_empty());
         let left = output_of({
             let mut find = Command::new("find");
-            find.arg(self.run_folder()).args(["-mindepth", "1", "-not", "-name", "*.log"]).stderr(Stdio::null());
+            find.arg(self.run_folder())
+                .args(["-mindepth", "1", "-not", "-name", "*.log", "-not", "-path", "*/history-*"])
+                .stderr(Stdio::null());
             find
         });
         assert_eq!(left.text, "", "left in the run directory");

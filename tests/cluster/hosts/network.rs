@@ -12,7 +12,6 @@
 
 use std::{
     fs::{self, File},
-    io::Write as _,
     os::{fd::AsFd, unix::process::CommandExt},
     path::Path,
     process::{Child, Command, Stdio},
@@ -22,22 +21,12 @@ use std::{
 
 use rustix::thread::{move_into_link_name_space, LinkNameSpaceType};
 
+pub(crate) use crate::skips::passed_over;
+
 /// The folder in which `ip` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
 /// The prefix of all names. The id of the process follows.
 const OURS: &str = "actinic-hosts-";
-
-/// Names a file to which skipped tests add a line, since the output of successful tests is hidden.
-const PASSED_OVER: &str = "ACTINIC_PASSED_OVER";
-
-/// Prints that a test is skipped, and why.
-pub(crate) fn passed_over(test: &str, why: &str) {
-    let line = format!("{test} is skipped: {why}\n");
-    print!("{line}");
-    let Ok(file) = std::env::var(PASSED_OVER) else { return };
-    let file = fs::OpenOptions::new().create(true).append(true).open(file);
-    file.and_then(|mut file| file.write_all(line.as_bytes())).unwrap();
-}
 
 /// A network.
 pub(crate) struct Network {

@@ -161,7 +161,7 @@ impl ObjectClient {
         self.directory.lock().on_owned(stored);
         let bytes = bytes as u64;
         let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
-        Ok(RemoteObject::new(self.clone(), locator, encoded.refs.into(), None))
+        Ok(self.observed(RemoteObject::new(self.clone(), locator, encoded.refs.into(), None)))
     }
 
     fn reserve(&self, node: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
@@ -243,7 +243,15 @@ impl ObjectClient {
             self.directory.lock().on_owned(stored);
             self.ask(ObjectRequest::ForNode { node, frame: ObjectMessage::Claim { stored, by: self.me } });
         }
-        RemoteObject::new(self.clone(), locator, refs, (!held).then_some(from))
+        self.observed(RemoteObject::new(self.clone(), locator, refs, (!held).then_some(from)))
+    }
+
+    fn observed(&self, object: Arc<RemoteObject>) -> Arc<RemoteObject> {
+        if let Some(engine) = self.core.upgrade().and_then(|core| core.engine()) {
+            let Locator { object: id, bytes, stored, .. } = object.locator();
+            engine.observer.on_object(&object, (*id, *bytes, stored.node), object.is_held());
+        }
+        object
     }
 
     pub(super) fn has_sealed(&self, locator: &Locator) -> bool {

@@ -712,6 +712,8 @@ mod tests {
         let (connection, _poller, _remote) = connection();
         connection.outgoing.lock().bytes = vec![0; OUTGOING_BYTES_MAX + KEPT_BYTES_MAX];
         let run = RunTask {
+            inputs: Vec::new(),
+            trace: None,
             id: TaskId(1),
             parent: TaskId(0),
             caller: None,

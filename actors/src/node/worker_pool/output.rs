@@ -11,10 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_gcs::JobId;
 use tokio::{net::unix::pipe::Receiver, process::Child};
 
 use crate::{
-    node::NodeShared,
+    node::{state_server::StateEvent, NodeShared},
     protocol::{NodeToWorker, ProcessId, WorkerOutput},
     runtime::log_label::LogLabel,
 };
@@ -48,6 +49,7 @@ pub(super) struct Writer {
     pub(super) shared: Arc<NodeShared>,
     pub(super) worker: ProcessId,
     pub(super) driver: ProcessId,
+    pub(super) job: JobId,
     pub(super) log_label: Option<LogLabel>,
 }
 
@@ -83,6 +85,7 @@ impl Writer {
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
         let text = String::from_utf8_lossy(bytes).trim_end_matches('\n').to_owned();
         let output = WorkerOutput { worker: self.worker, name, stderr, text };
+        self.shared.addresses.state(StateEvent::Output(self.job, output.clone()));
         self.shared.router.to_process(self.driver, NodeToWorker::Output(Box::new(output)));
     }
 }

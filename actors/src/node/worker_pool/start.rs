@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::WorkerId;
+use actinic_gcs::{JobId, WorkerId};
 use rustix::process::{kill_process_group, Pid, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -158,10 +158,10 @@ pub(super) async fn attend(
     stopped: oneshot::Receiver<()>,
     shared: &Arc<NodeShared>,
     worker: WorkerId,
-    driver: ProcessId,
+    (driver, job): (ProcessId, JobId),
 ) -> Result<ExitStatus, String> {
     let worker = ProcessId { node: shared.spec.id, worker };
-    let writer = Arc::new(Writer { shared: shared.clone(), worker, driver, log_label });
+    let writer = Arc::new(Writer { shared: shared.clone(), worker, driver, job, log_label });
     let stdout = child.stdout.take().and_then(|out| out.into_owned_fd().ok());
     let stderr = child.stderr.take().and_then(|out| out.into_owned_fd().ok());
     let outputs: Vec<_> = [stdout.map(|out| (out, false)), stderr.map(|out| (out, true))]

@@ -9,8 +9,14 @@ fn page() -> (tempfile::TempDir, LogLabel, CurrentLabel) {
     let log_label = LogLabel::make(&folder.path().join("node.sock"), WorkerId(7)).unwrap();
     let file = OpenOptions::new().read(true).write(true).open(folder.path().join("w7.name")).unwrap();
     let page = Page::of(&file).unwrap();
-    let current_label =
-        CurrentLabel { page, running: Vec::new(), shown: None, actors: BTreeMap::new(), pipe_checks: PIPE_CHECKS_MAX };
+    let current_label = CurrentLabel {
+        page,
+        running: Vec::new(),
+        shown: None,
+        actors: BTreeMap::new(),
+        pipe_checks: PIPE_CHECKS_MAX,
+        process_name: String::new(),
+    };
     (folder, log_label, current_label)
 }
 

@@ -44,6 +44,8 @@ impl Sizes {
         let lease = LeaseId { node: NodeId(u128::MAX), number: 1_000 };
         let task = TaskId::driver(JobId(1)).child(1);
         let run = RunTask {
+            inputs: Vec::new(),
+            trace: None,
             id: task,
             parent: TaskId::driver(JobId(1)),
             caller: None,

@@ -59,6 +59,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // Another attempt would load the same checkpoint, or replay the same calls.
         let is_final = has_checkpoint || built.is_ok();
         let failure = built.and_then(|()| self.replay()).err();
+        self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
         self.head.finish();
         let counts = {
             let mut inner = self.inner.lock();

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use actinic_gcs::{resources::CPU, TaskId};
+use actinic_gcs::resources::CPU;
 use parking_lot::MutexGuard;
 
 use super::{
@@ -213,7 +213,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.log_start(call);
         let ran = self.framed(call.clone(), || call.clone().run(state));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
-            self.count_and_checkpoint(call.head().id, Some(state));
+            self.count_and_checkpoint(call.head(), Some(state));
         }
         ran
     }
@@ -232,7 +232,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 self.log_start(call);
                 ran = self.framed(call.clone(), || call.clone().run_shared(state));
                 if matches!(ran, Ran::Done) {
-                    self.count_and_checkpoint(call.head().id, Some(state));
+                    self.count_and_checkpoint(call.head(), Some(state));
                 }
             } else {
                 self.fail_dead(call.as_ref(), "it ended when the call started");
@@ -255,6 +255,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     #[inline]
     pub(super) fn framed<R>(&self, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
+        self.node.observer.on_start(task.head());
         context::push_frame(Frame::of(task, self.gpus()));
         let result = context::with_cpu(self.cpu(), f);
         context::pop_frame();
@@ -277,6 +278,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             return self.end_call(&mut self.inner.lock(), &call, access, group);
         }
         self.log_start(&call);
+        self.node.observer.on_start(call.head());
         let future = call.clone().start(self.state.clone());
         let actor = self.clone();
         let ended = call.clone();
@@ -296,7 +298,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // The call ends before the next one starts, which would otherwise wait for the lock, or run on a broken state.
         if matches!(end, End::Completed) {
             let state = self.state.try_read();
-            self.count_and_checkpoint(call.head().id, state.as_ref().and_then(|state| state.as_ref()));
+            self.count_and_checkpoint(call.head(), state.as_ref().and_then(|state| state.as_ref()));
         }
         if let End::Panicked(panic) = &end {
             self.on_crash(call, panic, access, group);
@@ -347,8 +349,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// A call has ended. Saves the state if that is due; there is none if another call changes it.
-    pub(super) fn count_and_checkpoint(&self, call: TaskId, state: Option<&A>) {
-        let Some(checkpoints) = &self.checkpoints else { return };
+    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&A>) {
+        let (Some(checkpoints), call) = (&self.checkpoints, head.id) else { return };
+        if head.is_cancelled() {
+            // It may have ended early, which a replay would not.
+            checkpoints.on_start(call, || None);
+        }
         let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id));
         let state = state.filter(|_| matches!(due, Due::Checkpoint));
         if let Some(cluster) = cluster {

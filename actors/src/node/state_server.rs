@@ -1,0 +1,453 @@
+//! `StateServer`: keeps the [`History`] of a node, and answers requests for [state](crate::state).
+//!
+//! It has a thread of its own, since it scans up to 100,000 events and writes files.
+//!
+//! Invariants:
+//! - Batches and output that wait for it have a bound. Further ones are dropped, so no other component waits for it.
+//! - A request is answered within [`NODES_WAIT_MAX`] and [`GCS_WAIT_MAX`]. The answer names each process and node that is missing.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    rc::Rc,
+    sync::{
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        Arc,
+    },
+    time::Duration,
+};
+
+use actinic_gcs::{msgpack, replica::ReplicaStatus, spec::JobOutcome, JobId, NodeId, WorkerId};
+use actix::prelude::*;
+use bytes::Bytes;
+use rustix::process::{kill_process, Pid, Signal};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout, timeout_at, Instant},
+};
+
+use super::{actor_manager::ActorManagerEvent, NodeShared};
+use crate::{
+    protocol::{ActorRequest, NodeToNode, NodeToWorker, ProcessId, StateMessage, WorkerOutput},
+    state::{
+        archive::ArchiveWriter,
+        history::NODE_TASKS_MAX,
+        now_us,
+        report::{GcsRows, NodeUsage},
+        rows::{EventRow, LogRow, ShardRow, WorkerRow},
+        shortened, Batch, History, Report, Want,
+    },
+};
+
+const PROCESSES_WAIT_MAX: Duration = Duration::from_secs(3);
+const NODES_WAIT_MAX: Duration = Duration::from_secs(5);
+const GCS_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
+const OPEN_REQUESTS_MAX: usize = 128;
+const LINE_BYTES_MAX: usize = 4 << 10;
+
+/// The sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reporter {
+    Process(ProcessId),
+    Node(NodeId),
+}
+
+impl fmt::Display for Reporter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Process(process) => write!(f, "process {process}"),
+            Self::Node(node) => write!(f, "node {}", node.short()),
+        }
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) enum StateEvent {
+    Received(Reporter, StateMessage),
+    Output(JobId, WorkerOutput),
+    /// A driver has connected, with its process id.
+    DriverStarted(WorkerId, Option<i32>),
+    Ended(Reporter),
+    /// A worker has ended although the node needed it, for this reason.
+    WorkerDied(ProcessId, String),
+}
+
+impl StateEvent {
+    /// The size of an event that may be dropped.
+    fn droppable_bytes(&self) -> usize {
+        match self {
+            Self::Received(_, StateMessage::Batch(bytes)) => 256 + bytes.len(),
+            Self::Output(_, output) => 256 + output.text.len(),
+            _ => 0,
+        }
+    }
+}
+
+/// The request of a tool: an encoded [`Want`]. The answer is an encoded [`Report`] of the whole cluster.
+#[derive(Message)]
+#[rtype(result = "Bytes")]
+pub(super) struct ToolRequest(pub(super) Bytes);
+
+/// Writes the rows of the control store to the files.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct SaveTables;
+
+/// Bounds the mailbox of the server.
+#[derive(Default)]
+pub(super) struct Backlog {
+    bytes: AtomicUsize,
+    dropped_lines: AtomicU64,
+    dropped_batches: AtomicU64,
+}
+
+impl Backlog {
+    /// Whether the event may be sent.
+    pub(super) fn admits(&self, event: &StateEvent) -> bool {
+        let bytes = event.droppable_bytes();
+        if bytes == 0 || self.bytes.load(Relaxed) < BACKLOG_BYTES_MAX {
+            self.bytes.fetch_add(bytes, Relaxed);
+            return true;
+        }
+        match event {
+            StateEvent::Output(_, output) => self.dropped_lines.fetch_add(output.text.lines().count() as u64, Relaxed),
+            _ => self.dropped_batches.fetch_add(1, Relaxed),
+        };
+        false
+    }
+}
+
+/// The senders of the answers to an open request. `None` stands for a reporter that has ended.
+type Answers = mpsc::UnboundedSender<(Reporter, Option<Bytes>)>;
+
+/// Shared with the futures that wait for answers.
+struct ServerState {
+    shared: Arc<NodeShared>,
+    history: RefCell<History>,
+    archive: RefCell<Option<ArchiveWriter>>,
+    open: RefCell<BTreeMap<u64, Answers>>,
+    requests: Cell<u64>,
+    drivers: RefCell<BTreeMap<WorkerId, Option<i32>>>,
+    /// The number and the time of the last line of output.
+    last_line: Cell<(u64, u64)>,
+    /// Whether the tables are being saved, and whether they must be saved again afterwards.
+    saving: Cell<(bool, bool)>,
+}
+
+pub(super) struct StateServer(Rc<ServerState>);
+
+impl StateServer {
+    pub(super) fn new(shared: Arc<NodeShared>, archive: Option<ArchiveWriter>) -> Self {
+        let (open, requests, drivers, last_line, saving) = Default::default();
+        let (history, archive) = (RefCell::new(History::new(NODE_TASKS_MAX)), RefCell::new(archive));
+        Self(Rc::new(ServerState { shared, history, archive, open, requests, drivers, last_line, saving }))
+    }
+}
+
+impl Actor for StateServer {
+    type Context = Context<Self>;
+}
+
+impl Handler<StateEvent> for StateServer {
+    type Result = ();
+
+    fn handle(&mut self, event: StateEvent, _: &mut Context<Self>) {
+        let state = self.0.clone();
+        state.shared.addresses.backlog.bytes.fetch_sub(event.droppable_bytes(), Relaxed);
+        match event {
+            StateEvent::Received(_, StateMessage::Batch(bytes)) => {
+                state.add(msgpack::from_slice(&bytes).unwrap_or_default())
+            }
+            StateEvent::Received(from, StateMessage::Report { number, report }) => {
+                state.open.borrow().get(&number).map(|answers| answers.send((from, Some(report))));
+            }
+            StateEvent::Received(Reporter::Node(node), StateMessage::Request { number, want }) => {
+                actix_rt::spawn(async move {
+                    let Some(want) = Want::decode(&want) else { return };
+                    let report = state.node_report(&want).await.encode();
+                    state.shared.router.to_node(node, &NodeToNode::State(StateMessage::Report { number, report }));
+                });
+            }
+            StateEvent::Received(Reporter::Process(_), StateMessage::Request { .. }) => {}
+            StateEvent::Output(job, output) => state.add_output(job, &output),
+            StateEvent::DriverStarted(driver, pid) => {
+                state.drivers.borrow_mut().insert(driver, pid);
+                actix_rt::spawn(state.save_soon());
+            }
+            StateEvent::Ended(reporter) => {
+                state.open.borrow().values().for_each(|answers| _ = answers.send((reporter, None)));
+                if matches!(reporter, Reporter::Process(process) if state.drivers.borrow_mut().remove(&process.worker).is_some())
+                {
+                    actix_rt::spawn(state.save_soon());
+                }
+            }
+            StateEvent::WorkerDied(worker, reason) => {
+                let (severity, label) = ("WARNING".to_owned(), "WORKER_DIED".to_owned());
+                let (subject, message) = (worker.to_string(), format!("worker {worker} has died: {reason}"));
+                let events = vec![EventRow { occurred_at_us: now_us(), severity, label, subject, message }];
+                state.add(Batch { events, ..Batch::default() });
+            }
+        }
+    }
+}
+
+impl Handler<ToolRequest> for StateServer {
+    type Result = ResponseFuture<Bytes>;
+
+    fn handle(&mut self, request: ToolRequest, _: &mut Context<Self>) -> Self::Result {
+        let state = self.0.clone();
+        Box::pin(async move {
+            match Want::decode(&request.0) {
+                Some(want) => state.cluster_report(&want).await.encode(),
+                None => Report::warning("the request is invalid; does the node run another version?".into()).encode(),
+            }
+        })
+    }
+}
+
+impl Handler<SaveTables> for StateServer {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: SaveTables, _: &mut Context<Self>) -> Self::Result {
+        let state = self.0.clone();
+        Box::pin(async move { state.save().await })
+    }
+}
+
+impl ServerState {
+    fn add(&self, batch: Batch) {
+        let (mut history, mut archive) = (self.history.borrow_mut(), self.archive.borrow_mut());
+        if let Some(Err(error)) = archive.as_mut().map(|archive| archive.append(&batch, &history)) {
+            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
+            *archive = None;
+        }
+        history.add(batch);
+    }
+
+    fn add_output(&self, job: JobId, output: &WorkerOutput) {
+        let (WorkerOutput { worker, name, stderr, text }, now) = (output, now_us());
+        let row = |text: &str| {
+            let (line, written_at_us) = self.last_line.get();
+            let (line, written_at_us) = (line + 1, now.max(written_at_us + 1));
+            self.last_line.set((line, written_at_us));
+            let (node, name, text) = (worker.node, name.clone(), shortened(text, LINE_BYTES_MAX));
+            LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text }
+        };
+        let dropped_logs = self.shared.addresses.backlog.dropped_lines.swap(0, Relaxed);
+        self.add(Batch { logs: text.split('\n').map(row).collect(), dropped_logs, ..Batch::default() });
+    }
+
+    async fn save_soon(self: Rc<Self>) {
+        if self.saving.replace((true, true)).0 {
+            return;
+        }
+        while self.saving.replace((true, false)).1 {
+            // The actors of a job that has ended are dead by then.
+            sleep(Duration::from_millis(250)).await;
+            self.save().await;
+        }
+        self.saving.take();
+    }
+
+    async fn save(&self) {
+        if self.archive.borrow().is_none() {
+            return;
+        }
+        let Ok(rows) = self.read_gcs(true).await else { return };
+        if let Some(Err(error)) = self.archive.borrow().as_ref().map(|archive| archive.save(&rows)) {
+            tracing::warn!(%error, "cannot write the history");
+        }
+    }
+
+    async fn read_gcs(&self, with_actors: bool) -> Result<GcsRows, String> {
+        let shared = self.shared.clone();
+        let read = actix_rt::task::spawn_blocking(move || GcsRows::read(&shared.gcs, with_actors));
+        match timeout(GCS_WAIT_MAX, read).await {
+            Ok(Ok(rows)) => rows.map_err(|error| error.to_string()),
+            _ => Err("a majority of its replicas may be down".to_owned()),
+        }
+    }
+
+    /// Sends a request to each reporter, and merges the answers. Also returns the reporters that have not answered in time.
+    async fn gather(
+        &self,
+        mut missing: BTreeSet<Reporter>,
+        want: &Want,
+        within: Duration,
+    ) -> (Report, BTreeSet<Reporter>) {
+        if self.open.borrow().len() >= OPEN_REQUESTS_MAX {
+            return (
+                Report::warning(format!("node {} has too many open requests", self.shared.spec.id.short())),
+                BTreeSet::new(),
+            );
+        }
+        let (number, (answers, mut received)) =
+            (self.requests.replace(self.requests.get() + 1), mpsc::unbounded_channel());
+        self.open.borrow_mut().insert(number, answers);
+        let request = StateMessage::Request { number, want: want.encode() };
+        for reporter in &missing {
+            match *reporter {
+                Reporter::Process(process) => {
+                    self.shared.router.to_process(process, NodeToWorker::State(request.clone()))
+                }
+                Reporter::Node(node) => self.shared.router.to_node(node, &NodeToNode::State(request.clone())),
+            }
+        }
+        let (mut report, until) = (Report::default(), Instant::now() + within);
+        while !missing.is_empty() {
+            let Ok(Some((from, answer))) = timeout_at(until, received.recv()).await else { break };
+            if let (true, Some(answer)) = (missing.remove(&from), answer) {
+                report.merge(Report::decode(&answer), want);
+            }
+        }
+        self.open.borrow_mut().remove(&number);
+        report.warnings.extend(missing.iter().map(|late| format!("{late} has not answered in {within:?}")));
+        (report, missing)
+    }
+
+    async fn cluster_report(self: &Rc<Self>, want: &Want) -> Report {
+        let nodes = self.shared.router.nodes().into_iter().map(Reporter::Node).collect();
+        let gcs = async {
+            match want.has_usage() {
+                true => self.read_gcs(*want == Want::Actors).await,
+                false => Ok(GcsRows::default()),
+            }
+        };
+        let ((mut report, _), own, gcs) =
+            tokio::join!(self.gather(nodes, want, NODES_WAIT_MAX), self.node_report(want), gcs);
+        report.merge(own, want);
+        let view = self.shared.cluster_view();
+        report.gcs = gcs.unwrap_or_else(|why| {
+            report.warnings.push(format!("the control store does not answer: {why}"));
+            GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
+        });
+        report.gcs.replicas = view.gcs_status();
+        report
+    }
+
+    async fn node_report(self: &Rc<Self>, want: &Want) -> Report {
+        let (shared, node) = (&self.shared, self.shared.spec.id);
+        let is_found = self.carry_out(want);
+        let processes = match want {
+            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) => Vec::new(),
+            Want::Flush(job) => {
+                let is_of_job =
+                    |worker: &WorkerId| shared.processes.code_of(*worker).is_some_and(|code| code.job == *job);
+                shared.router.processes().into_iter().filter(is_of_job).collect()
+            }
+            _ => shared.router.processes(),
+        };
+        let processes = processes.into_iter().map(|worker| Reporter::Process(ProcessId { node, worker })).collect();
+        let (mut report, missing) = self.gather(processes, want, PROCESSES_WAIT_MAX).await;
+        // After the processes, which send their last batch before their answer.
+        report.merge(self.history.borrow().report(want), want);
+        report.is_found |= is_found;
+        if let lost @ 1.. = shared.addresses.backlog.dropped_batches.load(Relaxed) {
+            report
+                .warnings
+                .push(format!("node {} has dropped {lost} batches of events and counts under load", node.short()));
+        }
+        if want.has_usage() {
+            report.metrics.extend(self.history.borrow().counters(node));
+            self.add_usage(&mut report, missing).await;
+        }
+        report
+    }
+
+    /// Returns whether the request is a command, and this node has its subject.
+    fn carry_out(self: &Rc<Self>, want: &Want) -> bool {
+        let shared = self.shared.clone();
+        match *want {
+            Want::KillActor(actor) => {
+                let end = ActorRequest::End { actor, reason: "it was killed".to_owned(), drain: false };
+                shared.actors(ActorManagerEvent::Request(ProcessId::manager(shared.spec.id), None, end));
+                false
+            }
+            Want::StopNode(node) if node == shared.spec.id => {
+                actix_rt::spawn(async move {
+                    // The answer leaves first.
+                    sleep(Duration::from_millis(100)).await;
+                    shared.lifecycle.stop();
+                });
+                true
+            }
+            Want::StopJob(job) => {
+                let is_of_job =
+                    |driver: &WorkerId| shared.processes.code_of(*driver).is_some_and(|code| code.job == job);
+                let Some(driver) = self.drivers.borrow().keys().copied().find(is_of_job) else { return false };
+                let Some(pid) = self.drivers.borrow()[&driver].and_then(Pid::from_raw) else { return false };
+                shared.gcs.job_finished(job, JobOutcome::Stopped);
+                let _ = kill_process(pid, Signal::TERM);
+                actix_rt::spawn(async move {
+                    sleep(STOP_GRACE).await;
+                    // While the connection is open, the process id is still that of the driver.
+                    if shared.router.has_process(driver) {
+                        let _ = kill_process(pid, Signal::KILL);
+                    }
+                });
+                true
+            }
+            _ => false,
+        }
+    }
+
+    async fn add_usage(&self, report: &mut Report, missing: BTreeSet<Reporter>) {
+        let (shared, node) = (self.shared.clone(), self.shared.spec.id);
+        let mut pids: BTreeMap<WorkerId, u32> =
+            shared.addresses.workers().await.into_iter().flat_map(|(_, pids)| pids).collect();
+        pids.extend(self.drivers.borrow().iter().filter_map(|(driver, pid)| Some((*driver, (*pid)? as u32))));
+        for reporter in missing {
+            let Reporter::Process(process) = reporter else { continue };
+            let job = shared.processes.code_of(process.worker).map(|code| code.job);
+            let row = WorkerRow::of(process, job, pids.get(&process.worker).copied().unwrap_or(0));
+            report.workers.push(WorkerRow { state: "UNRESPONSIVE".to_owned(), ..row });
+        }
+        report.workers.push(WorkerRow::of(ProcessId::manager(node), None, std::process::id()));
+        let status = shared.addresses.status().await;
+        let load = status
+            .nodes
+            .into_iter()
+            .find(|status| status.spec.id == node)
+            .map(|status| status.load)
+            .unwrap_or_default();
+        let (is_draining, waiting) =
+            (load.draining.is_some(), load.draining.into_iter().flatten().chain(status.waiting));
+        report.nodes.push(NodeUsage {
+            node,
+            free: load.free,
+            store: status.objects,
+            is_draining,
+            waiting: waiting.take(20).collect(),
+        });
+        let replicas = actix_rt::task::spawn_blocking(move || {
+            let (server, shards) = (shared.replicas.server()?, shared.gcs_addresses().len());
+            Some((0..shards).filter_map(|shard| Some(shard_row(&shared, shard, &server.replica(shard)?))).collect())
+        });
+        report.shards =
+            timeout(Duration::from_secs(1), replicas).await.ok().and_then(Result::ok).flatten().unwrap_or_default();
+    }
+}
+
+fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> ShardRow {
+    let role = match status.voters.contains(&status.id) {
+        _ if status.leads => "LEADER",
+        true => "FOLLOWER",
+        false => "LEARNER",
+    };
+    ShardRow {
+        shard: shard as u64,
+        node: Some(shared.spec.id),
+        address: shared.spec.address.clone(),
+        role: role.to_owned(),
+        term: Some(status.term),
+        committed: Some(status.committed),
+        applied: Some(status.applied),
+        lag: None,
+        log_bytes: Some(status.log_bytes as u64),
+    }
+}

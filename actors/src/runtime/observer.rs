@@ -1,0 +1,394 @@
+//! `Observer`: records what the tasks of one engine do, for the [state API](crate::state).
+//!
+//! Every task is counted under its function, in counters of the thread. An *event* with its start and duration costs about as much as
+//! an empty task, so events have a budget (a token bucket). While the budget is used up, a task reads no clock and takes no lock.
+//! Failures have a budget of their own, so successes never displace them before they are stored.
+//!
+//! A timer passes events and counts on in batches and refills the budgets. In an embedded runtime it stops when they are full.
+
+pub(super) mod counters;
+mod report;
+
+use std::{
+    any::Any,
+    borrow::Cow,
+    collections::BTreeMap,
+    sync::{
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+        Arc, OnceLock, Weak,
+    },
+    time::Duration,
+};
+
+use actinic_gcs::{NodeId, ObjectId, TaskId, WorkerId};
+use parking_lot::Mutex;
+
+use self::counters::{FunctionCounters, FunctionCounts, Tally};
+use super::{
+    context,
+    counters::{Count, TaskStatistics},
+    engine::{Engine, EngineConfig},
+    log_label,
+    task::{RunMark, TaskHead, TaskKind},
+};
+use crate::{
+    error::{TaskError, TaskErrorKind},
+    protocol::{ProcessId, RunTask},
+    recent::push_pruned,
+    state::{
+        archive::ArchiveWriter,
+        metrics::{self, MetricType, Sample, Series},
+        now_us,
+        report::GcsRows,
+        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus},
+        shortened, Batch, History,
+    },
+};
+
+/// The default size of the budget, and of the history of an embedded runtime.
+pub const TASK_EVENTS_DEFAULT: usize = 10_000;
+const FLUSH_EVERY: Duration = Duration::from_millis(500);
+/// A budget is full again after so many flushes.
+const REFILLS: i64 = 8;
+const FAILURES_MAX: i64 = 1_000;
+const DETAIL_BYTES_MAX: usize = 600;
+/// A batch of this size fits into a frame.
+const BATCH_TASKS_MAX: usize = 10_000;
+
+struct Budget {
+    left: AtomicI64,
+    max: i64,
+}
+
+impl Budget {
+    fn new(max: i64) -> Self {
+        Self { left: AtomicI64::new(max), max }
+    }
+
+    #[inline]
+    fn take(&self) -> bool {
+        self.left.load(Relaxed) > 0 && self.left.fetch_sub(1, Relaxed) > 0
+    }
+
+    fn refill(&self) {
+        let refilled = |left: i64| Some((left + (self.max / REFILLS).max(1)).min(self.max));
+        let _ = self.left.fetch_update(Relaxed, Relaxed, refilled);
+    }
+
+    fn is_full(&self) -> bool {
+        self.left.load(Relaxed) == self.max
+    }
+}
+
+/// What was passed on so far.
+struct Flushed {
+    functions: FunctionCounts,
+    metrics: BTreeMap<Series, Sample>,
+    /// Empty in a cluster, where the node keeps it.
+    history: History,
+    archive: Option<ArchiveWriter>,
+}
+
+pub struct Observer {
+    engine: Weak<Engine>,
+    pub(super) statistics: TaskStatistics,
+    starts: Budget,
+    failures: Budget,
+    has_timer: AtomicBool,
+    events: Mutex<Vec<TaskRow>>,
+    /// For threads without counters of their own.
+    shared_counters: Mutex<FunctionCounters>,
+    flushed: Mutex<Flushed>,
+    /// Exports the last spans.
+    pub on_job_end: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// Large objects, each with the value that lives as long as this process has a reference.
+    objects: Mutex<Vec<(Weak<dyn Any + Send + Sync>, ObjectRow)>>,
+}
+
+/// How an attempt has ended.
+#[derive(Clone, Copy)]
+pub enum Ending<'a> {
+    Finished,
+    Failed(&'a TaskError),
+    /// With this error; another attempt follows.
+    Retried(&'a TaskError),
+}
+
+impl Observer {
+    pub(super) fn new(engine: Weak<Engine>, config: &EngineConfig) -> Self {
+        let events_max = config.task_events;
+        let (functions, metrics, archive) = Default::default();
+        let starts = Budget::new(events_max.min(1 << 30) as i64);
+        Self {
+            engine,
+            statistics: TaskStatistics::new(config.record_graph),
+            failures: Budget::new(starts.max.min(FAILURES_MAX)),
+            starts,
+            has_timer: AtomicBool::new(false),
+            events: Mutex::default(),
+            shared_counters: Mutex::default(),
+            flushed: Mutex::new(Flushed { functions, metrics, history: History::new(events_max), archive }),
+            on_job_end: OnceLock::new(),
+            objects: Mutex::default(),
+        }
+    }
+
+    /// An attempt starts on this thread.
+    #[inline]
+    pub fn on_start(&self, head: &TaskHead) {
+        head.set_run_mark(if self.starts.take() { self.stamp() } else { RunMark::Untimed });
+    }
+
+    #[inline(never)]
+    fn stamp(&self) -> RunMark {
+        static THREADS: AtomicU64 = AtomicU64::new(0);
+        thread_local!(static THREAD: u16 = THREADS.fetch_add(1, Relaxed) as u16);
+        self.start_timer();
+        RunMark::Timed { at_us: now_us(), thread: THREAD.try_with(|thread| *thread).unwrap_or(0) }
+    }
+
+    /// A task has closed its results on this thread, or runs again.
+    pub fn on_end(&self, head: &TaskHead, ending: Ending<'_>) {
+        let _ = context::with_thread(|thread| {
+            match ending {
+                Ending::Finished => thread.counters.add(Count::TasksFinished, 1),
+                Ending::Failed(_) => {
+                    thread.counters.add(Count::TasksFinished, 1);
+                    thread.counters.add(Count::TasksFailed, 1);
+                }
+                Ending::Retried(_) => {}
+            }
+            if std::ptr::eq(self, &thread.node.observer) {
+                self.record(&thread.counters.functions, head, ending);
+            } else {
+                self.on_end_elsewhere(head, ending);
+            }
+        });
+    }
+
+    /// As [`Observer::on_end`], on any thread and without the statistics of the runtime.
+    pub fn on_end_elsewhere(&self, head: &TaskHead, ending: Ending<'_>) {
+        self.record(&self.shared_counters.lock(), head, ending);
+    }
+
+    /// The constructor of an actor has run. Each life counts.
+    pub(super) fn on_constructed(&self, head: &TaskHead, node: &str, failure: Option<&str>) {
+        let (task, node) = (head.name.to_owned(), node.to_owned());
+        let error =
+            failure.map(|message| TaskErrorKind::Failed { task, node, message: message.into(), causes: vec![] });
+        self.on_end_elsewhere(head, error.map(TaskError::from).as_ref().map_or(Ending::Finished, Ending::Failed));
+    }
+
+    #[inline]
+    fn record(&self, counters: &FunctionCounters, head: &TaskHead, ending: Ending<'_>) {
+        let is_constructor = matches!(head.kind, TaskKind::Creation(_));
+        if !matches!(ending, Ending::Retried(_)) && !is_constructor && !head.mark_counted() {
+            return;
+        }
+        let tallies = counters.of(head.name);
+        let (status, tally) = match ending {
+            Ending::Finished => (TaskStatus::Finished, Some(Tally::Finished)),
+            Ending::Failed(error) if error.is_cancelled() => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
+            Ending::Failed(_) => (TaskStatus::Failed, Some(Tally::Failed)),
+            Ending::Retried(_) => (TaskStatus::Failed, None),
+        };
+        if let Some(tally) = tally.filter(|_| !head.is_kept_here() || is_constructor) {
+            tallies.add(tally, 1);
+        }
+        match head.run_mark() {
+            RunMark::Elsewhere => {}
+            RunMark::Timed { .. } => tallies.add_duration(self.add_event(head, status, ending)),
+            _ if status != TaskStatus::Finished && self.failures.take() => _ = self.add_event(head, status, ending),
+            _ => tallies.add(Tally::Dropped, 1),
+        }
+    }
+
+    /// Returns the duration of the attempt.
+    #[inline(never)]
+    fn add_event(&self, head: &TaskHead, status: TaskStatus, ending: Ending<'_>) -> u64 {
+        let Some(engine) = self.engine.upgrade() else { return 0 };
+        let now = now_us();
+        let mut row = engine.task_row(head, status, now);
+        if let Ending::Failed(error) | Ending::Retried(error) = ending {
+            row.detail = Some(shortened(&error.to_string(), DETAIL_BYTES_MAX));
+            row.started_at_us.get_or_insert(now);
+        }
+        let duration = row.duration_us.unwrap_or(0);
+        self.events.lock().push(row);
+        self.start_timer();
+        duration
+    }
+
+    /// This process has a reference to a large object as long as `held` lives. `node` has written the object.
+    pub fn on_object<T: Any + Send + Sync>(
+        &self,
+        held: &Arc<T>,
+        (id, size_bytes, node): (ObjectId, u64, NodeId),
+        is_owner: bool,
+    ) {
+        let Some(engine) = self.engine.upgrade() else { return };
+        let row = ObjectRow {
+            id,
+            size_bytes,
+            worker: engine.process(),
+            reference: if is_owner { "OWNER" } else { "BORROWER" }.to_owned(),
+            job: engine.config.job,
+            node,
+            made_by: None,
+            created_at_us: now_us(),
+        };
+        let held: Weak<dyn Any + Send + Sync> = Arc::<T>::downgrade(held);
+        push_pruned(&mut self.objects.lock(), (held, row), |all| all.retain(|(held, _)| held.strong_count() > 0));
+    }
+
+    /// Names the origin of an object that was just passed to [`Observer::on_object`].
+    pub fn on_object_made(&self, id: ObjectId, made_by: String) {
+        if let Some((_, row)) = self.objects.lock().iter_mut().rev().take(1_024).find(|(_, row)| row.id == id) {
+            row.made_by = Some(made_by);
+        }
+    }
+
+    /// Writes the history of this embedded runtime to files, too.
+    pub fn write_to(&self, archive: ArchiveWriter) {
+        self.flushed.lock().archive = Some(archive);
+        self.save();
+    }
+
+    /// Completes the files, if there are any.
+    pub(super) fn save(&self) {
+        let Some(engine) = self.engine.upgrade().filter(|_| self.flushed.lock().archive.is_some()) else { return };
+        self.flush();
+        let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
+        if let Some(Err(error)) = self.flushed.lock().archive.as_ref().map(|archive| archive.save(&rows)) {
+            tracing::warn!(%error, "cannot write the history");
+        }
+    }
+
+    pub(crate) fn start_timer(&self) {
+        if self.has_timer.load(Relaxed) || self.has_timer.swap(true, Relaxed) {
+            return;
+        }
+        let (weak, Some(engine)) = (self.engine.clone(), self.engine.upgrade()) else { return };
+        engine.io.spawn(async move {
+            loop {
+                tokio::time::sleep(FLUSH_EVERY).await;
+                if !weak.upgrade().is_some_and(|engine| engine.observer.on_timer(engine.config.cluster.is_some())) {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Returns whether the timer goes on.
+    fn on_timer(&self, is_in_cluster: bool) -> bool {
+        let is_idle = !is_in_cluster && self.starts.is_full() && self.failures.is_full();
+        self.has_timer.store(!is_idle, Relaxed);
+        self.flush();
+        self.starts.refill();
+        self.failures.refill();
+        log_label::name_process();
+        !is_idle
+    }
+
+    /// Passes all events and counts to the history: that of the node, or of this runtime.
+    pub fn flush(&self) {
+        let Some(engine) = self.engine.upgrade() else { return };
+        let mut flushed = self.flushed.lock();
+        let mut counts = self.statistics.functions();
+        self.shared_counters.lock().sum_into(&mut counts);
+        let mut batch = flushed.increments(&engine, counts);
+        let mut events = std::mem::take(&mut *self.events.lock());
+        loop {
+            let rest = events.split_off(events.len().min(BATCH_TASKS_MAX));
+            batch.tasks = std::mem::replace(&mut events, rest);
+            if batch == Batch::default() {
+                return;
+            }
+            flushed.pass_on(&engine, std::mem::take(&mut batch));
+        }
+    }
+}
+
+impl Flushed {
+    fn increments(&mut self, engine: &Engine, counts: FunctionCounts) -> Batch {
+        let mut batch = Batch::default();
+        for (name, now) in counts {
+            let before = self.functions.insert(name, now).unwrap_or_default();
+            let [finished, failed, cancelled, timed, timed_us, dropped] =
+                std::array::from_fn(|at| now[at] - before[at]);
+            if now != before {
+                let empty = FunctionRow::empty(engine.config.job, name);
+                batch.functions.push(FunctionRow { finished, failed, cancelled, timed, timed_us, ..empty });
+                batch.dropped_tasks += dropped;
+            }
+        }
+        for (series, mut sample) in metrics::snapshot().into_iter().filter(|(_, sample)| sample.of != MetricType::Gauge)
+        {
+            match self.metrics.insert(series.clone(), sample.clone()) {
+                Some(before) if before == sample => continue,
+                Some(before) => sample.add(&before, -1.0),
+                None => {}
+            }
+            batch.metrics.push((series, sample));
+        }
+        batch
+    }
+
+    fn pass_on(&mut self, engine: &Engine, batch: Batch) {
+        if let Some(cluster) = &engine.config.cluster {
+            return cluster.send_batch(&batch);
+        }
+        if let Some(Err(error)) = self.archive.as_mut().map(|archive| archive.append(&batch, &self.history)) {
+            tracing::warn!(%error, "cannot write the history; it is kept in memory from now on");
+            self.archive = None;
+        }
+        self.history.add(batch);
+    }
+}
+
+/// A task has ended with an error, on any thread.
+pub fn on_failed(head: &TaskHead, error: &TaskError) {
+    if let Some(engine) = context::running_engine(head.live().engine()) {
+        engine.observer.on_end_elsewhere(head, Ending::Failed(error));
+    }
+}
+
+impl Engine {
+    /// The id of this process. An embedded runtime is the first driver of its node.
+    #[must_use]
+    pub fn process(&self) -> ProcessId {
+        let embedded = ProcessId { node: self.id, worker: WorkerId(ProcessId::FIRST_DRIVER) };
+        self.config.cluster.as_ref().map_or(embedded, |cluster| cluster.me())
+    }
+
+    fn task_row(&self, head: &TaskHead, state: TaskStatus, now_us: u64) -> TaskRow {
+        let (kind, actor) = match head.kind {
+            TaskKind::Function => ("FUNCTION", None),
+            TaskKind::Method(actor) => ("METHOD", Some(actor)),
+            TaskKind::Creation(actor) => ("CONSTRUCTOR", Some(actor)),
+        };
+        let (started_at_us, thread) = match head.run_mark() {
+            RunMark::Timed { at_us, thread } => (Some(at_us), Some(thread.into())),
+            _ => (None, None),
+        };
+        let given = head.options.as_ref().and_then(|options| options.name.as_deref());
+        let worker = self.process();
+        TaskRow {
+            id: head.id,
+            attempt: head.attempts(),
+            name: given.map_or(Cow::Borrowed(head.name), |name| shortened(name, 200).into()),
+            kind: kind.into(),
+            state,
+            job: self.config.job,
+            parent: Some(head.parent).filter(|parent| *parent != TaskId::driver(self.config.job)),
+            actor,
+            inputs: head.dependencies.iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),
+            node: worker.node,
+            worker,
+            thread,
+            started_at_us,
+            duration_us: started_at_us.map(|start| now_us.saturating_sub(start)),
+            detail: None,
+        }
+    }
+}

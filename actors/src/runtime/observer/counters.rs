@@ -1,0 +1,96 @@
+//! Counts of tasks by function, for one thread.
+//!
+//! The table is keyed by the address of the function's name. One thread writes it without a lock, and any thread reads it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        atomic::{AtomicU64, Ordering::Relaxed},
+        OnceLock,
+    },
+};
+
+const SLOTS: usize = 16;
+/// The number of slots that are tried before the next table.
+const PROBES: usize = 4;
+const TALLIES: usize = 6;
+
+/// The indices of a function's counts.
+#[derive(Clone, Copy)]
+pub(super) enum Tally {
+    Finished,
+    Failed,
+    Cancelled,
+    Timed,
+    TimedUs,
+    /// Attempts without an event.
+    Dropped,
+}
+
+pub(in crate::runtime) type FunctionCounts = BTreeMap<&'static str, [u64; TALLIES]>;
+
+#[derive(Debug, Default)]
+pub(super) struct Tallies {
+    name: OnceLock<&'static str>,
+    cells: [AtomicU64; TALLIES],
+}
+
+impl Tallies {
+    #[inline]
+    pub(super) fn add(&self, tally: Tally, amount: u64) {
+        let cell = &self.cells[tally as usize];
+        cell.store(cell.load(Relaxed) + amount, Relaxed);
+    }
+
+    pub(super) fn add_duration(&self, duration_us: u64) {
+        self.add(Tally::Timed, 1);
+        self.add(Tally::TimedUs, duration_us);
+    }
+}
+
+/// A chain of tables, each allocated by its first use.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct FunctionCounters(OnceLock<Box<([Tallies; SLOTS], Self)>>);
+
+impl FunctionCounters {
+    #[inline]
+    pub(super) fn of(&self, name: &'static str) -> &Tallies {
+        let (mut link, first) = (self, name.as_ptr() as usize % 61);
+        loop {
+            let (slots, next) = &**link.0.get_or_init(Box::default);
+            let mut probed = (first..first + PROBES).map(|at| &slots[at % SLOTS]);
+            if let Some(found) = probed.find(|slot| std::ptr::eq(*slot.name.get_or_init(|| name), name)) {
+                return found;
+            }
+            link = next;
+        }
+    }
+
+    pub(in crate::runtime) fn sum_into(&self, sums: &mut FunctionCounts) {
+        let tables = std::iter::successors(self.0.get(), |table| table.1 .0.get());
+        for slot in tables.flat_map(|table| &table.0) {
+            let Some(name) = slot.name.get() else { continue };
+            sums.entry(name)
+                .or_default()
+                .iter_mut()
+                .zip(&slot.cells)
+                .for_each(|(sum, cell)| *sum += cell.load(Relaxed));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_functions_have_separate_counts() {
+        let (counters, mut sums) = (FunctionCounters::default(), FunctionCounts::new());
+        let text: &'static str = "x".repeat(300).leak();
+        for _ in 0..2 {
+            (0..300).for_each(|at| counters.of(&text[at..]).add(Tally::Failed, at as u64));
+        }
+        counters.sum_into(&mut sums);
+        assert!((0..300).all(|at| sums[&text[at..]][Tally::Failed as usize] == 2 * at as u64));
+    }
+}

@@ -1,0 +1,176 @@
+//! The answer of one process to a request for state.
+//!
+//! Unfinished tasks come from the [registry](task_registry), so they cost nothing before a request. The registry's references may be
+//! the last ones. So this can run user code, and must not run on a thread of the runtime.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::DETAIL_BYTES_MAX;
+use crate::{
+    protocol::objects::ObjectFigures,
+    runtime::{
+        cancel, context,
+        engine::Engine,
+        explain::explain_task,
+        task::{RunMark, Task, TaskHead, TaskKind, TaskState},
+        task_registry,
+    },
+    state::{
+        metrics::{self, MetricType},
+        now_us,
+        query::{RowPage, Selection, StateQuery},
+        report::{ActorUsage, GcsRows, NodeUsage},
+        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
+        shortened, Report, Want,
+    },
+};
+
+/// The number of tasks in a page that are explained. Each may need an answer of the scheduler.
+const EXPLAINED_MAX: usize = 100;
+const RUNNING_NAMES_MAX: usize = 8;
+
+impl Engine {
+    /// The report of this process. That of an embedded runtime also has the parts that a node would add.
+    #[must_use]
+    pub fn report(self: &Arc<Self>, want: &Want) -> Report {
+        let _entered = context::enter(self);
+        let mut report = Report::default();
+        match want {
+            Want::Usage | Want::Actors => self.add_usage(&mut report, want),
+            Want::Tasks(query) => report.tasks = self.unfinished_tasks(query),
+            Want::Objects(query) => report.objects = RowPage::select(query, &self.large_objects()).unwrap_or_default(),
+            Want::CancelTask(id) => {
+                let mut tasks = task_registry::snapshot(self.tag);
+                tasks.retain(|task| task.head().id == *id && !task.head().is_kept_here());
+                report.is_found = tasks.iter().filter(|task| cancel::cancel(task)).count() > 0;
+            }
+            Want::KillActor(id) => {
+                let own = self.actors.get(*id).filter(|_| self.managing_worker(*id).is_none());
+                report.is_found = own.map(|actor| actor.kill("it was killed")).is_some();
+            }
+            Want::Flush(_) => self.observer.on_job_end.get().into_iter().for_each(|flush| flush()),
+            Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) => {}
+        }
+        self.observer.flush();
+        if self.config.cluster.is_none() {
+            report.merge(self.observer.flushed.lock().history.report(want), want);
+            if want.has_usage() {
+                self.add_node(&mut report, want);
+            }
+        }
+        report
+    }
+
+    /// `None` if the task has ended, or another process reports it.
+    fn status_of(&self, head: &TaskHead) -> Option<TaskStatus> {
+        let is_here = || match head.kind {
+            _ if self.config.cluster.is_none() || head.is_kept_here() => true,
+            TaskKind::Method(actor) | TaskKind::Creation(actor) => self.actors.get(actor).is_some(),
+            TaskKind::Function => false,
+        };
+        match (head.state(), head.run_mark()) {
+            (TaskState::Done, _) | (_, RunMark::Elsewhere) => None,
+            (_, RunMark::Untimed | RunMark::Timed { .. }) => Some(TaskStatus::Running),
+            (TaskState::Waiting, _) => Some(TaskStatus::Waiting),
+            (TaskState::Queued, _) => Some(TaskStatus::Queued),
+            // It is claimed: sent to a worker, or about to start.
+            _ => is_here().then_some(TaskStatus::Queued),
+        }
+    }
+
+    fn unfinished_tasks(self: &Arc<Self>, query: &StateQuery) -> RowPage<TaskRow> {
+        let Ok(mut selection) = Selection::new(query) else { return RowPage::default() };
+        let (tasks, now) = (task_registry::snapshot(self.tag), now_us());
+        for head in tasks.iter().map(|task| task.head()) {
+            self.status_of(head).into_iter().for_each(|status| selection.offer(&self.task_row(head, status, now)));
+        }
+        let mut page = selection.finish();
+        let mut shown: BTreeMap<_, _> = page.rows.iter_mut().take(EXPLAINED_MAX).map(|row| (row.id, row)).collect();
+        for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
+            if let Some(row) = shown.remove(&task.head().id) {
+                let (why, name) = (explain_task(self, task, 0), format!("`{}` ", task.head().name()));
+                let why = why.strip_prefix(&name).unwrap_or(&why);
+                row.detail = (why != "runs").then(|| shortened(why, DETAIL_BYTES_MAX));
+            }
+        }
+        page
+    }
+
+    fn large_objects(&self) -> Vec<ObjectRow> {
+        let mut all = self.observer.objects.lock();
+        all.retain(|(held, _)| held.strong_count() > 0);
+        // A process can have received the same object several times.
+        let mut rows = BTreeMap::new();
+        all.iter().for_each(|(_, row)| _ = rows.entry(row.id).or_insert_with(|| row.clone()));
+        rows.into_values().collect()
+    }
+
+    fn add_usage(&self, report: &mut Report, want: &Want) {
+        let mut worker = WorkerRow::of(self.process(), Some(self.config.job), std::process::id());
+        report.functions = self.count_tasks(&task_registry::snapshot(self.tag), &mut worker.held_results);
+        let running = report.functions.iter().filter(|row| row.running > 0).take(RUNNING_NAMES_MAX);
+        worker.running = running.map(|row| row.name.clone()).collect();
+        if !worker.running.is_empty() {
+            "BUSY".clone_into(&mut worker.state);
+        }
+        worker.actors = self.actors.len() as u64;
+        worker.object_bytes = self.large_objects().iter().map(|row| row.size_bytes).sum();
+        for (mut series, sample) in metrics::snapshot().into_iter().filter(|(_, sample)| sample.of == MetricType::Gauge)
+        {
+            series.labels.insert("worker".to_owned(), worker.id.to_string());
+            report.metrics.push((series, sample));
+        }
+        if *want == Want::Actors {
+            for actor in self.actors.all() {
+                let ((waiting, running), constructor_failure) = (actor.load(), actor.constructor_failure());
+                let (waiting, running) = (waiting as u64, running as u64);
+                report.actors.push(ActorUsage {
+                    actor: actor.id(),
+                    worker: worker.id,
+                    waiting,
+                    running,
+                    constructor_failure,
+                });
+            }
+            report.supervised = self.supervisor.supervised();
+        }
+        report.workers.push(worker);
+    }
+
+    fn count_tasks(&self, tasks: &[Arc<dyn Task>], held_results: &mut u64) -> Vec<FunctionRow> {
+        let mut rows = BTreeMap::new();
+        for head in tasks.iter().map(|task| task.head()) {
+            let Some(status) = self.status_of(head) else {
+                let has_result = head.state() == TaskState::Done && !matches!(head.kind, TaskKind::Creation(_));
+                *held_results += u64::from(has_result && !head.is_kept_here());
+                continue;
+            };
+            let row = rows.entry(head.name).or_insert_with(|| FunctionRow::empty(self.config.job, head.name));
+            *match status {
+                TaskStatus::Waiting => &mut row.waiting,
+                TaskStatus::Queued => &mut row.queued,
+                _ => &mut row.running,
+            } += 1;
+        }
+        rows.into_values().collect()
+    }
+
+    fn add_node(&self, report: &mut Report, want: &Want) {
+        match GcsRows::read(&self.gcs, *want == Want::Actors) {
+            Ok(rows) => report.gcs = rows,
+            Err(error) => report.warnings.push(format!("the control store does not answer: {error}")),
+        }
+        report.metrics.extend(self.observer.flushed.lock().history.counters(self.id));
+        let stats = self.store_if_open().map(|store| store.stats()).unwrap_or_default();
+        let store = ObjectFigures {
+            capacity_bytes: self.config.store.capacity_bytes as u64,
+            used_bytes: stats.used_bytes as u64,
+            pinned_bytes: stats.pinned_bytes as u64,
+            spilled_bytes: stats.spilled_bytes,
+            objects: stats.objects as u64,
+            ..ObjectFigures::default()
+        };
+        let free = self.scheduler.free().unwrap_or_default();
+        report.nodes.push(NodeUsage { node: self.id, free, store, is_draining: false, waiting: Vec::new() });
+    }
+}

@@ -1,0 +1,51 @@
+//! The records of the state API, and everything about them that needs neither an engine nor a node.
+//!
+//! A tool sends a [`Want`] to any node. That node asks all nodes, and each node asks its processes. All answer with a [`Report`], and
+//! reports are merged on the way back. Tasks, objects and logs are filtered where they are kept, so only one page travels.
+//!
+//! Finished tasks, counters and output go from the processes to the [`History`] of their node in batches. None of it passes through
+//! the control store.
+//!
+//! Invariants:
+//! - Each fact has one source, so merging reports is addition. An attempt is reported by the process that runs it, or else by its
+//!   owner. The outcome of a task is counted by its owner.
+//! - No decision of the runtime depends on these records. They are dropped under load, and the dropped ones are counted.
+
+pub mod archive;
+pub mod history;
+pub mod metrics;
+pub mod query;
+pub mod report;
+pub mod rows;
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub use self::{
+    history::{Batch, History},
+    report::{Report, Want},
+};
+
+/// Microseconds since the Unix epoch.
+#[must_use]
+pub fn now_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
+}
+
+/// The beginning of a text, with an ellipsis if it has more than `bytes_max` bytes.
+pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
+    match (0..=bytes_max).rev().find(|end| text.is_char_boundary(*end)) {
+        Some(end) if end < text.len() => format!("{}…", &text[..end]),
+        _ => text.to_owned(),
+    }
+}
+
+/// Fills in what the kernel knows of the process `row.pid` (proc(5), `/proc/PID/stat`).
+pub(crate) fn measure(row: &mut rows::WorkerRow) {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", row.pid)).unwrap_or_default();
+    // The name in parentheses can contain spaces. The third field follows it.
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+    row.cpu_us = (field(14) + field(15)) * 1_000_000 / rustix::param::clock_ticks_per_second();
+    row.threads = field(20);
+    row.resident_bytes = field(24) * rustix::param::page_size() as u64;
+}

@@ -1,0 +1,150 @@
+//! The past of one node, or of an embedded runtime: its latest task events and output, and the counts of all its tasks.
+//!
+//! Invariant: each part has a bound. The oldest records make room for new ones.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use actinic_gcs::{JobId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    metrics::{Sample, Series, SERIES_MAX},
+    query::RowPage,
+    report::{Report, Want},
+    rows::{EventRow, FunctionRow, LogRow, TaskRow},
+};
+
+/// The number of task events that a node keeps (as Ray's control store does).
+pub const NODE_TASKS_MAX: usize = 100_000;
+const LOG_BYTES_MAX: usize = 16 << 20;
+const EVENTS_MAX: usize = 1_000;
+const FUNCTIONS_MAX: usize = 10_000;
+
+/// What has happened since the previous batch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Batch {
+    pub tasks: Vec<TaskRow>,
+    pub logs: Vec<LogRow>,
+    pub events: Vec<EventRow>,
+    /// Increments.
+    pub functions: Vec<FunctionRow>,
+    /// Increments of counters and histograms.
+    pub metrics: Vec<(Series, Sample)>,
+    pub dropped_tasks: u64,
+    pub dropped_logs: u64,
+}
+
+pub struct History {
+    tasks: VecDeque<TaskRow>,
+    tasks_max: usize,
+    logs: VecDeque<LogRow>,
+    log_bytes: usize,
+    events: VecDeque<EventRow>,
+    functions: BTreeMap<(JobId, String), FunctionRow>,
+    metrics: BTreeMap<Series, Sample>,
+    dropped_tasks: u64,
+    dropped_logs: u64,
+}
+
+fn bytes_of(line: &LogRow) -> usize {
+    size_of::<LogRow>() + line.text.len() + line.name.as_ref().map_or(0, String::len)
+}
+
+impl History {
+    #[must_use]
+    pub fn new(tasks_max: usize) -> Self {
+        let (tasks, logs, log_bytes, events, functions, metrics, dropped_tasks, dropped_logs) = Default::default();
+        Self { tasks, tasks_max, logs, log_bytes, events, functions, metrics, dropped_tasks, dropped_logs }
+    }
+
+    pub fn add(&mut self, batch: Batch) {
+        let surplus = (self.tasks.len() + batch.tasks.len()).saturating_sub(self.tasks_max);
+        let old = self.tasks.drain(..surplus.min(self.tasks.len())).count();
+        self.tasks.extend(batch.tasks.into_iter().skip(surplus - old));
+        self.dropped_tasks = self.dropped_tasks.saturating_add(batch.dropped_tasks).saturating_add(surplus as u64);
+        self.dropped_logs = self.dropped_logs.saturating_add(batch.dropped_logs);
+        self.log_bytes += batch.logs.iter().map(bytes_of).sum::<usize>();
+        self.logs.extend(batch.logs);
+        while self.log_bytes > LOG_BYTES_MAX {
+            self.log_bytes -= self.logs.pop_front().as_ref().map_or(self.log_bytes, bytes_of);
+            self.dropped_logs += 1;
+        }
+        self.events.extend(batch.events);
+        self.events.drain(..self.events.len().saturating_sub(EVENTS_MAX));
+        for row in batch.functions {
+            let sum = self.functions.entry((row.job, row.name.clone()));
+            sum.or_insert_with(|| FunctionRow::empty(row.job, &row.name)).add(&row);
+            if self.functions.len() > FUNCTIONS_MAX {
+                self.functions.pop_first();
+            }
+        }
+        for (series, sample) in batch.metrics {
+            let has_room = self.metrics.len() < SERIES_MAX;
+            match self.metrics.get_mut(&series) {
+                Some(sum) => sum.add(&sample, 1.0),
+                None if has_room => drop(self.metrics.insert(series, sample)),
+                None => {}
+            }
+        }
+    }
+
+    /// The sums of all batches, as one batch.
+    #[must_use]
+    pub fn totals(&self) -> Batch {
+        Batch {
+            functions: self.functions.values().cloned().collect(),
+            metrics: self.metrics.clone().into_iter().collect(),
+            dropped_tasks: self.dropped_tasks,
+            dropped_logs: self.dropped_logs,
+            ..Batch::default()
+        }
+    }
+
+    /// The counters of `node`. They have its label, since a sum over nodes would fall when one is lost.
+    #[must_use]
+    pub fn counters(&self, node: NodeId) -> Vec<(Series, Sample)> {
+        let mut functions = BTreeMap::new();
+        for row in self.functions.values() {
+            functions.entry(row.name.as_str()).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row);
+        }
+        let mut all: Vec<_> = self.metrics.clone().into_iter().collect();
+        let mut add =
+            |name, help, labels: &[(&str, &str)], value| all.push(Series::of_runtime(name, help, labels, value));
+        add("task_events_dropped_total", "Task events that were dropped.", &[], self.dropped_tasks as f64);
+        for (name, row) in functions {
+            let function = ("function", name);
+            for (state, count) in [("FINISHED", row.finished), ("FAILED", row.failed), ("CANCELLED", row.cancelled)] {
+                add(
+                    "tasks_ended_total",
+                    "Tasks and calls that have ended.",
+                    &[function, ("state", state)],
+                    count as f64,
+                );
+            }
+            add("tasks_timed_total", "Attempts with a measured duration.", &[function], row.timed as f64);
+            add("tasks_timed_seconds_total", "The duration of these attempts.", &[function], row.timed_us as f64 / 1e6);
+        }
+        all.iter_mut().for_each(|(series, _)| _ = series.labels.insert("node".to_owned(), node.short()));
+        all
+    }
+
+    #[must_use]
+    pub fn report(&self, want: &Want) -> Report {
+        let mut report = Report::default();
+        // The newest first: most queries then copy few rows.
+        match want {
+            Want::Tasks(query) => report.tasks = RowPage::select(query, self.tasks.iter().rev()).unwrap_or_default(),
+            Want::Logs(query, known) => {
+                let is_new = |row: &&LogRow| known.get(&row.node).is_none_or(|line| row.line > *line);
+                report.logs = RowPage::select(query, self.logs.iter().rev().take_while(is_new)).unwrap_or_default();
+            }
+            _ if want.has_usage() => {
+                report.functions = self.functions.values().cloned().collect();
+                report.events = self.events.iter().cloned().collect();
+            }
+            _ => {}
+        }
+        (report.tasks.dropped, report.logs.dropped) = (self.dropped_tasks, self.dropped_logs);
+        report
+    }
+}

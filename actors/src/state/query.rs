@@ -1,0 +1,412 @@
+//! Filters, order and pages, for any kind of row.
+//!
+//! A cursor is the position of the last row of a page (keyset pagination). So rows that come or go between two requests shift no
+//! other row.
+
+use std::{cmp::Ordering, fmt::Write as _};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::rows::{Column, ColumnType, Row};
+
+/// The maximum number of rows in a page.
+pub const LIMIT_MAX: usize = 10_000;
+
+/// Selects rows. All filters must hold.
+///
+/// | filter | holds if the column |
+/// |---|---|
+/// | `state=failed`, `state=waiting\|queued` | has one of the values, in any case |
+/// | `id=3fa9`, `name=square` | is an id with this beginning, or a path with this end (`app::square`) |
+/// | `actor!=null` | has none of the values |
+/// | `duration_us>1000`, also `<`, `<=`, `>=` | is greater |
+/// | `detail~timeout` | contains the text, in any case |
+///
+/// `=` holds for a list if it holds for an item, and for a map if it holds for an entry `key=value`: `labels=zone=a`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[must_use]
+pub struct StateQuery {
+    filters: Vec<String>,
+    sort: Option<String>,
+    limit: usize,
+    cursor: Option<String>,
+}
+
+impl Default for StateQuery {
+    fn default() -> Self {
+        Self { filters: Vec::new(), sort: None, limit: 100, cursor: None }
+    }
+}
+
+impl StateQuery {
+    /// The first 100 rows, in the default order of their kind.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a filter.
+    pub fn filter(mut self, filter: impl Into<String>) -> Self {
+        self.filters.push(filter.into());
+        self
+    }
+
+    /// Orders by a column; with a leading `-`, in descending order.
+    pub fn sort(mut self, column: impl Into<String>) -> Self {
+        self.sort = Some(column.into());
+        self
+    }
+
+    /// The number of rows in a page: from 1 to 10,000. Other values are moved into this range.
+    pub fn limit(mut self, rows: usize) -> Self {
+        self.limit = rows;
+        self
+    }
+
+    /// Continues after the page that had this [`RowPage::next`].
+    pub fn after(mut self, cursor: impl Into<String>) -> Self {
+        self.cursor = Some(cursor.into());
+        self
+    }
+}
+
+/// Rows that a query has selected.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RowPage<R> {
+    /// The rows of this page.
+    pub rows: Vec<R>,
+    /// The number of rows that match the filters, on all pages.
+    pub total: u64,
+    /// The cursor of the next page, if there is one.
+    pub next: Option<String>,
+    /// For tasks and logs: the number of records that were dropped under load, or to make room for newer ones.
+    pub dropped: u64,
+    /// Why the answer may be incomplete: one sentence for each process or node that has not answered.
+    pub warnings: Vec<String>,
+}
+
+impl<R> Default for RowPage<R> {
+    fn default() -> Self {
+        Self { rows: Vec::new(), total: 0, next: None, dropped: 0, warnings: Vec::new() }
+    }
+}
+
+/// Why a query is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueryError {
+    /// A filter has no operator.
+    #[error("the filter '{0}' has no operator; write COLUMN=VALUE, or use one of != < <= > >= ~")]
+    NoOperator(String),
+    /// The kind has no such column.
+    #[error("there is no column '{column}'; the columns are: {known}")]
+    NoColumn {
+        /// The requested name.
+        column: String,
+        /// All names.
+        known: String,
+    },
+    /// A number is compared with a text.
+    #[error("the filter '{0}' needs a number")]
+    NoNumber(String),
+    /// The cursor does not come from a page.
+    #[error("the cursor is invalid; use `next` of the previous page")]
+    Cursor,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operator {
+    Equal,
+    Unequal,
+    Contains,
+    Compare(Ordering, bool),
+}
+
+const OPERATORS: [(&str, Operator); 7] = [
+    ("!=", Operator::Unequal),
+    ("<=", Operator::Compare(Ordering::Less, true)),
+    (">=", Operator::Compare(Ordering::Greater, true)),
+    ("=", Operator::Equal),
+    ("<", Operator::Compare(Ordering::Less, false)),
+    (">", Operator::Compare(Ordering::Greater, false)),
+    ("~", Operator::Contains),
+];
+
+struct Condition {
+    column: usize,
+    of: ColumnType,
+    operator: Operator,
+    /// The alternatives, in lower case.
+    operands: Vec<Value>,
+}
+
+fn column_of(columns: &[Column], name: &str) -> Result<usize, QueryError> {
+    columns.iter().position(|column| column.name == name.trim()).ok_or_else(|| {
+        let known: Vec<&str> = columns.iter().map(|column| column.name).collect();
+        QueryError::NoColumn { column: name.to_owned(), known: known.join(", ") }
+    })
+}
+
+impl Condition {
+    fn parse(columns: &[Column], text: &str) -> Result<Self, QueryError> {
+        let (name, rest) = text.split_at(text.find(['!', '<', '>', '=', '~']).unwrap_or(text.len()));
+        let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
+        let (operator, operand) = found.ok_or_else(|| QueryError::NoOperator(text.to_owned()))?;
+        let column = column_of(columns, name)?;
+        let (of, operand) = (columns[column].of, operand.trim().to_lowercase());
+        let typed = |operand: &str| match (operand, of) {
+            ("null", _) => Ok(Value::Null),
+            (_, ColumnType::Integer) => match operand.parse::<f64>() {
+                Ok(number) if number.is_finite() => Ok(number.into()),
+                _ => Err(QueryError::NoNumber(text.to_owned())),
+            },
+            _ => Ok(operand.into()),
+        };
+        let operands = match operator {
+            Operator::Contains => vec![operand.into()],
+            Operator::Compare(..) => vec![typed(&operand)?],
+            _ => operand.split('|').map(typed).collect::<Result<_, _>>()?,
+        };
+        Ok(Self { column, of, operator, operands })
+    }
+
+    fn holds(&self, cell: &Value) -> bool {
+        let is_equal = || self.operands.iter().any(|operand| self.equals(cell, operand));
+        match self.operator {
+            Operator::Equal => is_equal(),
+            Operator::Unequal => !is_equal(),
+            _ if cell.is_null() => false,
+            Operator::Contains => lower_case(cell).contains(self.operands[0].as_str().unwrap_or_default()),
+            Operator::Compare(wanted, or_equal) => {
+                let text = (!cell.is_number()).then(|| Value::from(lower_case(cell)));
+                let order = compare(text.as_ref().unwrap_or(cell), &self.operands[0]);
+                order == wanted || (or_equal && order.is_eq())
+            }
+        }
+    }
+
+    fn equals(&self, cell: &Value, operand: &Value) -> bool {
+        match (cell, operand) {
+            (Value::Array(items), _) => items.iter().any(|item| self.equals(item, operand)),
+            (Value::Object(map), Value::String(entry)) => {
+                map.iter().any(|(key, value)| format!("{}={}", key.to_lowercase(), lower_case(value)) == *entry)
+            }
+            (Value::String(_) | Value::Bool(_), Value::String(wanted)) => {
+                let text = lower_case(cell);
+                let has_prefix = matches!(self.of, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
+                (has_prefix && text.starts_with(wanted))
+                    || text.strip_suffix(wanted).is_some_and(|path| path.is_empty() || path.ends_with("::"))
+            }
+            (Value::Number(_), Value::Number(_)) => compare(cell, operand).is_eq(),
+            _ => cell.is_null() && operand.is_null(),
+        }
+    }
+}
+
+fn lower_case(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string().to_lowercase(), str::to_lowercase)
+}
+
+/// A total order of the values of one column. `null` comes first.
+fn compare(one: &Value, other: &Value) -> Ordering {
+    match (one, other) {
+        (Value::Null, _) | (_, Value::Null) => other.is_null().cmp(&one.is_null()),
+        (Value::String(one), Value::String(other)) => one.cmp(other),
+        _ => match one.as_f64().zip(other.as_f64()) {
+            Some((one, other)) => one.total_cmp(&other),
+            None => one.to_string().cmp(&other.to_string()),
+        },
+    }
+}
+
+/// The value by which a row is sorted, and its key.
+type Position = (Value, String);
+
+fn position_of(cursor: &str) -> Option<Position> {
+    let byte = |at| u8::from_str_radix(cursor.get(at..at + 2)?, 16).ok();
+    serde_json::from_slice(&(0..cursor.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?).ok()
+}
+
+fn cursor_of(position: &Position) -> String {
+    let mut cursor = String::new();
+    serde_json::to_vec(position).unwrap_or_default().iter().for_each(|byte| _ = write!(cursor, "{byte:02x}"));
+    cursor
+}
+
+/// A query that is checked against the columns of a kind.
+struct QueryPlan {
+    conditions: Vec<Condition>,
+    sort: usize,
+    is_descending: bool,
+    after: Option<Position>,
+    limit: usize,
+}
+
+impl QueryPlan {
+    fn new(query: &StateQuery, columns: &[Column], sort: &str) -> Result<Self, QueryError> {
+        let sort = query.sort.as_deref().unwrap_or(sort);
+        Ok(Self {
+            conditions: query.filters.iter().map(|text| Condition::parse(columns, text)).collect::<Result<_, _>>()?,
+            sort: column_of(columns, sort.strip_prefix('-').unwrap_or(sort))?,
+            is_descending: sort.starts_with('-'),
+            after: query.cursor.as_deref().map(|text| position_of(text).ok_or(QueryError::Cursor)).transpose()?,
+            limit: query.limit.clamp(1, LIMIT_MAX),
+        })
+    }
+
+    /// Compares a row with a position. The key is computed only for equal values.
+    fn order(&self, value: &Value, key: &dyn Fn() -> String, other: &Position) -> Ordering {
+        self.order_of_values(value, &other.0).then_with(|| key().cmp(&other.1))
+    }
+
+    fn order_of_values(&self, one: &Value, other: &Value) -> Ordering {
+        if self.is_descending {
+            compare(other, one)
+        } else {
+            compare(one, other)
+        }
+    }
+}
+
+/// Makes a page of any number of rows, with memory for twice its size.
+pub struct Selection<R> {
+    plan: QueryPlan,
+    best: Vec<(Position, R)>,
+    /// The last position of the page so far, once rows were left out.
+    last: Option<Position>,
+    total: u64,
+}
+
+impl<R: Row> Selection<R> {
+    /// # Errors
+    /// [`QueryError`].
+    pub fn new(query: &StateQuery) -> Result<Self, QueryError> {
+        Ok(Self { plan: QueryPlan::new(query, R::COLUMNS, R::SORT)?, best: Vec::new(), last: None, total: 0 })
+    }
+
+    pub fn offer(&mut self, row: &R) {
+        if self.plan.conditions.iter().all(|condition| condition.holds(&row.cell(condition.column))) {
+            self.total += 1;
+            self.add(row);
+        }
+    }
+
+    fn add(&mut self, row: &R) {
+        let value = row.cell(self.plan.sort);
+        let order = |other: &Position| self.plan.order(&value, &|| row.key(), other);
+        if self.plan.after.as_ref().is_some_and(|after| order(after).is_le())
+            || self.last.as_ref().is_some_and(|last| order(last).is_gt())
+        {
+            return;
+        }
+        self.best.push(((value, row.key()), row.clone()));
+        if self.best.len() > 2 * self.plan.limit {
+            self.trim();
+        }
+    }
+
+    fn trim(&mut self) {
+        let plan = &self.plan;
+        self.best.sort_by(|(one, _), (other, _)| plan.order_of_values(&one.0, &other.0).then(one.1.cmp(&other.1)));
+        if self.best.len() > plan.limit {
+            self.best.truncate(plan.limit);
+            self.last = self.best.last().map(|(position, _)| position.clone());
+        }
+    }
+
+    #[must_use]
+    pub fn finish(mut self) -> RowPage<R> {
+        self.trim();
+        let next = self.last.and(self.best.last()).map(|(position, _)| cursor_of(position));
+        let rows = self.best.into_iter().map(|(_, row)| row).collect();
+        RowPage { rows, total: self.total, next, ..RowPage::default() }
+    }
+}
+
+impl<R: Row> RowPage<R> {
+    /// The page of these rows.
+    ///
+    /// # Errors
+    /// [`QueryError`].
+    pub fn select<'a>(query: &StateQuery, rows: impl IntoIterator<Item = &'a R>) -> Result<Self, QueryError>
+    where
+        R: 'a,
+    {
+        let mut selection = Selection::new(query)?;
+        rows.into_iter().for_each(|row| selection.offer(row));
+        Ok(selection.finish())
+    }
+
+    /// Adds the page that the same query has selected from other rows.
+    pub(super) fn merge(&mut self, other: Self, query: &StateQuery) {
+        let Ok(mut selection) = Selection::new(query) else { return };
+        self.rows.iter().chain(&other.rows).for_each(|row| selection.add(row));
+        let RowPage { rows, next, .. } = selection.finish();
+        let is_cut = next.or(self.next.take()).or(other.next).is_some();
+        let sort = QueryPlan::new(query, R::COLUMNS, R::SORT).map_or(0, |plan| plan.sort);
+        self.next = rows.last().filter(|_| is_cut).map(|row| cursor_of(&(row.cell(sort), row.key())));
+        (self.rows, self.total, self.dropped) = (rows, self.total + other.total, self.dropped + other.dropped);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::JobId;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::state::rows::FunctionRow;
+
+    fn function(job: u32, name: &str, failed: u64) -> FunctionRow {
+        FunctionRow { failed, ..FunctionRow::empty(JobId(job), name) }
+    }
+
+    #[test]
+    fn filters_select_by_value_path_order_and_text() {
+        let rows = [function(1, "app::square", 0), function(2, "app::Resquare", 3), function(3, "cube", 10)];
+        let jobs = |filter: &str| -> Vec<u32> {
+            let page = RowPage::select(&StateQuery::new().filter(filter).sort("job"), &rows).unwrap();
+            page.rows.iter().map(|row| row.job.0).collect()
+        };
+        assert_eq!(jobs("name=SQUARE"), [1]);
+        assert_eq!(jobs("name ~ square"), [1, 2]);
+        assert_eq!(jobs("job=1|3"), [1, 3]);
+        assert_eq!(jobs("job!=1|3"), [2]);
+        assert_eq!(jobs("failed>=3"), [2, 3]);
+        assert_eq!(jobs("failed<3"), [1]);
+        assert_eq!(jobs("mean_us=null"), [1, 2, 3]);
+        assert_eq!(jobs("mean_us<5"), [0; 0]);
+    }
+
+    #[test]
+    fn an_invalid_query_names_its_mistake() {
+        let error = |query: StateQuery| Selection::<FunctionRow>::new(&query).err().unwrap().to_string();
+        assert!(error(StateQuery::new().filter("failed")).contains("has no operator"));
+        assert!(error(StateQuery::new().filter("nme=a")).contains("the columns are: job, name"));
+        assert!(error(StateQuery::new().sort("-nme")).contains("no column 'nme'"));
+        assert!(error(StateQuery::new().filter("job>one")).contains("needs a number"));
+        assert!(error(StateQuery::new().after("äö1")).contains("cursor is invalid"));
+    }
+
+    proptest! {
+        #[test]
+        fn merged_pages_contain_each_row_once_and_in_order(
+            failures in prop::collection::vec(0..5_u64, 0..60), sources in 1..5_usize, limit in 0..9_usize,
+        ) {
+            let rows: Vec<_> = failures.iter().enumerate().map(|(at, failed)| function(at as u32, "f", *failed)).collect();
+            let (mut query, mut found) = (StateQuery::new().filter("failed>0").sort("-failed").limit(limit), Vec::new());
+            let whole = RowPage::select(&query.clone().limit(100), &rows).unwrap();
+            loop {
+                let mut page = RowPage::default();
+                for source in 0..sources {
+                    page.merge(RowPage::select(&query, rows.iter().skip(source).step_by(sources)).unwrap(), &query);
+                }
+                prop_assert_eq!(page.total, whole.total);
+                found.extend(page.rows);
+                let Some(next) = page.next else { break };
+                query = query.after(next);
+            }
+            prop_assert_eq!(found, whole.rows);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Requests for state, and the answers of processes and nodes.
+
+use std::collections::BTreeMap;
+
+use actinic_gcs::{
+    msgpack,
+    spec::{ActorInfo, JobInfo, NodeInfo, PlacementGroupInfo},
+    ActorId, JobId, NodeId, ResourceSet, TaskId,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    metrics::{Sample, Series},
+    query::{RowPage, StateQuery},
+    rows::{EventRow, FunctionRow, LogRow, ObjectRow, ShardRow, TaskRow, WorkerRow},
+};
+use crate::{
+    gcs::client::{GcsError, GcsPort},
+    net::frame::FRAME_BYTES_MAX,
+    protocol::{objects::ObjectFigures, GcsStatus, ProcessId},
+};
+
+/// A request to all nodes and processes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Want {
+    /// Nodes, processes, jobs, counts of tasks, replicas and metrics.
+    Usage,
+    /// The same, and all actors.
+    Actors,
+    Tasks(StateQuery),
+    Objects(StateQuery),
+    /// With the last line of each node that the tool already has.
+    Logs(StateQuery, BTreeMap<NodeId, u64>),
+    CancelTask(TaskId),
+    KillActor(ActorId),
+    StopJob(JobId),
+    StopNode(NodeId),
+    /// From a driver at its end: its workers pass their last events and spans on, since they may be killed soon.
+    Flush(JobId),
+}
+
+impl Want {
+    #[must_use]
+    pub fn has_usage(&self) -> bool {
+        matches!(self, Self::Usage | Self::Actors)
+    }
+
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        rmp_serde::to_vec(self).unwrap_or_default().into()
+    }
+
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        msgpack::from_slice(bytes).ok()
+    }
+}
+
+/// The rows of the control store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct GcsRows {
+    pub nodes: Vec<NodeInfo>,
+    pub jobs: Vec<JobInfo>,
+    pub groups: Vec<PlacementGroupInfo>,
+    pub actors: Vec<ActorInfo>,
+    pub replicas: GcsStatus,
+}
+
+impl GcsRows {
+    /// Blocks until the control store has answered.
+    ///
+    /// # Errors
+    /// [`GcsError`].
+    pub fn read(gcs: &GcsPort, with_actors: bool) -> Result<Self, GcsError> {
+        let actors = if with_actors { gcs.actors()? } else { Vec::new() };
+        Ok(Self { nodes: gcs.nodes()?, jobs: gcs.jobs()?, groups: gcs.groups()?, actors, ..Self::default() })
+    }
+}
+
+/// What only a node itself knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeUsage {
+    pub node: NodeId,
+    pub free: ResourceSet,
+    pub store: ObjectFigures,
+    pub is_draining: bool,
+    /// What its drain and its demands wait for.
+    pub waiting: Vec<String>,
+}
+
+/// What only the process of an actor knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ActorUsage {
+    pub actor: ActorId,
+    pub worker: ProcessId,
+    pub waiting: u64,
+    pub running: u64,
+    pub constructor_failure: Option<String>,
+}
+
+/// The answer to a [`Want`]. Parts that were not requested are empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// From the node that the tool has asked.
+    pub gcs: GcsRows,
+    pub nodes: Vec<NodeUsage>,
+    pub workers: Vec<WorkerRow>,
+    pub actors: Vec<ActorUsage>,
+    /// The supervisors above each supervised actor.
+    pub supervised: Vec<(ActorId, Vec<String>)>,
+    /// Several rows can be about the same function.
+    pub functions: Vec<FunctionRow>,
+    pub shards: Vec<ShardRow>,
+    pub events: Vec<EventRow>,
+    pub metrics: Vec<(Series, Sample)>,
+    /// The number of dropped task events is set for [`Want::Usage`], too.
+    pub tasks: RowPage<TaskRow>,
+    pub objects: RowPage<ObjectRow>,
+    pub logs: RowPage<LogRow>,
+    /// Whether a command has found its subject.
+    pub is_found: bool,
+    pub warnings: Vec<String>,
+}
+
+/// An attempt can advance between two reports. Removes the rows for which `other` has a later state.
+fn drop_outdated(page: &mut RowPage<TaskRow>, other: &RowPage<TaskRow>) {
+    let later: BTreeMap<_, _> = other.rows.iter().map(|row| ((row.id, row.attempt), row.state as u8)).collect();
+    let before = page.rows.len();
+    page.rows.retain(|row| later.get(&(row.id, row.attempt)).is_none_or(|state| *state <= row.state as u8));
+    page.total = page.total.saturating_sub((before - page.rows.len()) as u64);
+}
+
+impl Report {
+    #[must_use]
+    pub fn warning(text: String) -> Self {
+        Self { warnings: vec![text], ..Self::default() }
+    }
+
+    /// Adds the answer of another process or node to the same request.
+    pub fn merge(&mut self, mut other: Self, want: &Want) {
+        match want {
+            Want::Tasks(query) => {
+                drop_outdated(&mut self.tasks, &other.tasks);
+                drop_outdated(&mut other.tasks, &self.tasks);
+                self.tasks.merge(other.tasks, query);
+            }
+            Want::Objects(query) => self.objects.merge(other.objects, query),
+            Want::Logs(query, _) => self.logs.merge(other.logs, query),
+            _ => self.tasks.dropped += other.tasks.dropped,
+        }
+        self.nodes.extend(other.nodes);
+        self.workers.extend(other.workers);
+        self.actors.extend(other.actors);
+        self.supervised.extend(other.supervised);
+        self.functions.extend(other.functions);
+        self.shards.extend(other.shards);
+        self.events.extend(other.events);
+        self.metrics.extend(other.metrics);
+        self.is_found |= other.is_found;
+        self.warnings.extend(other.warnings);
+    }
+
+    /// A report that does not fit into a frame is replaced by a warning.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        match rmp_serde::to_vec(self) {
+            Ok(bytes) if bytes.len() < FRAME_BYTES_MAX - 1_024 => bytes.into(),
+            _ => Self::warning("an answer exceeds 32 MiB and is left out; use a lower limit".to_owned()).encode(),
+        }
+    }
+
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Self {
+        msgpack::from_slice(bytes).unwrap_or_else(|error| Self::warning(format!("an answer is invalid: {error}")))
+    }
+}

@@ -1,0 +1,23 @@
+# The `actinic` command. From the root of the repository: docker build -f deploy/Dockerfile -t actinic .
+#
+# Workers run the executable of their driver, so they need its shared libraries. Add those, and your programs, in an image on top
+# of this one. Give containers enough shared memory: docker run --shm-size 2g.
+
+FROM rust:1-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
+WORKDIR /source
+COPY . .
+RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked --bin actinic
+
+FROM debian:bookworm-slim
+# tini reaps the processes that tasks leave behind, and passes SIGTERM on.
+RUN apt-get update && apt-get install -y --no-install-recommends tini && rm -rf /var/lib/apt/lists/* \
+    && useradd --uid 10001 --create-home --home-dir /var/lib/actinic actinic
+COPY --from=build /source/target/release/actinic /usr/local/bin/actinic
+USER 10001
+WORKDIR /var/lib/actinic
+ENV ACTINIC_RUN_DIR=/tmp/actinic
+EXPOSE 7000 8265
+HEALTHCHECK CMD ["actinic", "status"]
+ENTRYPOINT ["tini", "--", "actinic"]
+CMD ["start", "--block", "--head", "--listen", "0.0.0.0:7000"]

@@ -1,0 +1,477 @@
+//! The commands that read the state API.
+
+use std::{
+    collections::BTreeMap,
+    io::{IsTerminal, Write as _},
+    path::PathBuf,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use actinic::{
+    cluster::run_folder,
+    dashboard::{Dashboard, DashboardAccess, Permission, DEFAULT_ADDRESS},
+    state::{
+        ActorRow, Listed, ObjectRow, Row, RowKind, State, StateQuery, StateSnapshot, TaskRow, WorkerRow, KINDS,
+        LIMIT_MAX,
+    },
+};
+use clap::{builder::PossibleValue, Args, ValueEnum};
+use serde_json::{json, Value};
+
+use crate::{
+    any_node,
+    output::{self, Format},
+    status::plain,
+    Exit, Fallible, Outcome, Which, CHECK_FAILED,
+};
+
+/// Selects a running cluster or a history.
+#[derive(Args)]
+pub(crate) struct Subject {
+    #[command(flatten)]
+    which: Which,
+    /// Reads the files of a cluster that has ended: the newest in this folder, or without a folder in the run directory
+    #[arg(long, value_name = "FOLDER", num_args = 0..=1, require_equals = true)]
+    history: Option<Option<PathBuf>>,
+}
+
+impl Subject {
+    pub(crate) fn state(&self) -> Fallible<State> {
+        Ok(match &self.history {
+            Some(folder) => State::open(folder.clone().map_or_else(run_folder, Ok)?)?,
+            None => State::of_node(&any_node(&self.which)?),
+        })
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct Filters {
+    /// COLUMN=A|B, or with one of != < <= > >= ~ (contains). Can be given several times; all must hold
+    #[arg(long, short = 'F')]
+    filter: Vec<String>,
+}
+
+impl Filters {
+    fn query(&self) -> StateQuery {
+        self.filter.iter().fold(StateQuery::new(), StateQuery::filter)
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct View {
+    #[command(flatten)]
+    subject: Subject,
+    /// The form of the output
+    #[arg(long, short = 'o', default_value = "table")]
+    format: Format,
+}
+
+/// A kind of row as an argument, in the plural or the singular.
+#[derive(Clone)]
+pub(crate) struct KindName(&'static RowKind);
+
+impl ValueEnum for KindName {
+    fn value_variants<'a>() -> &'a [Self] {
+        static ALL: std::sync::LazyLock<Vec<KindName>> =
+            std::sync::LazyLock::new(|| KINDS.iter().map(KindName).collect());
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(PossibleValue::new(self.0.name).alias(self.0.name.trim_end_matches('s')).help(self.0.doc))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Expectation {
+    Some,
+    None,
+}
+
+#[derive(Args)]
+pub(crate) struct List {
+    kind: KindName,
+    #[command(flatten)]
+    filters: Filters,
+    /// Orders by a column; with a leading '-', in descending order
+    #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
+    sort: Option<String>,
+    /// The number of rows, at most 10,000
+    #[arg(long, default_value = "100", value_name = "ROWS")]
+    limit: usize,
+    /// Continues after an earlier page
+    #[arg(long)]
+    cursor: Option<String>,
+    /// The columns of the table, separated by commas
+    #[arg(long, value_delimiter = ',')]
+    columns: Vec<String>,
+    /// Exits with 3 unless some rows match, or none does and all processes have answered
+    #[arg(long)]
+    expect: Option<Expectation>,
+    #[command(flatten)]
+    view: View,
+}
+
+pub(crate) fn list(list: List) -> Outcome {
+    let (kind, state) = (list.kind.0, list.view.subject.state()?);
+    let mut query = list.filters.query().limit(list.limit);
+    query = list.sort.into_iter().fold(query, StateQuery::sort);
+    query = list.cursor.into_iter().fold(query, StateQuery::after);
+    let names: Vec<&str> = kind.columns.iter().map(|column| column.name).collect();
+    if let Some(unknown) = list.columns.iter().find(|column| !names.contains(&column.as_str())) {
+        return Err(format!("there is no column '{unknown}'; the columns are: {}", names.join(", ")).into());
+    }
+    let page = kind.list(&state, &query)?;
+    list.view.format.print(&page, || {
+        let columns = if list.columns.is_empty() { kind.brief.to_owned() } else { list.columns.join(" ") };
+        say!("{}", output::table(&columns, &page.rows));
+        if let Some(next) = &page.next {
+            eprintln!("actinic: {} of {} rows; raise --limit, or add --cursor {next}", page.rows.len(), page.total);
+        }
+        output::remarks(&page);
+    });
+    match list.expect {
+        Some(Expectation::Some) if page.total == 0 => Err(Exit(CHECK_FAILED).into()),
+        Some(Expectation::None) if page.total > 0 || !page.warnings.is_empty() => Err(Exit(CHECK_FAILED).into()),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn get(kind: &KindName, id: &str, view: &View) -> Outcome {
+    let kind = kind.0;
+    if kind.columns[0].name != "id" {
+        return Err(format!("{0} have no id; use `actinic list {0}`", kind.name).into());
+    }
+    let query = StateQuery::new().filter(format!("id={id}"));
+    let page = kind.list(&view.subject.state()?, &if kind.name == "tasks" { query.sort("-attempt") } else { query })?;
+    match page.rows.first() {
+        Some(row) if page.rows.iter().all(|other| other["id"] == row["id"]) => {
+            view.format.print(row, || output::record(kind, row));
+            Ok(())
+        }
+        Some(_) => Err(format!("several ids begin with '{id}'; give more digits").into()),
+        None => {
+            output::remarks(&page);
+            Err(format!("none of the {0} has the id '{id}'; `actinic list {0}` shows them", kind.name).into())
+        }
+    }
+}
+
+fn all_rows<R: Listed>(state: &State, query: StateQuery) -> Fallible<Vec<R>> {
+    let (mut query, mut rows) = (query.limit(LIMIT_MAX), Vec::new());
+    loop {
+        let page = state.list::<R>(&query)?;
+        page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+        rows.extend(page.rows);
+        let Some(next) = page.next else { return Ok(rows) };
+        query = query.after(next);
+    }
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Summarised {
+    /// Counts by job and function
+    Tasks,
+    /// Counts by class and state
+    Actors,
+    /// Sizes by origin
+    Objects,
+}
+
+fn actors_by_class(actors: &[ActorRow]) -> Vec<Value> {
+    let mut groups = BTreeMap::<_, [u64; 3]>::new();
+    for actor in actors {
+        let sums = groups.entry((&actor.class, actor.state)).or_default();
+        *sums = [sums[0] + 1, sums[1] + actor.waiting, sums[2] + u64::from(actor.restarts)];
+    }
+    let row = |((class, state), [actors, waiting, restarts]): ((&String, actinic::state::ActorState), [u64; 3])| json!({ "class": class, "state": state.to_string(), "actors": actors, "waiting": waiting, "restarts": restarts });
+    groups.into_iter().map(row).collect()
+}
+
+const ACTOR_SUMMARY: &str = "class state actors waiting restarts";
+
+/// The objects that have each value of a column, the largest sum first.
+fn objects_by(column: &str, objects: &[ObjectRow]) -> Vec<Value> {
+    let mut groups = BTreeMap::<String, BTreeMap<_, u64>>::new();
+    for object in objects {
+        groups
+            .entry(object.to_json()[column].as_str().unwrap_or("-").to_owned())
+            .or_default()
+            .insert(object.id, object.size_bytes);
+    }
+    let row = |(key, sizes): (String, BTreeMap<_, u64>)| json!({ column: key, "objects": sizes.len(), "size_bytes": sizes.values().sum::<u64>() });
+    let mut rows: Vec<Value> = groups.into_iter().map(row).collect();
+    rows.sort_by_key(|row| std::cmp::Reverse(row["size_bytes"].as_u64()));
+    rows
+}
+
+pub(crate) fn summary(of: Summarised, filters: &Filters, view: &View) -> Outcome {
+    let (state, query) = (view.subject.state()?, filters.query());
+    let (columns, rows) = match of {
+        Summarised::Tasks => {
+            let rows = all_rows::<actinic::state::FunctionRow>(&state, query)?;
+            (actinic::state::FunctionRow::BRIEF, rows.iter().map(Row::to_json).collect())
+        }
+        Summarised::Actors => (ACTOR_SUMMARY, actors_by_class(&all_rows(&state, query)?)),
+        Summarised::Objects => {
+            ("made_by objects size_bytes", objects_by("made_by", &all_rows(&state, query.filter("reference=owner"))?))
+        }
+    };
+    view.format.print(&rows, || say!("{}", output::table(columns, &rows)));
+    Ok(())
+}
+
+pub(crate) fn memory(filters: &Filters, view: &View) -> Outcome {
+    const LARGEST: usize = 30;
+    let state = view.subject.state()?;
+    let objects = all_rows::<ObjectRow>(&state, filters.query())?;
+    let nodes: Vec<Value> = all_rows::<actinic::state::NodeRow>(&state, StateQuery::new().filter("state!=dead"))?
+        .iter()
+        .map(Row::to_json)
+        .collect();
+    let (processes, references) =
+        (objects_by("worker", &objects), objects.iter().map(Row::to_json).collect::<Vec<_>>());
+    view.format.print(&json!({ "nodes": nodes, "processes": processes, "references": references }), || {
+        say!("{}\n", output::table("id hostname store_used_bytes store_bytes spilled_bytes", &nodes));
+        if objects.is_empty() {
+            return say!("no process has a reference to an object over 100 KiB");
+        }
+        say!("{}\n", output::table("worker objects size_bytes", &processes));
+        say!("{}", output::table(ObjectRow::BRIEF, &references[..references.len().min(LARGEST)]));
+        if references.len() > LARGEST {
+            say!("and {} smaller ones; `actinic list objects` has all", references.len() - LARGEST);
+        }
+    });
+    Ok(())
+}
+
+#[derive(Args)]
+pub(crate) struct Logs {
+    /// Only lines of this job
+    #[arg(long)]
+    job: Option<u32>,
+    /// Only lines under the name of the actor with this id or name, in all its lives
+    #[arg(long)]
+    actor: Option<String>,
+    /// Only lines of this worker, such as 3fa9c2d1/4
+    #[arg(long)]
+    worker: Option<String>,
+    /// Only lines of the workers of this node
+    #[arg(long)]
+    node: Option<String>,
+    /// The number of lines to begin with, at most 10,000
+    #[arg(long, short = 'n', default_value = "1000", value_name = "LINES")]
+    tail: usize,
+    /// Prints new lines until Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
+    #[command(flatten)]
+    filters: Filters,
+    #[command(flatten)]
+    view: View,
+}
+
+/// The filters for the lines of an actor. Lines have the class and the name of their actor, not its id.
+fn lines_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
+    let find =
+        |column| state.list::<ActorRow>(&StateQuery::new().filter(format!("{column}={id}")).sort("-since_at_us"));
+    let found = find("name")?.rows.into_iter().next().or(find("id")?.rows.into_iter().next());
+    let actor = found.ok_or_else(|| format!("no actor has the name or id '{id}'"))?;
+    let class = actor.class.rsplit("::").next().unwrap_or_default();
+    let mut filters = vec![actor.name.as_ref().map_or(format!("name={class}"), |name| format!("name={class}:{name}"))];
+    filters.extend(actor.job.map(|job| format!("job={}", job.0)));
+    let lives =
+        state.list::<TaskRow>(&StateQuery::new().filter(format!("actor={}", actor.id)).filter("kind=constructor"))?;
+    let workers: Vec<String> =
+        lives.rows.iter().map(|life| life.worker).chain(actor.worker).map(|id| id.to_string()).collect();
+    filters.extend((actor.name.is_none() && !workers.is_empty()).then(|| format!("worker={}", workers.join("|"))));
+    Ok(filters)
+}
+
+pub(crate) fn logs(logs: &Logs) -> Outcome {
+    let state = logs.view.subject.state()?;
+    let given =
+        [("job", logs.job.map(|job| job.to_string())), ("worker", logs.worker.clone()), ("node", logs.node.clone())];
+    let mut filters: Vec<String> =
+        given.into_iter().filter_map(|(column, value)| Some(format!("{column}={}", value?))).collect();
+    filters.extend(logs.actor.as_deref().map(|id| lines_of_actor(&state, id)).transpose()?.into_iter().flatten());
+    let query = filters.into_iter().fold(logs.filters.query(), StateQuery::filter);
+    let mut page = state.logs_after(&query.clone().limit(logs.tail), &BTreeMap::new())?;
+    page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
+    // Lines before the tail are never printed, also those of nodes without a line in it.
+    let since = page.rows.last().map_or(0, |line| line.written_at_us);
+    let (query, mut known) =
+        (query.filter(format!("written_at_us>={since}")).sort("written_at_us").limit(LIMIT_MAX), BTreeMap::new());
+    page.rows.reverse();
+    let mut is_shown = logs.tail > 0;
+    loop {
+        for line in &page.rows {
+            known.insert(line.node, line.line);
+            let name = line.name.as_ref().map(|name| format!("{name} ")).unwrap_or_default();
+            let text = match logs.view.format {
+                _ if !is_shown => continue,
+                Format::Table => plain(format!("({name}worker={}) {}", line.worker, line.text.replace('\t', "    "))),
+                Format::Json => line.to_json().to_string(),
+                Format::Yaml => format!("---\n{}", serde_norway::to_string(&line.to_json())?.trim_end()),
+            };
+            if writeln!(std::io::stdout(), "{text}").is_err() {
+                return Ok(());
+            }
+        }
+        if !logs.follow {
+            return Ok(());
+        }
+        if page.next.is_none() {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        (page, is_shown) = (state.logs_after(&query, &known)?, true);
+    }
+}
+
+pub(crate) fn stack(id: &str, is_native: bool, which: &Which) -> Outcome {
+    let state = State::of_node(&any_node(which)?);
+    let workers = state.list::<WorkerRow>(&StateQuery::new().filter(format!("id={id}")))?;
+    let worker =
+        workers.rows.first().ok_or_else(|| format!("there is no process '{id}'; `actinic list workers` shows them"))?;
+    say!("process {} (pid {}, {} threads) is {}", worker.id, worker.pid, worker.threads, worker.state);
+    let running =
+        StateQuery::new().filter(format!("worker={}", worker.id)).filter("state=running").sort("started_at_us");
+    let mut threads = BTreeMap::<_, Vec<TaskRow>>::new();
+    state
+        .list::<TaskRow>(&running)?
+        .rows
+        .into_iter()
+        .for_each(|task| threads.entry(task.thread).or_default().push(task));
+    for (thread, tasks) in threads {
+        say!(
+            "\n{}",
+            thread.map_or("tasks without an event:".to_owned(), |thread| format!(
+                "started on thread {thread}, the outermost first:"
+            ))
+        );
+        let rows: Vec<Value> = tasks.iter().map(Row::to_json).collect();
+        say!("{}", output::table("id name duration_us detail", &rows));
+    }
+    if !is_native {
+        say!("\n--native adds the backtraces of all threads");
+        return Ok(());
+    }
+    if !actinic::cluster::find()?.iter().any(|node| node.card.node == worker.node.to_string()) {
+        return Err(format!("--native works only on the machine of node {}", worker.node.short()).into());
+    }
+    let pid = worker.pid.to_string();
+    let gdb = || Command::new("gdb").args(["-nx", "-batch", "-p", &pid, "-ex", "thread apply all backtrace"]).output();
+    let traced = Command::new("eu-stack").args(["-p", &pid]).output().or_else(|_| gdb());
+    let traced = traced.map_err(|_| "--native needs eu-stack (package elfutils) or gdb")?;
+    String::from_utf8_lossy(&traced.stdout).lines().for_each(|line| say!("{}", plain(line)));
+    if !traced.status.success() {
+        return Err(format!(
+            "the debugger has failed; it may need sudo: {}",
+            String::from_utf8_lossy(&traced.stderr).trim()
+        )
+        .into());
+    }
+    Ok(())
+}
+
+pub(crate) fn timeline(file: &PathBuf, filters: &Filters, subject: &Subject) -> Outcome {
+    let trace = subject.state()?.timeline(&filters.query())?;
+    if file.as_os_str() == "-" {
+        say!("{trace}");
+        return Ok(());
+    }
+    std::fs::write(file, trace).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    say!("written: {}; open it at https://ui.perfetto.dev or chrome://tracing", file.display());
+    Ok(())
+}
+
+pub(crate) fn explain(id: &str, view: &View) -> Outcome {
+    let lines = view.subject.state()?.explain(id)?;
+    view.format.print(&lines, || lines.iter().for_each(|line| say!("{}", plain(line))));
+    Ok(())
+}
+
+fn screen(state: &State, before: &StateSnapshot, now: &StateSnapshot, seconds: f64) -> String {
+    const ROWS: usize = 10;
+    let (tasks, nodes) = (now.tasks(), now.nodes.iter().filter(|node| node.state != "DEAD").count());
+    let rate = tasks.finished.saturating_sub(before.tasks().finished) as f64 / seconds;
+    let (pending, running, finished, failed) =
+        (tasks.waiting + tasks.queued, tasks.running, tasks.finished, tasks.failed);
+    let mut text = format!("{state}: {nodes} nodes; tasks: {running} run, {pending} wait, {finished} finished ({rate:.0}/s), {failed} failed\n");
+    now.faults().iter().for_each(|fault| text += &format!("! {}\n", plain(fault)));
+    let with_load = |worker: &WorkerRow| {
+        let earlier = before.workers.iter().find(|earlier| earlier.id == worker.id).map_or(0, |earlier| earlier.cpu_us);
+        let mut row = worker.to_json();
+        row["cpu%"] = ((worker.cpu_us.saturating_sub(earlier) as f64 / seconds / 1e4).round() as u64).into();
+        row
+    };
+    let mut add = |columns, mut rows: Vec<Value>, by: &[&str]| {
+        rows.sort_by_key(|row| std::cmp::Reverse(by.iter().map(|column| row[column].as_u64()).collect::<Vec<_>>()));
+        if !rows.is_empty() {
+            text += &format!("\n{}\n", output::table(columns, &rows[..rows.len().min(ROWS)]));
+        }
+    };
+    add("id role job pid cpu% resident_bytes actors running", now.workers.iter().map(with_load).collect(), &["cpu%"]);
+    add(
+        actinic::state::FunctionRow::BRIEF,
+        now.functions.iter().map(Row::to_json).collect(),
+        &["running", "queued", "job"],
+    );
+    add(ACTOR_SUMMARY, actors_by_class(&now.actors), &["waiting", "actors"]);
+    text
+}
+
+pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
+    let state = State::of_node(&any_node(which)?);
+    let is_live = !is_once && std::io::stdout().is_terminal();
+    let (mut before, mut since) = (state.snapshot()?, Instant::now());
+    loop {
+        std::thread::sleep(Duration::from_secs(1));
+        let now = state.snapshot()?;
+        let clear = if is_live { "\x1b[H\x1b[J" } else { "" };
+        write!(std::io::stdout(), "{clear}{}", screen(&state, &before, &now, since.elapsed().as_secs_f64()))?;
+        if !is_live {
+            return Ok(());
+        }
+        (before, since) = (now, Instant::now());
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct Serve {
+    /// Starts a server at this address, even if a node serves the dashboard [default: 127.0.0.1:8265, or a free port]
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<String>,
+    /// The link allows only reading
+    #[arg(long)]
+    read_only: bool,
+    #[command(flatten)]
+    subject: Subject,
+}
+
+pub(crate) fn dashboard(serve: &Serve) -> Outcome {
+    let permission = if serve.read_only { Permission::Read } else { Permission::Full };
+    let state = serve.subject.state()?;
+    if serve.listen.is_none() && serve.subject.history.is_none() {
+        if let Some(served) = serve.subject.which.clusters()?.iter().flatten().find_map(DashboardAccess::of_node) {
+            say!("{}", served.login_link(permission));
+            return Ok(());
+        }
+    }
+    let dashboard = match &serve.listen {
+        Some(address) => {
+            Dashboard::start(state, address).map_err(|error| format!("cannot listen at {address}: {error}"))?
+        }
+        None => Dashboard::start(state.clone(), DEFAULT_ADDRESS).or_else(|_| Dashboard::start(state, "127.0.0.1:0"))?,
+    };
+    say!("{}", dashboard.login_link(permission));
+    eprintln!("The link works once, within ten minutes. Enter prints another one, Ctrl-C ends the server.");
+    if !dashboard.address().ip().is_loopback() {
+        eprintln!("This is plain HTTP beyond loopback: put a proxy with TLS in front of it, or use an SSH tunnel.");
+    }
+    std::io::stdin().lines().map_while(Result::ok).for_each(|_| say!("{}", dashboard.login_link(permission)));
+    loop {
+        std::thread::park();
+    }
+}

@@ -1,0 +1,164 @@
+//! The dashboard, the HTTP API and `/metrics`: one listener for a [`State`].
+//!
+//! ```no_run
+//! use actinic::{dashboard::Permission, Runtime};
+//!
+//! // Prints a login link.
+//! let rt = Runtime::builder().dashboard("127.0.0.1:8265").init()?;
+//! if let Some(dashboard) = rt.dashboard() {
+//!     println!("for Prometheus: {}", dashboard.token(Permission::Read));
+//! }
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! The server has threads of its own, and speaks plain HTTP. `SECURITY.md` says what it trusts.
+
+mod access;
+mod live;
+mod openapi;
+mod routes;
+
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs},
+    sync::{mpsc, Arc},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use actinic_actors::environment::variable;
+use actix_web::{dev::ServerHandle, web, App, HttpServer};
+use rustix::process::{getrlimit, Resource};
+use serde::{Deserialize, Serialize};
+
+pub use self::access::Permission;
+use self::{access::Keys, routes::Site};
+use crate::{cluster::Found, state::State};
+
+/// The address of `actinic dashboard`, with the port of Ray's dashboard.
+pub const DEFAULT_ADDRESS: &str = "127.0.0.1:8265";
+/// A connection is closed if it has not sent the head of a request after this time, or is idle for so long.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+const CONNECTIONS_MAX: u64 = 4_096;
+
+/// Where a dashboard is, and the secret from which its tokens derive.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct DashboardAccess {
+    address: SocketAddr,
+    secret: String,
+}
+
+impl DashboardAccess {
+    /// The dashboard that a node of this machine serves, if it does.
+    #[must_use]
+    pub fn of_node(node: &Found) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(node.path.join("dashboard.json")).ok()?).ok()
+    }
+
+    /// The address of the listener.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// A link that logs one browser in, within ten minutes.
+    #[must_use]
+    pub fn login_link(&self, permission: Permission) -> String {
+        let mut address = self.address;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        format!("http://{address}/#login={}", Keys::new(&self.secret).login_code(permission))
+    }
+
+    /// The token for `Authorization: Bearer`. It is valid as long as the token of the cluster.
+    #[must_use]
+    pub fn token(&self, permission: Permission) -> String {
+        token_of(&self.secret, permission)
+    }
+}
+
+impl std::fmt::Debug for DashboardAccess {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DashboardAccess").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+/// The HTTP token that belongs to the token of a cluster. It does not reveal that token, so it cannot add a node.
+#[must_use]
+pub fn token_of(cluster_token: &str, permission: Permission) -> String {
+    Keys::new(cluster_token).token(permission)
+}
+
+/// A running server. Dropping it closes the listener.
+#[derive(Debug)]
+pub struct Dashboard {
+    access: DashboardAccess,
+    server: ServerHandle,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Dashboard {
+    /// Serves `state` at `address`; port 0 picks a free one.
+    ///
+    /// Tokens derive from the token of the cluster. Without one they derive from `ACTINIC_TOKEN`, or else are new for each start.
+    /// Requests may name the server by an IP address, as `localhost`, or by a name in `ACTINIC_DASHBOARD_HOSTS` (separated by commas).
+    ///
+    /// # Errors
+    /// If the address is in use, or a thread cannot be started.
+    pub fn start(state: State, address: impl ToSocketAddrs) -> io::Result<Self> {
+        let listener = TcpListener::bind(address)?;
+        let text = |name| variable(name).map(|text| text.to_string_lossy().into_owned());
+        let given = state.local_nodes().into_iter().map(|node| node.card.token).chain(text("ACTINIC_TOKEN"));
+        let secret = given.into_iter().find(|secret| !secret.is_empty()).map_or_else(access::random_text, Ok)?;
+        let access = DashboardAccess { address: listener.local_addr()?, secret };
+        let site = Arc::new(Site::new(state, &access.secret, &text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default())?);
+        // Most descriptors are left to the program.
+        let connections =
+            getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |max| (max / 4).min(CONNECTIONS_MAX));
+        let (started, starting) = mpsc::channel();
+        let serve = async move {
+            let app = move || {
+                let site = site.clone();
+                App::new().default_service(web::to(move |request| site.clone().answer(request)))
+            };
+            let server = HttpServer::new(app).workers(1).worker_max_blocking_threads(8).disable_signals();
+            let server =
+                server.max_connections(connections as usize).client_request_timeout(IDLE_MAX).keep_alive(IDLE_MAX);
+            match server.listen(listener).map(HttpServer::run) {
+                Ok(server) => {
+                    let _ = started.send(Ok(server.handle()));
+                    let _ = server.await;
+                }
+                Err(error) => _ = started.send(Err(error)),
+            }
+        };
+        let thread = thread::Builder::new().name("actinic-http".to_owned());
+        let thread = Some(thread.spawn(move || actix_rt::System::new().block_on(serve))?);
+        Ok(Self { access, server: starting.recv().map_err(io::Error::other)??, thread })
+    }
+
+    /// Serves the cluster of a node, and tells other processes of this user where.
+    pub(crate) fn start_in_node(node: &Found, address: SocketAddr) -> io::Result<Self> {
+        let dashboard = Self::start(State::of_node(node), address)?;
+        // Only this user can enter the folder.
+        std::fs::write(node.path.join("dashboard.json"), serde_json::to_vec(&dashboard.access)?)?;
+        Ok(dashboard)
+    }
+}
+
+impl std::ops::Deref for Dashboard {
+    type Target = DashboardAccess;
+
+    fn deref(&self) -> &DashboardAccess {
+        &self.access
+    }
+}
+
+impl Drop for Dashboard {
+    fn drop(&mut self) {
+        // The call sends the command. Its future only waits for the end.
+        drop(self.server.stop(false));
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}

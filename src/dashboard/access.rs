@@ -1,0 +1,167 @@
+//! Decides which requests the dashboard accepts.
+//!
+//! | credential | valid | made by |
+//! |---|---|---|
+//! | token | as long as the cluster's token | any process with that token |
+//! | login code | once, for ten minutes | the same |
+//! | session | for twelve hours, at this server until it ends | this server, for a login code |
+//!
+//! All are HMAC-SHA-256 tags (RFC 2104), and travel in the header `Authorization`. There is no cookie, since browsers send cookies to
+//! every port of a host, and attach them to requests of other sites.
+
+use std::{collections::BTreeMap, fmt::Write as _, io, net::IpAddr, time::Instant};
+
+use actinic_actors::state::now_us;
+use parking_lot::Mutex;
+use ring::{hmac, rand};
+
+const CODE_SECONDS: u64 = 10 * 60;
+const SESSION_SECONDS: u64 = 12 * 60 * 60;
+
+/// What a credential allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    /// Reading all state, logs and metrics.
+    Read,
+    /// Also ending tasks, actors, jobs and nodes.
+    Full,
+}
+
+impl Permission {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Full => "full",
+        }
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+    text
+}
+
+pub(super) fn random_text() -> io::Result<String> {
+    let bytes = rand::generate::<[u8; 32]>(&rand::SystemRandom::new());
+    Ok(hex(&bytes.map_err(|_| io::Error::other("the system has no random numbers"))?.expose()))
+}
+
+pub(super) struct Keys(hmac::Key);
+
+impl Keys {
+    pub(super) fn new(secret: &str) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, format!("actinic dashboard {secret}").as_bytes()))
+    }
+
+    /// `PURPOSE.PERMISSION.EXPIRY.TAG`; the expiry is in microseconds, and 0 for none.
+    fn sign(&self, purpose: &str, permission: Permission, expires_at_us: u64) -> String {
+        let claim = format!("{purpose}.{}.{expires_at_us}", permission.name());
+        format!("{claim}.{}", hex(&hmac::sign(&self.0, claim.as_bytes()).as_ref()[..16]))
+    }
+
+    fn verify(&self, purpose: &str, credential: &str, now_us: u64) -> Option<(Permission, u64)> {
+        let expires_at_us = credential.split('.').nth(2)?.parse().ok().filter(|at| *at == 0 || *at > now_us)?;
+        // Tags of both texts are compared, so the time reveals nothing about the expected one.
+        let received = hmac::sign(&self.0, credential.as_bytes());
+        let is_valid = |permission: &Permission| {
+            hmac::verify(&self.0, self.sign(purpose, *permission, expires_at_us).as_bytes(), received.as_ref()).is_ok()
+        };
+        [Permission::Read, Permission::Full].into_iter().find(is_valid).map(|permission| (permission, expires_at_us))
+    }
+
+    pub(super) fn token(&self, permission: Permission) -> String {
+        self.sign("token", permission, 0)
+    }
+
+    pub(super) fn login_code(&self, permission: Permission) -> String {
+        self.sign("code", permission, now_us() + CODE_SECONDS * 1_000_000)
+    }
+}
+
+pub(super) struct Authenticator {
+    of_cluster: Keys,
+    of_server: Keys,
+    /// Codes that were used and have not expired.
+    used: Mutex<BTreeMap<String, u64>>,
+}
+
+impl Authenticator {
+    pub(super) fn new(secret: &str) -> io::Result<Self> {
+        Ok(Self { of_cluster: Keys::new(secret), of_server: Keys::new(&random_text()?), used: Mutex::default() })
+    }
+
+    /// Exchanges a login code for a session.
+    pub(super) fn log_in(&self, code: &str, now_us: u64) -> Option<String> {
+        let (permission, expires_at_us) = self.of_cluster.verify("code", code, now_us)?;
+        let mut used = self.used.lock();
+        used.retain(|_, until| *until > now_us);
+        let is_new = used.insert(code.to_owned(), expires_at_us).is_none();
+        is_new.then(|| self.of_server.sign("session", permission, now_us + SESSION_SECONDS * 1_000_000))
+    }
+
+    pub(super) fn permission(&self, credential: &str, now_us: u64) -> Option<Permission> {
+        let session = || self.of_server.verify("session", credential, now_us);
+        self.of_cluster.verify("token", credential, now_us).or_else(session).map(|(permission, _)| permission)
+    }
+}
+
+/// Whether the header `Host` names this server. A name that an attacker resolves to this machine (DNS rebinding) does not.
+pub(super) fn is_own_host(host: &str, names: &[String]) -> bool {
+    let without_port = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let name = without_port.map_or(host, |(name, _)| name);
+    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || name.eq_ignore_ascii_case("localhost")
+        || names.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
+/// A token bucket that holds the requests of two seconds.
+pub(super) struct RateLimit {
+    per_second: f64,
+    left: Mutex<(f64, Instant)>,
+}
+
+impl RateLimit {
+    pub(super) fn new(per_second: f64) -> Self {
+        Self { per_second, left: Mutex::new((2.0 * per_second, Instant::now())) }
+    }
+
+    pub(super) fn admits(&self) -> bool {
+        let (mut left, now) = (self.left.lock(), Instant::now());
+        let tokens = (left.0 + (now - left.1).as_secs_f64() * self.per_second).min(2.0 * self.per_second);
+        *left = (if tokens >= 1.0 { tokens - 1.0 } else { tokens }, now);
+        tokens >= 1.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_expire_and_serve_only_their_purpose() {
+        let (server, keys) = (Authenticator::new("secret").unwrap(), Keys::new("secret"));
+        let (code, now) = (keys.login_code(Permission::Read), now_us());
+        assert_eq!(server.permission(&code, now), None);
+        assert_eq!(server.log_in(&code, now + CODE_SECONDS * 1_000_001), None);
+        assert_eq!(server.log_in(&code.replace("read", "full"), now), None);
+        assert_eq!(server.log_in(&keys.token(Permission::Full), now), None);
+        let session = server.log_in(&code, now).unwrap();
+        assert_eq!(server.log_in(&code, now), None);
+        assert_eq!(server.log_in(&code.replace("read.", "read.0"), now), None);
+        assert_eq!(server.permission(&session, now), Some(Permission::Read));
+        assert_eq!(server.permission(&session, now + SESSION_SECONDS * 1_000_001), None);
+        assert_eq!(Authenticator::new("secret").unwrap().permission(&session, now), None);
+        assert_eq!(server.permission(&Keys::new("other").token(Permission::Read), now), None);
+    }
+
+    #[test]
+    fn only_addresses_and_known_names_are_own_hosts() {
+        let is_own = |host| is_own_host(host, &["ops.example".to_owned()]);
+        assert!(["127.0.0.1:80", "[::1]:80", "[::1]", "LOCALHOST:1", "ops.example"].map(is_own).iter().all(|is| *is));
+        assert!(["", "evil.example:80", "localhost.evil.example", "127.0.0.1.evil.example"]
+            .map(is_own)
+            .iter()
+            .all(|is| !is));
+    }
+}

@@ -1,0 +1,232 @@
+//! Answers the requests of the dashboard's listener.
+//!
+//! Invariants:
+//! - Without a credential, a request gets only the files of the page and `/healthz`.
+//! - No request names a file, and none has a body.
+//! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
+
+use std::{io, sync::Arc};
+
+use actinic_actors::{error::sentence, state::now_us};
+use actix_web::{
+    http::{
+        header::{self, HeaderName, HeaderValue},
+        Method, StatusCode,
+    },
+    web, HttpRequest, HttpResponse,
+};
+use serde_json::json;
+use tokio::sync::Semaphore;
+
+use super::{
+    access::{is_own_host, Authenticator, Permission, RateLimit},
+    live::Sampler,
+    openapi,
+};
+use crate::state::{RowKind, State, StateError, StateQuery, KINDS};
+
+const HEAD_BYTES_MAX: usize = 32 << 10;
+const FILTERS_MAX: usize = 32;
+const REQUESTS_PER_SECOND: f64 = 100.0;
+/// Requests that are being answered, or wait for a thread.
+const OPEN_MAX: usize = 64;
+const JSON: &str = "application/json";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+const FILES: [(&str, &str, &str); 7] = [
+    ("/", "text/html; charset=utf-8", include_str!("web/index.html")),
+    ("/style.css", "text/css; charset=utf-8", include_str!("web/style.css")),
+    ("/icon.svg", "image/svg+xml", include_str!("web/icon.svg")),
+    ("/app.js", SCRIPT, include_str!("web/app.js")),
+    ("/view.js", SCRIPT, include_str!("web/view.js")),
+    ("/drawings.js", SCRIPT, include_str!("web/drawings.js")),
+    ("/pages.js", SCRIPT, include_str!("web/pages.js")),
+];
+
+const HEADERS: [(HeaderName, &str); 5] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+    ),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::REFERRER_POLICY, "no-referrer"),
+    (header::CACHE_CONTROL, "no-store"),
+    (header::CROSS_ORIGIN_RESOURCE_POLICY, "same-origin"),
+];
+
+/// The status and the sentence of an error.
+struct Rejection(StatusCode, String);
+
+impl From<StateError> for Rejection {
+    fn from(error: StateError) -> Self {
+        let status = match error {
+            StateError::Query(_) | StateError::Refused(_) => StatusCode::BAD_REQUEST,
+            StateError::NotFound(_) => StatusCode::NOT_FOUND,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self(status, sentence(&error))
+    }
+}
+
+fn reject<T>(status: StatusCode, why: &str) -> Result<T, Rejection> {
+    Err(Rejection(status, why.to_owned()))
+}
+
+fn too_many<T>() -> Result<T, Rejection> {
+    reject(StatusCode::TOO_MANY_REQUESTS, "there are too many requests; try again in a second")
+}
+
+pub(super) struct Site {
+    state: State,
+    authenticator: Authenticator,
+    hosts: Vec<String>,
+    sampler: Sampler,
+    users: RateLimit,
+    strangers: RateLimit,
+    open: Semaphore,
+}
+
+impl Site {
+    pub(super) fn new(state: State, secret: &str, hosts: &str) -> io::Result<Self> {
+        Ok(Self {
+            sampler: Sampler::start(state.clone())?,
+            state,
+            authenticator: Authenticator::new(secret)?,
+            hosts: hosts.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect(),
+            users: RateLimit::new(REQUESTS_PER_SECOND),
+            strangers: RateLimit::new(REQUESTS_PER_SECOND),
+            open: Semaphore::new(OPEN_MAX),
+        })
+    }
+
+    pub(super) async fn answer(self: Arc<Self>, request: HttpRequest) -> HttpResponse {
+        let mut response = self.route(&request).await.unwrap_or_else(|Rejection(status, why)| {
+            let mut response = HttpResponse::build(status);
+            if status == StatusCode::UNAUTHORIZED {
+                response.insert_header((header::WWW_AUTHENTICATE, "Bearer"));
+            }
+            response.force_close().content_type(JSON).body(json!({ "error": why }).to_string())
+        });
+        HEADERS
+            .into_iter()
+            .for_each(|(name, value)| _ = response.headers_mut().insert(name, HeaderValue::from_static(value)));
+        response
+    }
+
+    fn check_head(&self, request: &HttpRequest) -> Result<(), Rejection> {
+        let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
+        let headers: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if headers + request.path().len() + request.query_string().len() > HEAD_BYTES_MAX {
+            return reject(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "address and headers exceed 32 KiB");
+        }
+        if text(header::CONTENT_LENGTH).is_some_and(|bytes| bytes != "0") || text(header::TRANSFER_ENCODING).is_some() {
+            return reject(StatusCode::PAYLOAD_TOO_LARGE, "no request of this API has a body");
+        }
+        let host = text(header::HOST).unwrap_or_default();
+        if !is_own_host(host, &self.hosts) {
+            return reject(
+                StatusCode::FORBIDDEN,
+                "unknown host name; use an IP address, or add it to ACTINIC_DASHBOARD_HOSTS",
+            );
+        }
+        let is_own = |origin: &str| origin.strip_prefix("http://").or(origin.strip_prefix("https://")) == Some(host);
+        if !text(header::ORIGIN).is_none_or(is_own) {
+            return reject(StatusCode::FORBIDDEN, "requests from other sites are not allowed");
+        }
+        Ok(())
+    }
+
+    async fn route(self: Arc<Self>, request: &HttpRequest) -> Result<HttpResponse, Rejection> {
+        self.check_head(request)?;
+        let (method, path) = (request.method().clone(), request.path().to_owned());
+        let ok = |media: &str, body: String| Ok(HttpResponse::Ok().content_type(media).body(body));
+        if let Some((_, media, body)) = FILES.iter().find(|(name, ..)| *name == path && method == Method::GET) {
+            return Ok(HttpResponse::Ok().content_type(*media).body(*body));
+        }
+        let credential = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let credential = credential.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default().trim();
+        if (&method, path.as_str()) == (&Method::POST, "/api/v1/login") {
+            return match self.authenticator.log_in(credential, now_us()) {
+                Some(session) => ok(JSON, json!({ "session": session }).to_string()),
+                None => reject(StatusCode::UNAUTHORIZED, "this login link was used or has expired"),
+            };
+        }
+        let permission = self.authenticator.permission(credential, now_us());
+        if path == "/healthz" {
+            return self.check_health().and_then(|()| ok(JSON, "{}".to_owned()));
+        }
+        if !(if permission.is_some() { &self.users } else { &self.strangers }).admits() {
+            return too_many();
+        }
+        match (permission, &method) {
+            (None, _) => {
+                return reject(
+                    StatusCode::UNAUTHORIZED,
+                    "send `Authorization: Bearer TOKEN`; `actinic token --http read` prints one",
+                )
+            }
+            (Some(Permission::Read), &Method::POST) => {
+                return reject(StatusCode::FORBIDDEN, "this credential allows only reading")
+            }
+            (_, &Method::GET | &Method::POST) => {}
+            _ => return reject(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST"),
+        }
+        if path == "/api/v1/live" {
+            let Some(events) = self.sampler.stream() else { return too_many() };
+            return Ok(HttpResponse::Ok().content_type("text/event-stream").streaming(events));
+        }
+        let (query, state) = (query_of(request.query_string())?, self.state.clone());
+        let Ok(_open) = self.open.try_acquire() else { return too_many() };
+        match web::block(move || call(&state, &method, &path, &query)).await {
+            Ok(answer) => answer.and_then(|(media, body)| ok(media, body)),
+            Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        }
+    }
+
+    /// This asks no other process, so it needs neither a credential nor a rate limit.
+    fn check_health(&self) -> Result<(), Rejection> {
+        match self.state.is_running() {
+            true => Ok(()),
+            false => reject(StatusCode::SERVICE_UNAVAILABLE, "no node runs"),
+        }
+    }
+}
+
+fn query_of(text: &str) -> Result<StateQuery, Rejection> {
+    let invalid = |why: String| Rejection(StatusCode::BAD_REQUEST, why);
+    let pairs = web::Query::<Vec<(String, String)>>::from_query(text).map_err(|error| invalid(error.to_string()))?.0;
+    if pairs.len() > FILTERS_MAX {
+        return Err(invalid(format!("a request has at most {FILTERS_MAX} parameters")));
+    }
+    pairs.into_iter().try_fold(StateQuery::new(), |query, (name, value)| match name.as_str() {
+        "filter" => Ok(query.filter(value)),
+        "sort" => Ok(query.sort(value)),
+        "cursor" => Ok(query.after(value)),
+        "limit" => {
+            value.parse().map(|rows| query.limit(rows)).map_err(|_| invalid("limit must be a number".to_owned()))
+        }
+        _ => Err(invalid(format!("unknown parameter '{name}'; use filter, sort, limit and cursor"))),
+    })
+}
+
+/// Returns the media type and the body. This blocks.
+fn call(state: &State, method: &Method, path: &str, query: &StateQuery) -> Result<(&'static str, String), Rejection> {
+    let not_found = || reject(StatusCode::NOT_FOUND, "there is no such path; /api/v1/openapi.json lists them");
+    let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
+    let value = match (method == Method::GET, &parts[..]) {
+        (true, _) if path == "/metrics" => {
+            return Ok(("text/plain; version=0.0.4; charset=utf-8", state.prometheus()?))
+        }
+        (true, ["timeline"]) => return Ok((JSON, state.timeline(query)?)),
+        (true, ["openapi.json"]) => openapi::description(),
+        (true, ["kinds"]) => json!(KINDS),
+        (true, ["explain", id]) => json!(state.explain(id)?),
+        (true, [kind]) => match RowKind::named(kind) {
+            Some(kind) => return Ok((JSON, serde_json::to_string(&kind.list(state, query)?).unwrap_or_default())),
+            None => return not_found(),
+        },
+        (false, [kind, id, "kill"]) => state.kill(kind, id).map(|()| json!({}))?,
+        _ => return not_found(),
+    };
+    Ok((JSON, value.to_string()))
+}

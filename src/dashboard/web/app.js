@@ -1,0 +1,200 @@
+// Login, routing, the live connection and the keyboard. The address holds all state of a page, so every view has a link.
+
+import { PAGES, detail } from "./pages.js";
+import { card, empty, h, href, patch, plain } from "./view.js";
+
+const [nav, header, notices, main, dialog] = ["nav", "header", "#notices", "main", "dialog"].map((name) => document.querySelector(name));
+const root = document.documentElement;
+const app = { kinds: null, live: {} };
+const status = { isPaused: false, isConnected: false, loginError: null, pageError: null, commandError: null, warnings: new Set() };
+let credential = localStorage.getItem("credential");
+let connection = null;
+
+async function request(path, options = {}) {
+  const response = await fetch("api/v1/" + path, { headers: { Authorization: `Bearer ${options.credential ?? credential}` }, ...options });
+  if (response.ok) return response;
+  if (response.status === 401 && !options.credential) useCredential(null, "The session has ended, or the token is not valid.");
+  throw new Error((await response.json().catch(() => null))?.error ?? `the server has answered with status ${response.status}`);
+}
+
+// Adds the warnings of the page to the set `warnings`.
+async function list(warnings, kind, { filters, sort, cursor, limit }) {
+  const page = await (await request(href(kind, { filters, sort, cursor, limit }).slice(2))).json();
+  page.warnings.forEach((warning) => warnings.add(warning));
+  return page;
+}
+
+function route() {
+  const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
+  const [page, id] = path.split("/");
+  const values = new URLSearchParams(query);
+  const [sort, cursor, view] = ["sort", "cursor", "view"].map((name) => values.get(name));
+  return { page: Object.hasOwn(PAGES, page) ? page : "overview", id: id && new URLSearchParams("id=" + id).get("id"), filters: values.getAll("filter"), sort, cursor, view };
+}
+
+function drawFrame() {
+  const { page } = route();
+  const [, title, subtitle] = credential ? PAGES[page] : [null, "Log in", "This dashboard shows nothing without a credential."];
+  document.title = `${title} · Actinic`;
+  const item = ([name, [key, title]]) => key && h("a", { href: `#/${name}`, "aria-current": name === page && "page", "aria-keyshortcuts": key }, title, h("kbd", { "aria-hidden": "true" }, key));
+  patch(nav, [h("div", { class: "brand" }, h("img", { src: "icon.svg", width: 26, height: 26, alt: "" }), h("span", {}, "Actinic")), credential && Object.entries(PAGES).map(item)]);
+  const [style, text] = !status.isConnected ? ["bad", "Not connected"] : app.live.mode === "history" ? ["plain", "History"] : status.isPaused ? ["wait", "Paused"] : ["good", "Live"];
+  const button = (action, label, key) => h("button", { "data-action": action, title: key && `Key: ${key}`, "aria-keyshortcuts": key }, label);
+  patch(header, [
+    h("div", {}, h("h1", {}, title), h("p", { class: "soft" }, subtitle)),
+    credential && [h("span", { class: "soft" }, plain(app.live.title ?? "") + (app.mayChange ? "" : ", read only")), h("span", { class: `badge ${style}`, id: "live" }, text), button("pause", status.isPaused ? "Resume" : "Pause", "p")],
+    button("theme", "Theme", "d"),
+    credential && button("logout", "Log out"),
+  ]);
+  const notice = (style) => (text) => text && h("p", { class: `notice ${style}` }, plain(text[0].toUpperCase() + text.slice(1)));
+  const errors = credential ? [app.live.error, status.pageError, status.commandError] : [status.loginError];
+  const warnings = credential ? [...(app.live.faults ?? []), ...status.warnings] : [];
+  patch(notices, [[...new Set(errors)].map(notice("bad")), [...new Set(warnings)].slice(0, 5).map(notice("wait"))]);
+}
+
+function loginPage() {
+  const input = h("input", { class: "grow", name: "token", type: "password", placeholder: "token", "aria-label": "Token", autocomplete: "off" });
+  return h("div", { class: "login" }, card("Open a login link", null, h("div", { class: "body" },
+    h("p", {}, "An embedded program prints one at its start. On a machine of a cluster, ", h("code", {}, "actinic dashboard"), " prints one. A link works once, within ten minutes."),
+    h("p", {}, "Or paste a token from ", h("code", {}, "actinic token --http read"), ":"),
+    h("form", { class: "row", "data-action": "token" }, input, h("button", {}, "Log in")))));
+}
+
+// Only the newest drawing is shown. A refresh is left out while one is under way.
+let drawings = 0;
+let isDrawing = false;
+async function draw() {
+  const [number, now, address] = [++drawings, route(), location.hash];
+  drawFrame();
+  if (!credential) return patch(main, [loginPage()]);
+  if (!app.kinds || !app.live.mode) return patch(main, [empty("Connecting…")]);
+  const isNew = main.dataset.address !== address;
+  const warnings = new Set();
+  let parts = isNew ? [h("p", { class: "empty" }, h("a", { href: `#/${now.page}` }, "Show this page without filters"))] : null;
+  let error = null;
+  isDrawing = true;
+  try {
+    const page = now.id && app.kinds[now.page] ? detail : PAGES[now.page][3];
+    parts = await Promise.all(await page({ ...app, width: main.clientWidth, list: list.bind(null, warnings) }, now));
+  } catch (failure) {
+    error = failure instanceof TypeError && /fetch|network|load/i.test(failure.message) ? "the server does not answer" : failure.message;
+  }
+  if (number !== drawings) return;
+  [isDrawing, status.pageError, status.warnings] = [false, error, warnings];
+  if (parts && credential) patch(main, parts);
+  main.dataset.address = address;
+  drawFrame();
+}
+
+// Server-sent events, read with `fetch` because `EventSource` cannot send a header.
+async function listen(signal) {
+  while (!signal.aborted) {
+    try {
+      app.kinds ??= Object.fromEntries((await (await request("kinds", { signal })).json()).map((kind) => [kind.name, kind]));
+      const reader = (await request("live", { signal })).body.pipeThrough(new TextDecoderStream()).getReader();
+      for (let rest = "", part; !(part = await reader.read()).done; ) {
+        const events = (rest + part.value).split("\n\n");
+        rest = events.pop();
+        const latest = events.findLast((event) => event.startsWith("data: "));
+        status.isConnected = true;
+        if (!latest || status.isPaused) continue;
+        // After an error, the last figures stay on the page.
+        app.live = { ...app.live, error: null, ...JSON.parse(latest.slice(6)) };
+        if (!isDrawing && !(document.hidden && main.dataset.address != null)) draw();
+      }
+    } catch {
+      status.isConnected = false;
+      drawFrame();
+    }
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+  }
+}
+
+function useCredential(next, error = null) {
+  [credential, status.loginError, app.mayChange, isDrawing] = [next, error, next?.split(".")[1] === "full", false];
+  if (next) localStorage.setItem("credential", next);
+  else localStorage.removeItem("credential");
+  connection?.abort();
+  if (next) listen((connection = new AbortController()).signal);
+  draw();
+}
+
+async function logIn() {
+  const code = location.hash.slice("#login=".length);
+  history.replaceState(null, "", "#/overview");
+  try {
+    useCredential((await (await request("login", { method: "POST", credential: code })).json()).session);
+  } catch (error) {
+    useCredential(credential, error.message);
+  }
+}
+
+const ACTIONS = {
+  skip: () => main.focus(),
+  pause: () => ((status.isPaused = !status.isPaused), drawFrame()),
+  logout: () => useCredential(null),
+  token: (form) => useCredential(form.token.value.trim().replace(/[^\w.]/g, "") || null),
+  theme() {
+    const isDark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+    localStorage.setItem("theme", (root.dataset.theme = isDark ? "light" : "dark"));
+  },
+  filter(form) {
+    const [text, { page, filters, sort, view }] = [form.filter.value.trim(), route()];
+    const column = { logs: "text", events: "message", jobs: "entrypoint", actors: "class", nodes: "hostname", objects: "made_by", workers: "running", shards: "address" }[page] ?? "name";
+    if (text) location.hash = href(page, { filters: [...filters, /[=<>~]/.test(text) ? text : `${column}~${text}`], sort, view });
+    form.reset();
+  },
+  async trace() {
+    const trace = await (await request(href("timeline", { filters: route().filters }).slice(2))).blob();
+    const url = URL.createObjectURL(trace);
+    h("a", { href: url, download: "timeline.json" }).click();
+    setTimeout(() => URL.revokeObjectURL(url), 60000);
+  },
+  ask({ textContent: verb, dataset: { path } }) {
+    dialog.replaceChildren(h("h2", {}, `${verb} ${path.split("/")[1].slice(0, 8)}?`), h("p", {}, "Work that depends on it fails. This cannot be undone."),
+      h("div", { class: "row" }, h("button", { "data-action": "close" }, "Keep it"), h("button", { class: "bad", "data-action": "end", "data-path": path }, verb)));
+    dialog.showModal();
+  },
+  close: () => dialog.close(),
+  async end({ dataset: { path } }) {
+    dialog.close();
+    await request(path, { method: "POST" });
+    draw();
+  },
+};
+
+async function act(event, element) {
+  if (!element) return;
+  event.preventDefault();
+  try {
+    await ACTIONS[element.dataset.action](element);
+  } catch (error) {
+    status.commandError = error.message;
+    drawFrame();
+  }
+}
+
+addEventListener("click", (event) => act(event, event.target.closest("button[data-action]")));
+addEventListener("submit", (event) => act(event, event.target));
+addEventListener("resize", () => isDrawing || draw());
+addEventListener("hashchange", (event) => {
+  if (location.hash.startsWith("#login=")) return logIn();
+  if (event.oldURL.split("?")[0] !== event.newURL.split("?")[0]) {
+    scrollTo(0, 0);
+    main.focus({ preventScroll: true });
+  }
+  status.commandError = null;
+  draw();
+});
+addEventListener("keydown", (event) => {
+  if (event.ctrlKey || event.metaKey || event.altKey || dialog.open) return;
+  if (event.target.matches("input")) return void (event.key === "Escape" && main.focus());
+  const page = Object.keys(PAGES).find((name) => PAGES[name][0] === event.key);
+  const action = { p: ACTIONS.pause, d: ACTIONS.theme, "/": () => main.querySelector("input")?.focus() }[event.key];
+  if (page) location.hash = `#/${page}`;
+  if (action) (event.preventDefault(), action());
+});
+
+if (localStorage.getItem("theme")) root.dataset.theme = localStorage.getItem("theme");
+if (location.hash.startsWith("#login=")) logIn();
+else useCredential(credential);

@@ -1,0 +1,155 @@
+//! Metrics of your own, from tasks, actors and any other code. They appear in [`State::prometheus`](crate::state::State::prometheus)
+//! and at `/metrics` of the dashboard.
+//!
+//! ```
+//! use actinic::{metrics::Counter, prelude::*};
+//!
+//! #[remote]
+//! fn deliver(country: String) {
+//!     Counter::new("parcels_total", "Delivered parcels.").with("country", &country).inc();
+//! }
+//!
+//! let rt = Runtime::init()?;
+//! rt.get(&deliver.remote("NO".to_owned()))?;
+//! assert!(rt.state().prometheus()?.contains(r#"parcels_total{country="NO","#));
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! - Metrics with the same name and labels share their value. The first use of one looks it up, so keep it for a hot loop.
+//! - Counters and histograms are summed for each node (label `node`), and outlive their worker. A worker that is killed loses the
+//!   last half second. A gauge belongs to its process (label `worker`).
+//! - Characters that Prometheus does not allow in a name become `_`. Reserved names get the prefix `user_`.
+//! - A process and a node keep 10,000 series. Further ones are not reported.
+
+use std::sync::{Arc, OnceLock};
+
+use actinic_actors::state::metrics::{register, MetricType, Sample, Series};
+use parking_lot::{Mutex, MutexGuard};
+
+/// The limit of names, label values and help texts, in characters.
+const TEXT_CHARS_MAX: usize = 200;
+const LABELS_MAX: usize = 16;
+const BUCKETS_MAX: usize = 64;
+
+#[derive(Clone, Debug)]
+struct Metric {
+    series: Series,
+    empty: Sample,
+    /// Registered by the first use, so that a metric to which labels are added leaves no series of its own.
+    value: OnceLock<Arc<Mutex<Sample>>>,
+}
+
+fn valid_name(name: &str, is_reserved: impl Fn(&str) -> bool) -> String {
+    let name: String =
+        name.chars().take(TEXT_CHARS_MAX).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
+    if is_reserved(&name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
+        format!("user_{name}")
+    } else {
+        name
+    }
+}
+
+impl Metric {
+    fn new(of: MetricType, name: &str, help: &str, buckets: Vec<(f64, f64)>) -> Self {
+        let series = Series { name: valid_name(name, |name| name.starts_with("actinic_")), labels: [].into() };
+        let help = help.chars().take(TEXT_CHARS_MAX).collect();
+        Self { series, empty: Sample { of, help, value: 0.0, buckets }, value: OnceLock::new() }
+    }
+
+    fn with(&self, label: &str, value: &str) -> Self {
+        let mut series = self.series.clone();
+        if series.labels.len() < LABELS_MAX {
+            let label = valid_name(label, |label| ["le", "node", "worker"].contains(&label));
+            series.labels.insert(label, value.chars().take(TEXT_CHARS_MAX).collect());
+        }
+        Self { series, empty: self.empty.clone(), value: OnceLock::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Sample> {
+        self.value.get_or_init(|| register(&self.series, &self.empty)).lock()
+    }
+}
+
+macro_rules! metrics {
+    ($($(#[$doc:meta])* $name:ident,)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug)]
+        pub struct $name(Metric);
+
+        impl $name {
+            /// The series of this metric that also has this label. A series has at most 16.
+            #[must_use]
+            pub fn with(&self, label: &str, value: &str) -> Self {
+                Self(self.0.with(label, value))
+            }
+        }
+    )*};
+}
+
+metrics! {
+    /// A sum that only grows. By convention its name ends in `_total`.
+    Counter,
+    /// A value that can rise and fall.
+    Gauge,
+    /// Counts observations by their size.
+    Histogram,
+}
+
+impl Counter {
+    /// `help` says what is counted.
+    #[must_use]
+    pub fn new(name: &str, help: &str) -> Self {
+        Self(Metric::new(MetricType::Counter, name, help, Vec::new()))
+    }
+
+    /// Adds one.
+    pub fn inc(&self) {
+        self.add(1.0);
+    }
+
+    /// Adds an amount. One that is negative or not finite is ignored.
+    pub fn add(&self, amount: f64) {
+        if amount >= 0.0 && amount.is_finite() {
+            self.0.lock().value += amount;
+        }
+    }
+}
+
+impl Gauge {
+    /// `help` says what is measured.
+    #[must_use]
+    pub fn new(name: &str, help: &str) -> Self {
+        Self(Metric::new(MetricType::Gauge, name, help, Vec::new()))
+    }
+
+    /// Sets the value.
+    pub fn set(&self, value: f64) {
+        self.0.lock().value = value;
+    }
+
+    /// Adds an amount, which may be negative.
+    pub fn add(&self, amount: f64) {
+        self.0.lock().value += amount;
+    }
+}
+
+impl Histogram {
+    /// `bounds` are the upper bounds of up to 64 buckets, in any order. All uses of a name need the same ones.
+    #[must_use]
+    pub fn new(name: &str, help: &str, bounds: &[f64]) -> Self {
+        let mut bounds: Vec<f64> = bounds.iter().copied().filter(|bound| bound.is_finite()).take(BUCKETS_MAX).collect();
+        bounds.sort_by(f64::total_cmp);
+        bounds.dedup();
+        let buckets = bounds.into_iter().chain([f64::INFINITY]).map(|bound| (bound, 0.0)).collect();
+        Self(Metric::new(MetricType::Histogram, name, help, buckets))
+    }
+
+    /// Counts a value. One that is not finite is ignored.
+    pub fn observe(&self, value: f64) {
+        if value.is_finite() {
+            let mut sample = self.0.lock();
+            sample.value += value;
+            sample.buckets.iter_mut().filter(|(bound, _)| value <= *bound).for_each(|(_, count)| *count += 1.0);
+        }
+    }
+}

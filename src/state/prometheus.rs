@@ -1,0 +1,165 @@
+//! Metrics in the text format of Prometheus, version 0.0.4. `docs/OBSERVABILITY.md` lists them.
+
+use std::{collections::BTreeMap, fmt::Write as _};
+
+use actinic_actors::state::metrics::{MetricType, Sample, Series};
+
+use super::{ActorState, Result, State, StateSnapshot};
+
+#[derive(Default)]
+struct Exposition(BTreeMap<Series, Sample>);
+
+impl Exposition {
+    /// Values of the same series are added. A name that ends in `_total` is a counter.
+    fn add(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) -> &mut f64 {
+        let (series, sample) = Series::of_runtime(name, help, labels, 0.0);
+        let sum = &mut self.0.entry(series).or_insert(sample).value;
+        *sum += value;
+        sum
+    }
+
+    fn add_nodes(&mut self, all: &StateSnapshot) {
+        for state in ["ALIVE", "DRAINING", "UNRESPONSIVE", "DEAD"] {
+            let count = all.nodes.iter().filter(|node| node.state == state).count();
+            self.add("nodes", "Nodes by state.", &[("state", state)], count as f64);
+        }
+        for node in all.nodes.iter().filter(|node| all.usage.iter().any(|usage| usage.node == node.id)) {
+            let id = node.id.short();
+            for (resource, total) in node.resources.iter() {
+                let labels = [("node", id.as_str()), ("resource", resource)];
+                self.add("resource_capacity", "Units of a resource.", &labels, total.units());
+                self.add(
+                    "resource_free",
+                    "Units that no task or actor holds.",
+                    &labels,
+                    node.free.of(resource).units(),
+                );
+            }
+        }
+        for usage in &all.usage {
+            let (id, store) = (usage.node.short(), &usage.store);
+            for (name, help, bytes) in [
+                ("object_store_capacity_bytes", "The capacity of the object store.", store.capacity_bytes),
+                ("object_store_used_bytes", "The memory of the object store in use.", store.used_bytes),
+                ("object_store_spilled_bytes", "Objects that are only on disk.", store.spilled_bytes),
+                ("object_sent_bytes_total", "Objects sent to other nodes.", store.sent_bytes),
+                ("object_received_bytes_total", "Objects received from other nodes.", store.fetched_bytes),
+            ] {
+                self.add(name, help, &[("node", &id)], bytes as f64);
+            }
+        }
+        for worker in &all.workers {
+            let (node, id) = (worker.node.short(), worker.id.to_string());
+            let labels = [("node", node.as_str()), ("worker", &id), ("role", &worker.role)];
+            self.add("process_cpu_seconds_total", "Processor time of a process.", &labels, worker.cpu_us as f64 / 1e6);
+            self.add("process_resident_bytes", "Resident memory of a process.", &labels, worker.resident_bytes as f64);
+            self.add("process_threads", "Threads of a process.", &labels, worker.threads as f64);
+        }
+        for replica in &all.shards {
+            let shard = replica.shard.to_string();
+            for role in ["LEADER", "FOLLOWER", "LEARNER", "LOST"] {
+                let is = f64::from(replica.role == role);
+                self.add(
+                    "gcs_replicas",
+                    "Replicas of the control store by role.",
+                    &[("shard", &shard), ("role", role)],
+                    is,
+                );
+            }
+            let labels = [("shard", shard.as_str()), ("address", &replica.address)];
+            if let (Some(term), Some(lag)) = (replica.term, replica.lag) {
+                self.add("gcs_term", "The Raft term of a replica.", &labels, term as f64);
+                self.add("gcs_lag_entries", "Committed entries that a replica has not applied.", &labels, lag as f64);
+            }
+        }
+        self.add(
+            "unanswered_requests",
+            "Processes and nodes that are missing in this scrape.",
+            &[],
+            all.warnings.len() as f64,
+        );
+    }
+
+    fn add_work(&mut self, all: &StateSnapshot) {
+        for state in ["RUNNING", "FINISHED", "FAILED", "LOST", "STOPPED"] {
+            let count = all.jobs.iter().filter(|job| job.state == state).count();
+            self.add("jobs", "Jobs by state.", &[("state", state)], count as f64);
+        }
+        for row in &all.functions {
+            for (state, count) in [("WAITING", row.waiting), ("QUEUED", row.queued), ("RUNNING", row.running)] {
+                self.add(
+                    "tasks",
+                    "Unfinished tasks and calls.",
+                    &[("function", &row.name), ("state", state)],
+                    count as f64,
+                );
+            }
+        }
+        for actor in &all.actors {
+            let class = [("class", actor.class.as_str())];
+            self.add("actors", "Actors by state.", &[class[0], ("state", &actor.state.to_string())], 1.0);
+            if actor.state != ActorState::Dead {
+                self.add("actor_restarts", "Restarts of living actors.", &class, actor.restarts.into());
+                self.add("actor_mailbox_calls", "Calls that wait in mailboxes.", &class, actor.waiting as f64);
+                let fullest = self.add("actor_mailbox_fill_ratio", "The fullest mailbox, from 0 to 1.", &class, 0.0);
+                *fullest =
+                    fullest.max(actor.waiting as f64 / f64::from(actor.max_pending_calls.unwrap_or(u32::MAX).max(1)));
+            }
+        }
+    }
+
+    fn text(&self) -> String {
+        let (mut text, mut family) = (String::new(), None);
+        for (Series { name, labels }, sample) in &self.0 {
+            if family.is_none_or(|(known, _)| known != name) {
+                family = Some((name, sample.of));
+                let (help, of) = (escaped(&sample.help), format!("{:?}", sample.of).to_lowercase());
+                let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {of}");
+            }
+            let mut line = |suffix: &str, bound: Option<f64>, value: f64| {
+                let labels =
+                    labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escaped(value).replace('"', "\\\"")));
+                let labels: Vec<String> =
+                    labels.chain(bound.map(|bound| format!("le=\"{}\"", number(bound)))).collect();
+                let _ = writeln!(text, "{name}{suffix}{{{}}} {}", labels.join(","), number(value));
+            };
+            match sample.buckets.last() {
+                // Processes have given the same name to metrics of different types.
+                _ if family != Some((name, sample.of)) => {}
+                Some((_, count)) if sample.of == MetricType::Histogram => {
+                    sample.buckets.iter().for_each(|(bound, count)| line("_bucket", Some(*bound), *count));
+                    line("_sum", None, sample.value);
+                    line("_count", None, *count);
+                }
+                _ => line("", None, sample.value),
+            }
+        }
+        text
+    }
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('\n', "\\n")
+}
+
+fn number(value: f64) -> String {
+    match value {
+        f64::INFINITY => "+Inf".to_owned(),
+        f64::NEG_INFINITY => "-Inf".to_owned(),
+        _ => value.to_string(),
+    }
+}
+
+impl State {
+    /// The metrics of all nodes and processes, and those of [`metrics`](crate::metrics), in the text format of Prometheus.
+    ///
+    /// # Errors
+    /// If no node answers.
+    pub fn prometheus(&self) -> Result<String> {
+        let mut all = self.snapshot()?;
+        let mut exposition = Exposition(std::mem::take(&mut all.metrics).into_iter().collect());
+        exposition.add_nodes(&all);
+        exposition.add_work(&all);
+        Ok(exposition.text())
+    }
+}

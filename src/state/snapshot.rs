@@ -1,0 +1,313 @@
+//! Joins the rows of the control store with what nodes and processes have reported.
+
+use std::collections::BTreeMap;
+
+use actinic_actors::state::{
+    metrics::{Sample, Series},
+    now_us,
+    report::{ActorUsage, NodeUsage},
+    Report,
+};
+use actinic_gcs::{
+    spec::{
+        ActorDeath, ActorInfo, JobInfo, JobOutcome, JobState, Lifetime, Limit, NodeDeath, NodeInfo, NodeState,
+        PlacementGroupInfo,
+    },
+    JobId, Millis,
+};
+
+use super::{
+    ActorRow, ActorState, EventRow, FunctionRow, JobRow, NodeRow, PlacementGroupRow, ProcessId, ShardRow, WorkerRow,
+};
+
+/// The rows of [`State::snapshot`](super::State::snapshot).
+#[derive(Clone, Debug)]
+pub struct StateSnapshot {
+    /// Living and dead nodes.
+    pub nodes: Vec<NodeRow>,
+    /// Living processes.
+    pub workers: Vec<WorkerRow>,
+    /// Running and ended jobs.
+    pub jobs: Vec<JobRow>,
+    /// Living actors, and the latest dead ones.
+    pub actors: Vec<ActorRow>,
+    /// The counts of tasks.
+    pub functions: Vec<FunctionRow>,
+    /// Placement groups.
+    pub placement_groups: Vec<PlacementGroupRow>,
+    /// The replicas of the control store.
+    pub shards: Vec<ShardRow>,
+    /// Events, the latest first.
+    pub events: Vec<EventRow>,
+    /// The number of task events that were dropped.
+    pub dropped: u64,
+    /// The processes and nodes that have not answered.
+    pub warnings: Vec<String>,
+    pub(super) usage: Vec<NodeUsage>,
+    pub(super) metrics: Vec<(Series, Sample)>,
+}
+
+fn micros(time: Millis) -> u64 {
+    time.0.saturating_mul(1_000)
+}
+
+fn job_of(lifetime: Lifetime) -> Option<JobId> {
+    match lifetime {
+        Lifetime::Job(job) => Some(job),
+        Lifetime::Detached => None,
+    }
+}
+
+impl StateSnapshot {
+    pub(super) fn new(mut report: Report, is_history: bool) -> Self {
+        let mut functions = BTreeMap::new();
+        for row in &report.functions {
+            functions
+                .entry((row.job, row.name.as_str()))
+                .or_insert_with(|| FunctionRow::empty(row.job, &row.name))
+                .add(row);
+        }
+        let functions: Vec<FunctionRow> = functions.into_values().collect();
+        let mut of_jobs = BTreeMap::new();
+        functions
+            .iter()
+            .for_each(|row| of_jobs.entry(row.job).or_insert_with(|| FunctionRow::empty(row.job, "")).add(row));
+        let usage: BTreeMap<_, _> = report.actors.iter().map(|usage| (usage.actor, usage)).collect();
+        let mut supervised: BTreeMap<_, _> = std::mem::take(&mut report.supervised).into_iter().collect();
+        let actor = |info: &ActorInfo| {
+            actor_row(info, usage.get(&info.spec.id).copied(), supervised.remove(&info.spec.id).unwrap_or_default())
+        };
+        let mut snapshot = Self {
+            nodes: report.gcs.nodes.iter().map(|info| node_row(info, &report, is_history)).collect(),
+            jobs: report.gcs.jobs.iter().map(|info| job_row(info, of_jobs.get(&info.spec.id), is_history)).collect(),
+            actors: report.gcs.actors.iter().map(actor).collect(),
+            functions,
+            placement_groups: report.gcs.groups.iter().map(group_row).collect(),
+            shards: shard_rows(&report),
+            events: events_of(&report),
+            dropped: report.tasks.dropped,
+            workers: report.workers,
+            warnings: report.warnings,
+            usage: report.nodes,
+            metrics: report.metrics,
+        };
+        snapshot.events.sort_by_key(|event| std::cmp::Reverse(event.occurred_at_us));
+        snapshot
+    }
+
+    /// The counts of the tasks of all functions and jobs.
+    #[must_use]
+    pub fn tasks(&self) -> FunctionRow {
+        let mut sum = FunctionRow::empty(JobId(0), "");
+        self.functions.iter().for_each(|row| sum.add(row));
+        sum
+    }
+
+    /// One sentence for each fault that needs an operator: processes and nodes that do not answer, lost replicas, a shard without
+    /// a leader.
+    #[must_use]
+    pub fn faults(&self) -> Vec<String> {
+        let silent = self.nodes.iter().filter(|node| node.state == "UNRESPONSIVE");
+        let silent = silent.map(|node| format!("node {} is not connected", node.id.short()));
+        let lost = self.shards.iter().filter(|replica| replica.role == "LOST");
+        let lost = lost.map(|replica| format!("the replica of the control store at {} is lost", replica.address));
+        let mut faults: Vec<String> = self.warnings.iter().cloned().chain(silent).chain(lost).collect();
+        if !self.shards.is_empty() && self.shards.iter().all(|replica| replica.role != "LEADER") {
+            faults.push("the control store has no leader".to_owned());
+        }
+        faults
+    }
+}
+
+fn death_of_node(cause: NodeDeath) -> &'static str {
+    match cause {
+        NodeDeath::Left => "it has left the cluster",
+        NodeDeath::LeaseExpired => "it has not renewed its lease",
+        _ => "its process has ended",
+    }
+}
+
+fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
+    let spec = &info.spec;
+    let usage = report.nodes.iter().find(|usage| usage.node == spec.id);
+    let waiting = usage.map(|usage| usage.waiting.join("; ")).filter(|text| !text.is_empty());
+    let (state, detail) = match (info.state, usage) {
+        (NodeState::Dead { cause, .. }, _) => ("DEAD", Some(death_of_node(cause).to_owned())),
+        (_, Some(usage)) if usage.is_draining => ("DRAINING", waiting),
+        (_, None) if !is_history => ("UNRESPONSIVE", None),
+        _ => ("ALIVE", waiting),
+    };
+    NodeRow {
+        id: spec.id,
+        state: state.to_owned(),
+        is_head: spec.head,
+        address: spec.address.clone(),
+        hostname: spec.hostname.clone(),
+        resources: spec.resources.clone(),
+        free: usage.map(|usage| usage.free.clone()).unwrap_or_default(),
+        labels: spec.labels.clone(),
+        workers: report.workers.iter().filter(|worker| worker.node == spec.id && worker.role == "WORKER").count()
+            as u64,
+        store_bytes: usage.map_or(spec.object_store_bytes, |usage| usage.store.capacity_bytes),
+        store_used_bytes: usage.map_or(0, |usage| usage.store.used_bytes),
+        spilled_bytes: usage.map_or(0, |usage| usage.store.spilled_bytes),
+        started_at_us: micros(info.registered_at),
+        detail,
+    }
+}
+
+fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
+    match outcome {
+        JobOutcome::Succeeded => ("FINISHED", "has ended"),
+        JobOutcome::Stopped => ("STOPPED", "was stopped"),
+        JobOutcome::DriverLost => ("LOST", "has lost its driver"),
+        _ => ("FAILED", "has failed"),
+    }
+}
+
+fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, is_history: bool) -> JobRow {
+    let (spec, started_at_us) = (&info.spec, micros(info.started_at));
+    let (state, until) = match &info.state {
+        JobState::Running => ("RUNNING", if is_history { 0 } else { now_us() }),
+        JobState::Finished { at, outcome } => (state_of_job(outcome).0, micros(*at)),
+    };
+    let count = |of: fn(&FunctionRow) -> u64| tasks.map_or(0, of);
+    JobRow {
+        id: spec.id,
+        state: state.to_owned(),
+        entrypoint: spec.entrypoint.clone(),
+        namespace: spec.namespace.to_string(),
+        node: spec.driver_node,
+        pid: spec.metadata.get("pid").and_then(|pid| pid.parse().ok()),
+        started_at_us,
+        duration_us: until.saturating_sub(started_at_us),
+        pending: count(|tasks| tasks.waiting + tasks.queued),
+        running: count(|tasks| tasks.running),
+        finished: count(|tasks| tasks.finished),
+        failed: count(|tasks| tasks.failed),
+        cancelled: count(|tasks| tasks.cancelled),
+    }
+}
+
+/// The cause, and whether it is a failure.
+fn death_of_actor(death: &ActorDeath) -> (String, bool) {
+    match death {
+        ActorDeath::Killed => ("it was killed".to_owned(), false),
+        ActorDeath::Exited => ("it has ended itself".to_owned(), false),
+        ActorDeath::OutOfScope => ("no handle to it was left".to_owned(), false),
+        ActorDeath::JobFinished => ("its job has ended".to_owned(), false),
+        ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message } => (message.clone(), true),
+        _ => ("its managing node was lost".to_owned(), true),
+    }
+}
+
+fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<String>) -> ActorRow {
+    let spec = &info.spec;
+    let location = info.location.map(|at| ProcessId { node: at.node, worker: at.worker });
+    let worker = usage.map(|usage| usage.worker).or(location).filter(|_| info.state != ActorState::Dead);
+    let death = info.death.as_ref().map(|death| death_of_actor(death).0);
+    ActorRow {
+        id: spec.id,
+        class: spec.class_name.to_string(),
+        name: spec.name.as_deref().map(str::to_owned),
+        state: info.state,
+        job: job_of(spec.lifetime),
+        node: worker.map(|worker| worker.node),
+        worker,
+        waiting: usage.map_or(0, |usage| usage.waiting),
+        running: usage.map_or(0, |usage| usage.running),
+        max_pending_calls: if let Limit::AtMost(calls) = spec.max_pending_calls { Some(calls) } else { None },
+        restarts: info.incarnation,
+        supervisors,
+        resources: spec.resources.clone(),
+        since_at_us: micros(info.since),
+        detail: death.or_else(|| usage?.constructor_failure.clone()),
+    }
+}
+
+fn group_row(info: &PlacementGroupInfo) -> PlacementGroupRow {
+    PlacementGroupRow {
+        id: info.spec.id,
+        name: info.spec.name.as_deref().map(str::to_owned),
+        state: format!("{:?}", info.state).to_uppercase(),
+        strategy: info.spec.strategy.to_string(),
+        job: job_of(info.spec.lifetime),
+        bundles: info.spec.bundles.clone(),
+        nodes: info.nodes.clone(),
+        since_at_us: micros(info.since),
+    }
+}
+
+/// The replicas that have answered, and the voters that have not.
+fn shard_rows(report: &Report) -> Vec<ShardRow> {
+    let mut rows = report.shards.clone();
+    for row in &mut rows {
+        let committed =
+            report.shards.iter().filter(|other| other.shard == row.shard).filter_map(|other| other.committed);
+        row.lag = committed.max().zip(row.applied).map(|(committed, applied)| committed.saturating_sub(applied));
+    }
+    for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
+        let is_lost = |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
+        for (address, _) in voters.iter().filter(|(address, _)| is_lost(address)) {
+            let (node, term, committed, applied, lag, log_bytes) = Default::default();
+            let (address, role) = (address.clone(), "LOST".to_owned());
+            rows.push(ShardRow { shard, node, address, role, term, committed, applied, lag, log_bytes });
+        }
+    }
+    rows
+}
+
+/// Events about nodes, jobs and actors follow from their rows, so the control store needs no further write for them.
+fn events_of(report: &Report) -> Vec<EventRow> {
+    let mut events = report.events.clone();
+    let mut add = |at: Millis, severity: &str, label: &str, subject: String, message: String| {
+        events.push(EventRow {
+            occurred_at_us: micros(at),
+            severity: severity.into(),
+            label: label.into(),
+            subject,
+            message,
+        });
+    };
+    for NodeInfo { spec, registered_at, state } in &report.gcs.nodes {
+        let name = format!("node {} on {}", spec.id.short(), spec.hostname);
+        add(*registered_at, "INFO", "NODE_JOINED", spec.id.to_string(), format!("{name} has joined"));
+        if let NodeState::Dead { at, cause } = *state {
+            let severity = if cause == NodeDeath::Left { "INFO" } else { "ERROR" };
+            add(at, severity, "NODE_ENDED", spec.id.to_string(), format!("{name} is dead: {}", death_of_node(cause)));
+        }
+    }
+    for JobInfo { spec, started_at, state } in &report.gcs.jobs {
+        let job = spec.id.0;
+        add(
+            *started_at,
+            "INFO",
+            "JOB_STARTED",
+            job.to_string(),
+            format!("job {job} has started: {:.200}", spec.entrypoint),
+        );
+        if let JobState::Finished { at, outcome } = state {
+            let severity = if *outcome == JobOutcome::Succeeded { "INFO" } else { "WARNING" };
+            add(*at, severity, "JOB_ENDED", job.to_string(), format!("job {job} {}", state_of_job(outcome).1));
+        }
+    }
+    for ActorInfo { spec, incarnation, death, since, .. } in &report.gcs.actors {
+        let class = &spec.class_name;
+        match death.as_ref().map(death_of_actor) {
+            Some((why, true)) => {
+                add(*since, "ERROR", "ACTOR_DIED", spec.id.to_string(), format!("{class} is dead: {why}"))
+            }
+            None if *incarnation > 0 => {
+                add(
+                    *since,
+                    "WARNING",
+                    "ACTOR_RESTARTED",
+                    spec.id.to_string(),
+                    format!("{class}: restart number {incarnation}"),
+                );
+            }
+            _ => {}
+        }
+    }
+    events
+}

@@ -1,0 +1,50 @@
+//! Task events in the Trace Event Format of Chrome, which Perfetto opens.
+
+use std::collections::BTreeMap;
+
+use serde_json::{json, Value};
+
+use super::{Result, Row, State, StateQuery, TaskRow, LIMIT_MAX};
+
+const PAGES_MAX: usize = 20;
+
+impl State {
+    /// The latest 200,000 attempts that match the filters of `query`, as JSON for <https://ui.perfetto.dev> or `chrome://tracing`.
+    /// Each process has as many rows as tasks have run there at the same time.
+    ///
+    /// # Errors
+    /// As [`State::list`].
+    pub fn timeline(&self, query: &StateQuery) -> Result<String> {
+        let mut query = query.clone().filter("duration_us>=0").sort("-started_at_us").limit(LIMIT_MAX);
+        let (mut tasks, mut dropped) = (Vec::new(), 0);
+        for _ in 0..PAGES_MAX {
+            let page = self.list::<TaskRow>(&query)?;
+            dropped = page.dropped;
+            tasks.extend(page.rows);
+            let Some(next) = page.next else { break };
+            query = query.after(next);
+        }
+        // For each process: its number, and the rows by the time from which they are free.
+        let mut processes = BTreeMap::new();
+        let mut events: Vec<String> = Vec::new();
+        for task in tasks.iter().rev() {
+            let count = processes.len();
+            let (pid, rows) =
+                processes.entry(task.worker).or_insert_with(|| (count + 1, std::collections::BTreeSet::new()));
+            let (start, duration) = (task.started_at_us.unwrap_or(0), task.duration_us.unwrap_or(0));
+            let free = rows.first().copied().filter(|(from, _)| *from <= start).and_then(|first| rows.take(&first));
+            let tid = free.map_or(rows.len() + 1, |(_, row)| row);
+            rows.insert((start + duration, tid));
+            let args: Value = task.to_json();
+            let event = json!({ "ph": "X", "name": task.name, "cat": task.kind, "pid": pid, "tid": tid, "ts": start, "dur": duration, "args": args });
+            events.push(event.to_string());
+        }
+        for (process, (pid, _)) in processes {
+            events.push(
+                json!({ "ph": "M", "name": "process_name", "pid": pid, "args": { "name": process.to_string() } })
+                    .to_string(),
+            );
+        }
+        Ok(format!("{{\"otherData\":{{\"dropped\":{dropped}}},\"traceEvents\":[\n{}\n]}}\n", events.join(",\n")))
+    }
+}

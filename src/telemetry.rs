@@ -1,0 +1,154 @@
+//! Distributed traces with OpenTelemetry (feature `opentelemetry`).
+//!
+//! A task or a call that is made inside a span runs inside a child span, in any process. So a trace goes on from a web request
+//! through tasks and actors. Calls outside of any span have none. Constructors and timers of actors have none.
+//!
+//! ```no_run
+//! use actinic::{prelude::*, telemetry::{self, opentelemetry::{global, trace::Tracer}}};
+//!
+//! #[remote]
+//! fn square(n: u64) -> u64 {
+//!     n * n
+//! }
+//!
+//! // With OTEL_EXPORTER_OTLP_ENDPOINT=http://localhost:4318
+//! let _exporter = telemetry::export_from_env()?;
+//! let rt = Runtime::init()?;
+//! global::tracer("app").in_span("request", |_| rt.get(&square.remote(7)))?;
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! A driver can also install any other global tracer provider. Workers never run `main`. They get the variables `OTEL_*` of their
+//! driver, and call [`export_from_env`] themselves.
+
+mod otlp;
+
+use std::io;
+
+use actinic_actors::{environment::variable, protocol::TraceParent, runtime::task::TaskHead};
+use futures::future::BoxFuture;
+pub use opentelemetry;
+use opentelemetry::{
+    global,
+    trace::{FutureExt, SpanContext, SpanKind, Status, TraceContextExt, TraceFlags, TraceState, Tracer},
+    Context, KeyValue,
+};
+use opentelemetry_sdk::trace::SdkTracerProvider;
+
+use crate::task_cell::{Body, Given};
+
+/// Exports the remaining spans when it is dropped.
+#[derive(Debug)]
+#[must_use = "the export ends when this is dropped"]
+pub struct TraceExport(SdkTracerProvider);
+
+impl TraceExport {
+    /// A function that exports the spans so far.
+    pub(crate) fn flusher(&self) -> impl Fn() + Send + Sync + 'static {
+        let provider = self.0.clone();
+        move || _ = provider.force_flush()
+    }
+}
+
+impl Drop for TraceExport {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.shutdown() {
+            tracing::warn!(%error, "cannot export the last spans");
+        }
+    }
+}
+
+/// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, as OTLP/JSON over HTTP without TLS. Does
+/// nothing if that variable is not set. The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
+///
+/// # Errors
+/// If the endpoint does not begin with `http://`.
+pub fn export_from_env() -> io::Result<Option<TraceExport>> {
+    let text = |name| variable(name)?.into_string().ok().filter(|text| !text.is_empty());
+    let general = || Some(format!("{}/v1/traces", text("OTEL_EXPORTER_OTLP_ENDPOINT")?.trim_end_matches('/')));
+    let Some(endpoint) = text("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").or_else(general) else { return Ok(None) };
+    let provider = SdkTracerProvider::builder().with_batch_exporter(otlp::OtlpExporter::new(endpoint)?).build();
+    global::set_tracer_provider(provider.clone());
+    Ok(Some(TraceExport(provider)))
+}
+
+/// The variables that workers get from their driver.
+pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
+    let names =
+        std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|name| name.starts_with("OTEL_"));
+    names.filter_map(|name| Some((name.clone(), variable(&name)?.into_string().ok()?)))
+}
+
+/// The span of this thread, if there is one.
+#[inline]
+pub(crate) fn current() -> Option<Box<TraceParent>> {
+    Context::map_current(|context| {
+        let span = context.has_active_span().then(|| context.span())?;
+        let span = Some(span.span_context()).filter(|span| span.is_valid())?;
+        let (trace, id) =
+            (u128::from_be_bytes(span.trace_id().to_bytes()), u64::from_be_bytes(span.span_id().to_bytes()));
+        Some(Box::new(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() }))
+    })
+}
+
+/// The context with the span of one attempt. The span ends with the last clone.
+fn context_of(head: &TaskHead, parent: &TraceParent) -> Context {
+    let flags = TraceFlags::new(parent.flags);
+    let parent = SpanContext::new(parent.trace.into(), parent.span.into(), flags, true, TraceState::default());
+    let (parent, tracer) = (Context::new().with_remote_span_context(parent), global::tracer("actinic"));
+    let attributes = [
+        KeyValue::new("actinic.task.id", head.id.to_string()),
+        KeyValue::new("actinic.task.attempt", i64::from(head.attempts())),
+        KeyValue::new("process.pid", i64::from(std::process::id())),
+    ];
+    let span = tracer.span_builder(head.name().to_owned()).with_kind(SpanKind::Consumer).with_attributes(attributes);
+    parent.with_span(span.start_with_context(&tracer, &parent))
+}
+
+/// Marks the span as failed unless [`SpanOutcome::set`] is called: user code has panicked or was cancelled.
+struct SpanOutcome(Option<Context>);
+
+impl SpanOutcome {
+    fn set<V>(mut self, given: Given<V>) -> Given<V> {
+        if let (Some(context), Err(error)) = (self.0.take(), &given) {
+            context.span().set_status(Status::error(error.to_string()));
+        }
+        given
+    }
+}
+
+impl Drop for SpanOutcome {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|context| context.span().set_status(Status::error("it has panicked or was cancelled")));
+    }
+}
+
+/// Runs user code in the span of its task. `body` is called once.
+pub(crate) fn around_body<V: 'static>(
+    head: &TaskHead,
+    parent: Option<&TraceParent>,
+    body: impl FnOnce() -> Body<V>,
+) -> Body<V> {
+    let context = match parent {
+        Some(parent) => context_of(head, parent),
+        // A thread that waits inside a span can run a task that does not belong to it.
+        None if Context::map_current(Context::has_active_span) => Context::new(),
+        None => return body(),
+    };
+    let (outcome, _attached) = (SpanOutcome(Some(context.clone())), context.clone().attach());
+    match body() {
+        Body::Now(given) => Body::Now(outcome.set(given)),
+        Body::Later(future) => Body::Later(Box::pin(async move { outcome.set(future.await) }.with_context(context))),
+    }
+}
+
+/// As [`around_body`], for an `async` method.
+pub(crate) fn around_future<V: 'static>(
+    head: &TaskHead,
+    parent: Option<&TraceParent>,
+    future: BoxFuture<'static, Given<V>>,
+) -> BoxFuture<'static, Given<V>> {
+    let Some(context) = parent.map(|parent| context_of(head, parent)) else { return future };
+    let outcome = SpanOutcome(Some(context.clone()));
+    Box::pin(async move { outcome.set(future.await) }.with_context(context))
+}

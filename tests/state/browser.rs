@@ -1,0 +1,195 @@
+//! The dashboard in Chromium, driven over the W3C WebDriver protocol.
+
+use std::{
+    io::{BufRead, BufReader},
+    os::unix::process::CommandExt,
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use actinic::{
+    cluster::Cluster,
+    dashboard::{Dashboard, Permission},
+    prelude::*,
+    state::State,
+};
+use serde_json::{json, Value};
+
+use crate::{
+    processes::PATIENCE,
+    program::{has_tool, known, sleeps, square, Clerk},
+};
+
+const TAB: &str = "\u{e004}";
+const ENTER: &str = "\u{e007}";
+
+/// Starts the driver, and ends its process group when the standard input closes. So nothing is left if the test is killed.
+const LAUNCH: &str = "chromedriver --port=0 </dev/null & cat >/dev/null; kill -KILL 0";
+
+struct Browser {
+    driver: Child,
+    session: String,
+    _folder: tempfile::TempDir,
+}
+
+fn post(url: &str, body: &Value) -> Value {
+    let request = ureq::post(url).config().proxy(None).http_status_as_error(false).build();
+    let text = request.send(body.to_string()).unwrap().body_mut().read_to_string().unwrap();
+    serde_json::from_str::<Value>(&text).unwrap()["value"].take()
+}
+
+impl Browser {
+    fn open(test: &str, link: &str) -> Option<Self> {
+        has_tool(test, "chromedriver").then_some(())?;
+        let (folder, mut launch) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+        launch.args(["-c", LAUNCH]).process_group(0).env("TMPDIR", folder.path()).env("HOME", folder.path());
+        let mut driver = launch.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(driver.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+        let port =
+            lines.find_map(|line| Some(line.split_once("successfully on port ")?.1.trim_end_matches('.').to_owned()));
+        let flags = "headless no-sandbox disable-gpu disable-dev-shm-usage disable-quic no-first-run no-proxy-server \
+                     disable-background-networking disable-component-update disable-sync window-size=1400,1000";
+        let options = json!({ "args": flags.split(' ').collect::<Vec<_>>() });
+        let wanted = json!({ "capabilities": { "alwaysMatch": { "goog:chromeOptions": options, "goog:loggingPrefs": { "browser": "ALL" } } } });
+        let sessions = format!("http://127.0.0.1:{}/session", port.unwrap());
+        let created = post(&sessions, &wanted);
+        let session = format!("{sessions}/{}", created["sessionId"].as_str().unwrap_or_else(|| panic!("{created}")));
+        let browser = Self { driver, session, _folder: folder };
+        browser.command("url", &json!({ "url": link }));
+        browser.shows("#live", "Live");
+        Some(browser)
+    }
+
+    fn command(&self, name: &str, body: &Value) -> Value {
+        post(&format!("{}/{name}", self.session), body)
+    }
+
+    fn evaluate(&self, expression: &str) -> Value {
+        self.command("execute/sync", &json!({ "script": format!("return {expression}"), "args": [] }))
+    }
+
+    fn press(&self, keys: &str) {
+        let strokes: Vec<Value> =
+            keys.chars().flat_map(|key| ["keyDown", "keyUp"].map(|of| json!({ "type": of, "value": key }))).collect();
+        self.command("actions", &json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": strokes }] }));
+    }
+
+    /// Presses Tab until the focused element has this text, and then Enter.
+    fn choose(&self, text: &str) {
+        let is_focused = || self.evaluate("document.activeElement.textContent") == text;
+        assert!(
+            (0..200).any(|_| is_focused() || {
+                self.press(TAB);
+                false
+            }),
+            "the keyboard does not reach '{text}'"
+        );
+        self.press(ENTER);
+    }
+
+    fn wait_for(&self, expression: &str) {
+        let began = Instant::now();
+        while self.evaluate(expression) != true {
+            assert!(began.elapsed() < PATIENCE, "not true: {expression}\n{}", self.evaluate("document.body.innerText"));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn shows(&self, selector: &str, text: &str) {
+        self.wait_for(&format!(
+            "[...document.querySelectorAll({selector:?})].some((one) => one.textContent.includes({text:?}))"
+        ));
+    }
+
+    fn counts(&self, selector: &str, count: usize) {
+        self.wait_for(&format!("document.querySelectorAll({selector:?}).length === {count}"));
+    }
+
+    fn tile(&self, name: &str, text: &str) {
+        self.wait_for(&format!("document.querySelector('[data-tile=\"{name}\"]')?.textContent === {text:?}"));
+    }
+
+    fn has_no_errors(&self) {
+        assert_eq!(self.command("se/log", &json!({ "type": "browser" })), json!([]));
+        assert_eq!(self.evaluate("document.querySelectorAll('main img, .notice.bad').length"), 0);
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        let _ = self.driver.wait();
+    }
+}
+
+#[test]
+fn each_page_shows_a_known_program_by_keyboard_alone() {
+    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[&[("CPU", 1.0)][..]; 3]).unwrap();
+    let dashboard = Dashboard::start(State::connect(cluster.address()).unwrap(), "127.0.0.1:0").unwrap();
+    let rt = Runtime::builder().address(&cluster.nodes()[1].card.address).log_to_driver(false).init().unwrap();
+    let known = known(&rt);
+    let link = dashboard.login_link(Permission::Full);
+    let Some(browser) = Browser::open("each_page_shows_a_known_program_by_keyboard_alone", &link) else { return };
+    assert_eq!(browser.evaluate("location.hash"), "#/overview", "the code has left the address");
+    for (name, text) in [("Nodes", "3"), ("Running", "2"), ("Finished", "14"), ("Failed", "2"), ("Actors", "1")] {
+        browser.tile(name, text);
+    }
+    browser.counts(".chart", 4);
+    for (key, selector, count, text) in [
+        ("n", "[data-kind=nodes] tbody tr", 3, "head"),
+        ("j", "[data-kind=jobs] tbody tr", 1, "16 / 24"),
+        ("g", ".graph rect", 25, "24 of 24 tasks"),
+        ("i", ".lanes rect", 18, "square"),
+        ("a", ".tree li li", 1, "5 / 10"),
+        ("b", "[data-kind=objects] tbody tr", 2, "put at tests/state/program.rs"),
+        ("r", "[data-kind=placement-groups] tbody tr", 1, "Created"),
+        ("c", "[data-kind=shards] tbody tr", 3, "Leader"),
+        ("l", "[data-kind=logs] tr", 2, "a line <img src=x"),
+        ("e", "[data-kind=events] tbody tr", 4, "job 1 has started"),
+        ("t", "[data-kind=tasks] tbody tr", 24, "waits for its argument"),
+    ] {
+        browser.press(key);
+        browser.counts(selector, count);
+        browser.shows("main", text);
+        browser.has_no_errors();
+    }
+    browser.press(&format!("/name=sleeps{ENTER}"));
+    browser.counts("[data-kind=tasks] tbody tr", 1);
+    browser.choose(&known.sleeping.id().to_string()[..8]);
+    browser.shows("main", "Tasks that take its result");
+    browser.choose("Cancel task");
+    browser.press(&format!("{TAB}{ENTER}"));
+    browser.shows("[data-field=state]", "Cancelled");
+    browser.has_no_errors();
+
+    browser.press("o");
+    cluster.nodes()[0].kill().unwrap();
+    browser.tile("Nodes", "2");
+    browser.shows("[data-kind=events]", "is dead");
+    browser.command("window/rect", &json!({ "width": 500, "height": 800 }));
+    browser.wait_for("innerWidth <= 500 && document.documentElement.scrollWidth <= innerWidth");
+}
+
+#[test]
+fn pages_are_quick_with_many_tasks_and_actors() {
+    let rt = Runtime::builder().task_events(100_000).dashboard("127.0.0.1:0").init().unwrap();
+    let link = rt.dashboard().unwrap().login_link(Permission::Read);
+    let Some(browser) = Browser::open("pages_are_quick_with_many_tasks_and_actors", &link) else { return };
+    let clerks: Vec<_> = (0..10_000).map(|_| Clerk::remote()).collect();
+    rt.get((0..50_000).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
+    let blocker = sleeps.remote();
+    let _waiting: Vec<_> = (0..39_999).map(|_| square.remote(&blocker)).collect();
+    browser.tile("Actors", "10,000");
+    for (key, text) in
+        [("t", "50 of 100,000"), ("a", "50 of 10,000"), ("g", "2,000 of 100,000"), ("i", "1,000 of 60,001")]
+    {
+        let began = Instant::now();
+        browser.press(key);
+        browser.shows("[data-total]", text);
+        println!("page {key}: {:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(30), "also on a busy machine, and without optimisation");
+    }
+    browser.evaluate(&format!("location.hash = '#/actors/{}'", clerks[0].raw().id().unwrap()));
+    browser.shows("[data-field=state]", "Alive");
+    browser.counts("main button", 0);
+    browser.has_no_errors();
+}

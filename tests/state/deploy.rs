@@ -1,0 +1,72 @@
+//! The files in `deploy/`, each checked by the validator of its tool.
+
+use std::{fs, process::Command};
+
+use serde_json::{json, Value};
+
+use crate::{
+    machine::output_of,
+    program::{has_tool, project_file},
+};
+
+fn deployed(name: &str) -> String {
+    fs::read_to_string(project_file("deploy").join(name)).unwrap()
+}
+
+/// Runs a validator in a folder with these files. Returns its output.
+fn validate(test: &str, words: &str, files: &[(&str, String)]) -> Option<String> {
+    let (words, folder): (Vec<_>, _) = (words.split(' ').collect(), tempfile::tempdir().unwrap());
+    has_tool(test, words[0]).then_some(())?;
+    files.iter().for_each(|(name, text)| fs::write(folder.path().join(name), text).unwrap());
+    let mut validator = Command::new(words[0]);
+    validator.args(&words[1..]).current_dir(folder.path());
+    let output = output_of(validator);
+    output.succeeds_with(&[]);
+    Some(output.text)
+}
+
+#[test]
+fn alerts_and_grafana_queries_are_valid() {
+    let grafana = deployed("grafana.json").replace("$__rate_interval", "1m");
+    let panels = serde_json::from_str::<Value>(&grafana).unwrap()["panels"].take();
+    let rule =
+        |panel: &Value| json!({ "record": format!("panel{}", panel["id"]), "expr": panel["targets"][0]["expr"] });
+    let rules = json!({ "groups": [{ "name": "panels", "rules": panels.as_array().unwrap().iter().map(rule).collect::<Value>() }] });
+    let files = [
+        ("prometheus.yml", deployed("prometheus.yml").replace("[alerts.yml]", "[alerts.yml, panels.yml]")),
+        ("alerts.yml", deployed("alerts.yml")),
+        ("panels.yml", rules.to_string()),
+        ("actinic-token", "token".to_owned()),
+    ];
+    validate("alerts_and_grafana_queries_are_valid", "promtool check config prometheus.yml", &files);
+    let (used, documented) =
+        (grafana + &deployed("alerts.yml"), fs::read_to_string(project_file("docs/OBSERVABILITY.md")).unwrap());
+    for name in used.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("actinic_")) {
+        assert!(documented.contains(&format!("`{name}`")), "there is no metric {name}");
+    }
+}
+
+#[test]
+fn the_systemd_unit_is_valid() {
+    let unit = deployed("actinic.service").replace("/usr/local/bin/actinic", env!("CARGO_BIN_EXE_actinic"));
+    let said =
+        validate("the_systemd_unit_is_valid", "systemd-analyze verify ./actinic.service", &[("actinic.service", unit)]);
+    assert!(!said.as_deref().unwrap_or_default().contains("actinic.service"), "{said:?}");
+}
+
+#[test]
+fn the_dockerfile_is_valid() {
+    let said = validate(
+        "the_dockerfile_is_valid",
+        "dockerfile-utils lint Dockerfile",
+        &[("Dockerfile", deployed("Dockerfile"))],
+    );
+    assert_eq!(said.unwrap_or_default().trim(), "");
+}
+
+#[test]
+fn the_kubernetes_manifests_are_valid() {
+    let files = [("all.yaml", deployed("kubernetes.yaml"))];
+    let said = validate("the_kubernetes_manifests_are_valid", "kubernetes-validate --strict all.yaml", &files);
+    assert!(said.as_ref().is_none_or(|said| said.matches("passed").count() == 5), "{said:?}");
+}

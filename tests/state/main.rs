@@ -1,0 +1,19 @@
+//! Tests of the state API and of everything on top of it: command line, HTTP, metrics, traces, and the dashboard in a browser.
+#![cfg(all(feature = "cli", target_os = "linux"))]
+#![allow(clippy::unwrap_used)]
+
+mod api;
+mod browser;
+mod cli;
+mod deploy;
+mod http;
+#[allow(dead_code)]
+#[path = "../cluster/cli/machine.rs"]
+mod machine;
+#[path = "../support/processes.rs"]
+mod processes;
+mod program;
+#[path = "../support/skips.rs"]
+mod skips;
+#[cfg(feature = "opentelemetry")]
+mod traces;
