@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -50,6 +50,11 @@ paper: setup ## The figures and tables of Ray's paper as paper/index.html; ONLY=
 	$(if $(filter no,$(PEERS)),,@benches/paper/peers/install.sh "$(PEERS_FOLDER)")
 	$(CARGO) build --release -p actinic-bench -p actinic-scale -p actinic-paper
 	$(or $(CARGO_TARGET_DIR),target)/release/actinic-paper $(if $(ONLY),--only $(ONLY)) $(if $(filter no,$(PEERS)),,--peers "$(PEERS_FOLDER)")
+
+pictures: ## Make the pictures of the README again, in docs/pictures.
+	@scripts/setup.sh browser
+	$(CARGO) build --release -p cartpole -p actinic --no-default-features --features actinic/cli --bins --example dashboard
+	scripts/pictures.py $(or $(CARGO_TARGET_DIR),target)/release
 
 soak: setup ## Everything at once for ten minutes; FOR=seconds for another time.
 	ACTINIC_SOAK_SECONDS=$(or $(FOR),600) $(CARGO) test --release --test soak -- --nocapture

@@ -14,6 +14,7 @@
 //! The server has threads of its own, and speaks plain HTTP. `SECURITY.md` says what it trusts.
 
 mod access;
+mod deadline;
 mod live;
 mod openapi;
 mod routes;
@@ -27,7 +28,7 @@ use std::{
 };
 
 use actinic_actors::environment::variable;
-use actix_web::{dev::ServerHandle, web, App, HttpServer};
+use actix_web::{dev::ServerHandle, http::KeepAlive, web, App, HttpServer};
 use rustix::process::{getrlimit, Resource};
 use serde::{Deserialize, Serialize};
 
@@ -35,9 +36,9 @@ pub use self::access::Permission;
 use self::{access::Keys, routes::Site};
 use crate::{cluster::Found, state::State};
 
-/// The address of `actinic dashboard`, with the port of Ray's dashboard.
+/// The address of `actinic start --dashboard`, with the port of Ray's dashboard.
 pub const DEFAULT_ADDRESS: &str = "127.0.0.1:8265";
-/// A connection is closed if it has not sent the head of a request after this time, or is idle for so long.
+/// A connection is closed if it has not sent the head of a request after this time.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 const CONNECTIONS_MAX: u64 = 4_096;
 
@@ -46,6 +47,8 @@ const CONNECTIONS_MAX: u64 = 4_096;
 pub struct DashboardAccess {
     address: SocketAddr,
     secret: String,
+    /// The secret of login codes and sessions. It is new for each start.
+    instance: String,
 }
 
 impl DashboardAccess {
@@ -68,7 +71,7 @@ impl DashboardAccess {
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        format!("http://{address}/#login={}", Keys::new(&self.secret).login_code(permission))
+        format!("http://{address}/#login={}", Keys::new(&self.instance).login_code(permission))
     }
 
     /// The token for `Authorization: Bearer`. It is valid as long as the token of the cluster.
@@ -111,11 +114,11 @@ impl Dashboard {
         let text = |name| variable(name).map(|text| text.to_string_lossy().into_owned());
         let given = state.local_nodes().into_iter().map(|node| node.card.token).chain(text("ACTINIC_TOKEN"));
         let secret = given.into_iter().find(|secret| !secret.is_empty()).map_or_else(access::random_text, Ok)?;
-        let access = DashboardAccess { address: listener.local_addr()?, secret };
-        let site = Arc::new(Site::new(state, &access.secret, &text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default())?);
-        // Most descriptors are left to the program.
+        let access = DashboardAccess { address: listener.local_addr()?, secret, instance: access::random_text()? };
+        let site = Arc::new(Site::new(state, &access, &text("ACTINIC_DASHBOARD_HOSTS").unwrap_or_default())?);
+        // A connection takes two descriptors. Most are left to the program.
         let connections =
-            getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |max| (max / 4).min(CONNECTIONS_MAX));
+            getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |max| (max / 8).min(CONNECTIONS_MAX));
         let (started, starting) = mpsc::channel();
         let serve = async move {
             let app = move || {
@@ -123,8 +126,11 @@ impl Dashboard {
                 App::new().default_service(web::to(move |request| site.clone().answer(request)))
             };
             let server = HttpServer::new(app).workers(1).worker_max_blocking_threads(8).disable_signals();
-            let server =
-                server.max_connections(connections as usize).client_request_timeout(IDLE_MAX).keep_alive(IDLE_MAX);
+            let server = server
+                .max_connections(connections as usize)
+                .client_request_timeout(IDLE_MAX)
+                .keep_alive(KeepAlive::Disabled)
+                .on_connect(deadline::watch);
             match server.listen(listener).map(HttpServer::run) {
                 Ok(server) => {
                     let _ = started.send(Ok(server.handle()));

@@ -19,7 +19,8 @@
 //! - Counters and histograms are summed for each node (label `node`), and outlive their worker. A worker that is killed loses the
 //!   last half second. A gauge belongs to its process (label `worker`).
 //! - Characters that Prometheus does not allow in a name become `_`. Reserved names get the prefix `user_`.
-//! - A process and a node keep 10,000 series. Further ones are not reported.
+//! - A process and a node keep 10,000 series. Further ones are not reported. Nor is a metric with the name of another type of metric,
+//!   or with that of a histogram and `_sum`, `_count` or `_bucket`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -58,7 +59,8 @@ impl Metric {
 
     fn with(&self, label: &str, value: &str) -> Self {
         let mut series = self.series.clone();
-        if series.labels.len() < LABELS_MAX {
+        // For Prometheus, an empty value is the same as no label.
+        if series.labels.len() < LABELS_MAX && !value.is_empty() {
             let label = valid_name(label, |label| ["le", "node", "worker"].contains(&label));
             series.labels.insert(label, value.chars().take(TEXT_CHARS_MAX).collect());
         }

@@ -36,7 +36,7 @@ use actinic_actors::{
     core_worker::{connect::ask_state, node_of, ConnectError, CoreWorker},
     protocol::run_dir::{find, Found},
     runtime::{context, engine::Engine},
-    state::{archive::Archive, query::Selection, Report, Want},
+    state::{archive::Archive, now_us, query::Selection, Report, Want},
 };
 pub use actinic_actors::{
     protocol::ProcessId,
@@ -67,7 +67,7 @@ pub enum StateError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The runtime was shut down, or no node of the cluster runs on this machine any more.
-    #[error("{0} has ended; only its history can be read")]
+    #[error("{0} has ended; if it has written a history, `actinic dashboard --history` shows that")]
     Ended(String),
     /// The files of a history cannot be read.
     #[error("cannot read the history in {}: {source}", path.display())]
@@ -223,7 +223,7 @@ impl State {
     /// If the query is invalid, or no node answers. A process or another node that does not answer is a warning in the page.
     pub fn list<R: Listed>(&self, query: &StateQuery) -> Result<RowPage<R>> {
         Selection::<R>::new(query)?;
-        R::list(self, query)
+        R::list(self, &query.pinned())
     }
 
     /// The lines of output that follow those in `known`: the last [`LogRow::line`] of each node.
@@ -240,7 +240,7 @@ impl State {
     /// # Errors
     /// If no node answers.
     pub fn snapshot(&self) -> Result<StateSnapshot> {
-        self.snapshot_of(&Want::Actors)
+        self.snapshot_of(&Want::Actors, now_us())
     }
 
     /// Cancels a task and the tasks that it has submitted, as [`Runtime::cancel`] does. `id` is the beginning of its id.
@@ -252,11 +252,20 @@ impl State {
         self.command(&Want::CancelTask(task), || format!("task {task} has ended"))
     }
 
-    /// Ends an actor, whatever its restart policy. `id` is the beginning of its id.
+    /// Ends an actor, whatever its restart policy. `id` is its name, or the beginning of its id.
     ///
     /// # Errors
     /// If no living actor has such an id, or several have.
     pub fn kill_actor(&self, id: &str) -> Result<()> {
+        let named = self.snapshot()?.actors;
+        let mut named =
+            named.iter().filter(|actor| actor.state != ActorState::Dead && actor.name.as_deref() == Some(id));
+        let id = match (named.next(), named.next()) {
+            (Some(_), Some(_)) => {
+                return Err(StateError::Refused(format!("several jobs have an actor '{id}'; give its id")))
+            }
+            (one, _) => &one.map_or(id.to_owned(), |actor| actor.id.to_string()),
+        };
         let actor = self.only(id, "state!=dead", "living actor", |actor: &ActorRow| actor.id)?;
         self.check_is_live()?;
         self.report(&Want::KillActor(actor)).map(drop)
@@ -268,6 +277,9 @@ impl State {
     /// If the job does not run, or this is an embedded runtime.
     pub fn stop_job(&self, job: u32) -> Result<()> {
         self.check_is_cluster()?;
+        if self.list::<JobRow>(&StateQuery::new().filter(format!("id={job}")).filter("state=running"))?.total > 0 {
+            self.report(&Want::Flush(JobId(job)))?;
+        }
         self.command(&Want::StopJob(JobId(job)), || {
             format!("job {job} does not run, or its node cannot signal its driver")
         })
@@ -355,8 +367,8 @@ impl State {
         }
     }
 
-    fn snapshot_of(&self, want: &Want) -> Result<StateSnapshot> {
-        Ok(StateSnapshot::new(self.report(want)?, matches!(self.0, StateSource::Files(_))))
+    fn snapshot_of(&self, want: &Want, at_us: u64) -> Result<StateSnapshot> {
+        Ok(StateSnapshot::new(self.report(want)?, matches!(self.0, StateSource::Files(_)), at_us))
     }
 
     fn select<R: Row>(
@@ -365,7 +377,7 @@ impl State {
         want: &Want,
         rows: fn(&StateSnapshot) -> &Vec<R>,
     ) -> Result<RowPage<R>> {
-        let snapshot = self.snapshot_of(want)?;
+        let snapshot = self.snapshot_of(want, query.at_us())?;
         Ok(RowPage { warnings: snapshot.warnings.clone(), ..RowPage::select(query, rows(&snapshot))? })
     }
 
@@ -375,19 +387,19 @@ impl State {
     }
 
     /// The rows with an id that begins with `id`.
-    fn with_id<R: Listed>(&self, id: &str, query: StateQuery) -> Result<Vec<R>> {
+    fn with_id<R: Listed>(&self, id: &str, query: StateQuery) -> Result<RowPage<R>> {
         if id.is_empty() || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return Err(StateError::Refused(format!("'{id}' is not an id; ids are hexadecimal")));
         }
-        Ok(self.list(&query.filter(format!("id={id}")))?.rows)
+        self.list(&query.filter(format!("id={id}")))
     }
 
     fn only<R: Listed, I: PartialEq>(&self, id: &str, filter: &str, what: &str, id_of: fn(&R) -> I) -> Result<I> {
-        let rows = self.with_id(id, StateQuery::new().filter(filter))?;
+        let RowPage { rows, warnings, .. } = self.with_id(id, StateQuery::new().filter(filter))?;
         match rows.first().map(id_of) {
             Some(first) if rows.iter().all(|row| id_of(row) == first) => Ok(first),
             Some(_) => Err(StateError::Refused(format!("several ids begin with '{id}'; give more digits"))),
-            None => Err(StateError::NotFound(format!("no {what} has the id '{id}'"))),
+            None => Err(not_found(what, id, &warnings)),
         }
     }
 
@@ -414,6 +426,13 @@ impl State {
             }
             _ => self.check_is_live(),
         }
+    }
+}
+
+fn not_found(what: &str, id: &str, warnings: &[String]) -> StateError {
+    match warnings {
+        [] => StateError::NotFound(format!("no {what} has the id '{id}'")),
+        _ => StateError::Refused(format!("'{id}' was not found, but {}", warnings.join("; "))),
     }
 }
 

@@ -17,10 +17,10 @@ use actinic_actors::{
 };
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 
-/// Prints a line. Ignores a closed output, as in `actinic status | head -1`.
+/// Prints a line. Ignores a closed output, as in `actinic status | head -1`, and exits with 1 after any other error.
 macro_rules! say {
     ($($part:tt)*) => {{
-        let _ = writeln!(std::io::stdout(), $($part)*);
+        $crate::on_written(writeln!(std::io::stdout(), $($part)*));
     }};
 }
 
@@ -37,6 +37,17 @@ use self::{
     inspect::{Filters, KindName, Subject, Summarised, View},
     output::Format,
 };
+
+/// Returns whether the output is still open.
+fn on_written(written: std::io::Result<()>) -> bool {
+    match written {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            eprintln!("actinic: cannot write the output: {error}");
+            std::process::exit(1)
+        }
+        written => written.is_ok(),
+    }
+}
 
 /// The exit code of a command that has worked, and has found something wrong.
 const CHECK_FAILED: u8 = 3;
@@ -120,7 +131,7 @@ enum What {
     #[command(after_help = "Example: actinic get task 3fa9c2d1 --format json")]
     Get {
         kind: KindName,
-        /// The id, or its beginning.
+        /// The id. The beginning of a hexadecimal one is enough.
         id: String,
         #[command(flatten)]
         view: View,
@@ -184,7 +195,7 @@ enum What {
     Kill {
         #[arg(value_parser = ["task", "actor", "job"])]
         kind: String,
-        /// The id, or its beginning.
+        /// The id or its beginning, or the name of an actor.
         id: String,
         #[command(flatten)]
         which: Which,
@@ -212,7 +223,7 @@ struct Which {
     #[arg(long, value_name = "HOST:PORT", env = "ACTINIC_ADDRESS")]
     address: Option<String>,
     /// The beginning of the id of the cluster, instead of an address.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     cluster: Option<String>,
 }
 
@@ -342,6 +353,13 @@ fn main() -> ExitCode {
     actinic::cluster::play_role();
     match dispatch(Command::parse().what) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error)
+            if error
+                .downcast_ref()
+                .is_some_and(|error: &std::io::Error| error.kind() == std::io::ErrorKind::BrokenPipe) =>
+        {
+            ExitCode::SUCCESS
+        }
         Err(error) => match error.downcast_ref() {
             Some(Exit(code)) => ExitCode::from(*code),
             None => {
@@ -389,7 +407,8 @@ fn dispatch(what: What) -> Outcome {
 
 fn kill(kind: &str, id: &str, which: &Which) -> Outcome {
     State::of_node(&any_node(which)?).kill(kind, id)?;
-    say!("{kind} {id} is ending");
+    let hint = if kind == "task" { "; synchronous code ends when it checks `is_cancelled`" } else { "" };
+    say!("{kind} {id} is ending{hint}");
     Ok(())
 }
 

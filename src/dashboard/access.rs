@@ -3,8 +3,8 @@
 //! | credential | valid | made by |
 //! |---|---|---|
 //! | token | as long as the cluster's token | any process with that token |
-//! | login code | once, for ten minutes | the same |
-//! | session | for twelve hours, at this server until it ends | this server, for a login code |
+//! | login code | once, at one server, for ten minutes | that server; for that of a node, any process of its user |
+//! | session | for twelve hours, at that server, until a logout | that server, for a login code |
 //!
 //! All are HMAC-SHA-256 tags (RFC 2104), and travel in the header `Authorization`. There is no cookie, since browsers send cookies to
 //! every port of a host, and attach them to requests of other sites.
@@ -82,18 +82,23 @@ impl Keys {
 pub(super) struct Authenticator {
     of_cluster: Keys,
     of_server: Keys,
-    /// Codes that were used and have not expired.
+    /// Codes that were used and sessions that were ended, until they expire.
     used: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Authenticator {
-    pub(super) fn new(secret: &str) -> io::Result<Self> {
-        Ok(Self { of_cluster: Keys::new(secret), of_server: Keys::new(&random_text()?), used: Mutex::default() })
+    pub(super) fn new(secret: &str, instance: &str) -> Self {
+        Self { of_cluster: Keys::new(secret), of_server: Keys::new(instance), used: Mutex::default() }
+    }
+
+    pub(super) fn log_out(&self, session: &str, now_us: u64) {
+        let valid = self.of_server.verify("session", session, now_us);
+        self.used.lock().extend(valid.map(|(_, expires_at_us)| (session.to_owned(), expires_at_us)));
     }
 
     /// Exchanges a login code for a session.
     pub(super) fn log_in(&self, code: &str, now_us: u64) -> Option<String> {
-        let (permission, expires_at_us) = self.of_cluster.verify("code", code, now_us)?;
+        let (permission, expires_at_us) = self.of_server.verify("code", code, now_us)?;
         let mut used = self.used.lock();
         used.retain(|_, until| *until > now_us);
         let is_new = used.insert(code.to_owned(), expires_at_us).is_none();
@@ -101,7 +106,9 @@ impl Authenticator {
     }
 
     pub(super) fn permission(&self, credential: &str, now_us: u64) -> Option<Permission> {
-        let session = || self.of_server.verify("session", credential, now_us);
+        let session = || {
+            self.of_server.verify("session", credential, now_us).filter(|_| !self.used.lock().contains_key(credential))
+        };
         self.of_cluster.verify("token", credential, now_us).or_else(session).map(|(permission, _)| permission)
     }
 }
@@ -140,7 +147,7 @@ mod tests {
 
     #[test]
     fn credentials_expire_and_serve_only_their_purpose() {
-        let (server, keys) = (Authenticator::new("secret").unwrap(), Keys::new("secret"));
+        let (server, keys) = (Authenticator::new("secret", "one"), Keys::new("one"));
         let (code, now) = (keys.login_code(Permission::Read), now_us());
         assert_eq!(server.permission(&code, now), None);
         assert_eq!(server.log_in(&code, now + CODE_SECONDS * 1_000_001), None);
@@ -151,7 +158,10 @@ mod tests {
         assert_eq!(server.log_in(&code.replace("read.", "read.0"), now), None);
         assert_eq!(server.permission(&session, now), Some(Permission::Read));
         assert_eq!(server.permission(&session, now + SESSION_SECONDS * 1_000_001), None);
-        assert_eq!(Authenticator::new("secret").unwrap().permission(&session, now), None);
+        let restarted = Authenticator::new("secret", "two");
+        assert_eq!((restarted.permission(&session, now), restarted.log_in(&code, now)), (None, None));
+        server.log_out(&session, now);
+        assert_eq!(server.permission(&session, now), None);
         assert_eq!(server.permission(&Keys::new("other").token(Permission::Read), now), None);
     }
 

@@ -25,8 +25,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const UNWATCHED_MAX: Duration = Duration::from_secs(600);
 const SAMPLES_MAX: usize = 300;
 const STREAMS_MAX: usize = 64;
-/// A stream ends after so many events, so that its credential is checked again.
-const STREAM_EVENTS_MAX: usize = 600;
+/// Readers leave some streams to operators.
+const READ_STREAMS_MAX: usize = 48;
 
 pub(super) struct Sampler {
     latest: Arc<watch::Sender<Bytes>>,
@@ -43,8 +43,13 @@ impl Sampler {
     }
 
     /// `None` if there are too many streams.
-    pub(super) fn stream(&self) -> Option<impl Stream<Item = Result<Bytes, Infallible>>> {
-        let mut receiver = (self.latest.receiver_count() < STREAMS_MAX).then(|| self.latest.subscribe())?;
+    pub(super) fn stream(
+        &self,
+        is_operator: bool,
+        time: Duration,
+    ) -> Option<impl Stream<Item = Result<Bytes, Infallible>>> {
+        let streams_max = if is_operator { STREAMS_MAX } else { READ_STREAMS_MAX };
+        let mut receiver = (self.latest.receiver_count() < streams_max).then(|| self.latest.subscribe())?;
         receiver.mark_changed();
         let _ = self.wake.try_send(());
         let events = stream::unfold(receiver, |mut receiver| async {
@@ -52,7 +57,7 @@ impl Sampler {
             let event = receiver.borrow_and_update().clone();
             Some((Ok(if event.is_empty() { Bytes::from_static(b":\n\n") } else { event }), receiver))
         });
-        Some(events.take(STREAM_EVENTS_MAX))
+        Some(events.take_until(tokio::time::sleep(time)))
     }
 }
 
@@ -82,7 +87,8 @@ fn sample(state: &State, latest: &watch::Sender<Bytes>, woken: &mpsc::Receiver<(
 
 fn overview(all: &StateSnapshot, series: &mut VecDeque<Value>) -> Value {
     let tasks = all.tasks();
-    let nodes: Vec<_> = all.nodes.iter().filter(|node| ["ALIVE", "DRAINING"].contains(&node.state.as_str())).collect();
+    let nodes: Vec<_> =
+        all.nodes.iter().filter(|node| ["ALIVE", "DRAINING", "UNKNOWN"].contains(&node.state.as_str())).collect();
     let cpus: f64 = nodes.iter().map(|node| node.resources.of(CPU).units()).sum();
     series.drain(..series.len().saturating_sub(SAMPLES_MAX - 1));
     series.push_back(json!({

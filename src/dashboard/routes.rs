@@ -5,7 +5,7 @@
 //! - No request names a file, and none has a body.
 //! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use actinic_actors::{error::sentence, state::now_us};
 use actix_web::{
@@ -20,8 +20,9 @@ use tokio::sync::Semaphore;
 
 use super::{
     access::{is_own_host, Authenticator, Permission, RateLimit},
+    deadline,
     live::Sampler,
-    openapi,
+    openapi, DashboardAccess,
 };
 use crate::state::{RowKind, State, StateError, StateQuery, KINDS};
 
@@ -30,6 +31,8 @@ const FILTERS_MAX: usize = 32;
 const REQUESTS_PER_SECOND: f64 = 100.0;
 /// Requests that are being answered, or wait for a thread.
 const OPEN_MAX: usize = 64;
+/// The time for an answer, and for a live stream. A browser then connects again, so its credential is checked again.
+const ANSWER_MAX: Duration = Duration::from_secs(120);
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -87,11 +90,11 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(state: State, secret: &str, hosts: &str) -> io::Result<Self> {
+    pub(super) fn new(state: State, access: &DashboardAccess, hosts: &str) -> io::Result<Self> {
         Ok(Self {
             sampler: Sampler::start(state.clone())?,
             state,
-            authenticator: Authenticator::new(secret)?,
+            authenticator: Authenticator::new(&access.secret, &access.instance),
             hosts: hosts.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect(),
             users: RateLimit::new(REQUESTS_PER_SECOND),
             strangers: RateLimit::new(REQUESTS_PER_SECOND),
@@ -151,6 +154,10 @@ impl Site {
                 None => reject(StatusCode::UNAUTHORIZED, "this login link was used or has expired"),
             };
         }
+        if (&method, path.as_str()) == (&Method::POST, "/api/v1/logout") {
+            self.authenticator.log_out(credential, now_us());
+            return ok(JSON, "{}".to_owned());
+        }
         let permission = self.authenticator.permission(credential, now_us());
         if path == "/healthz" {
             return self.check_health().and_then(|()| ok(JSON, "{}".to_owned()));
@@ -171,8 +178,11 @@ impl Site {
             (_, &Method::GET | &Method::POST) => {}
             _ => return reject(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST"),
         }
+        deadline::extend(request, ANSWER_MAX);
         if path == "/api/v1/live" {
-            let Some(events) = self.sampler.stream() else { return too_many() };
+            let Some(events) = self.sampler.stream(permission == Some(Permission::Full), ANSWER_MAX / 2) else {
+                return too_many();
+            };
             return Ok(HttpResponse::Ok().content_type("text/event-stream").streaming(events));
         }
         let (query, state) = (query_of(request.query_string())?, self.state.clone());

@@ -1,6 +1,6 @@
 //! Says in sentences what a task, object, actor or placement group does or waits for.
 
-use super::{ActorRow, ActorState, NodeRow, PlacementGroupRow, Result, State, StateError, StateQuery, TaskRow};
+use super::{not_found, ActorRow, ActorState, NodeRow, PlacementGroupRow, Result, State, StateQuery, TaskRow};
 
 /// The number of subjects of each kind that are explained, if an id is short.
 const SUBJECTS_MAX: usize = 5;
@@ -20,9 +20,10 @@ impl State {
     pub fn explain(&self, id: &str) -> Result<Vec<String>> {
         let id = id.split(':').next().unwrap_or(id);
         let few = || StateQuery::new().limit(SUBJECTS_MAX);
-        let mut lines: Vec<String> = self.with_id(id, few().sort("-attempt"))?.iter().map(about_task).collect();
+        let tasks = self.with_id(id, few().sort("-attempt"))?;
+        let mut lines: Vec<String> = tasks.rows.iter().map(about_task).collect();
         let mut needs_resources = false;
-        for actor in self.with_id::<ActorRow>(id, few())? {
+        for actor in self.with_id::<ActorRow>(id, few())?.rows {
             let ActorRow { id, class, state, waiting, running, restarts, .. } = &actor;
             let detail = match &actor.detail {
                 Some(detail) => detail.clone(),
@@ -33,7 +34,7 @@ impl State {
             lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
             needs_resources |= matches!(state, ActorState::PendingCreation | ActorState::Restarting);
         }
-        for group in self.with_id::<PlacementGroupRow>(id, few())? {
+        for group in self.with_id::<PlacementGroupRow>(id, few())?.rows {
             let (placed, all) = (group.nodes.iter().flatten().count(), group.bundles.len());
             let (id, state) = (group.id.to_string(), &group.state);
             lines.push(format!("placement group {id:.8} is {state}: {placed} of {all} bundles have a node"));
@@ -46,7 +47,7 @@ impl State {
             }
         }
         if lines.is_empty() {
-            return Err(StateError::NotFound(format!("no task, actor or placement group has the id '{id}'")));
+            return Err(not_found("task, actor or placement group", id, &tasks.warnings));
         }
         Ok(lines)
     }

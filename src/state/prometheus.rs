@@ -1,6 +1,9 @@
 //! Metrics in the text format of Prometheus, version 0.0.4. `docs/OBSERVABILITY.md` lists them.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
 
 use actinic_actors::state::metrics::{MetricType, Sample, Series};
 
@@ -110,7 +113,18 @@ impl Exposition {
 
     fn text(&self) -> String {
         let (mut text, mut family) = (String::new(), None);
-        for (Series { name, labels }, sample) in &self.0 {
+        let histograms: BTreeSet<&str> = self
+            .0
+            .iter()
+            .filter(|(_, sample)| sample.of == MetricType::Histogram)
+            .map(|(series, _)| &*series.name)
+            .collect();
+        let is_taken = |name: &str| {
+            ["_sum", "_count", "_bucket"]
+                .iter()
+                .any(|end| name.strip_suffix(end).is_some_and(|base| histograms.contains(base)))
+        };
+        for (Series { name, labels }, sample) in self.0.iter().filter(|(series, _)| !is_taken(&series.name)) {
             if family.is_none_or(|(known, _)| known != name) {
                 family = Some((name, sample.of));
                 let (help, of) = (escaped(&sample.help), format!("{:?}", sample.of).to_lowercase());

@@ -1,10 +1,9 @@
 //! Joins the rows of the control store with what nodes and processes have reported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_actors::state::{
     metrics::{Sample, Series},
-    now_us,
     report::{ActorUsage, NodeUsage},
     Report,
 };
@@ -59,7 +58,19 @@ fn job_of(lifetime: Lifetime) -> Option<JobId> {
 }
 
 impl StateSnapshot {
-    pub(super) fn new(mut report: Report, is_history: bool) -> Self {
+    pub(super) fn new(mut report: Report, is_history: bool, at_us: u64) -> Self {
+        let ended: BTreeSet<_> =
+            report.gcs.jobs.iter().filter(|job| job.state != JobState::Running).map(|job| job.spec.id).collect();
+        // The row of a job changes before those of its actors.
+        for actor in report
+            .gcs
+            .actors
+            .iter_mut()
+            .filter(|actor| job_of(actor.spec.lifetime).is_some_and(|job| ended.contains(&job)))
+        {
+            actor.state = ActorState::Dead;
+            actor.death.get_or_insert(ActorDeath::JobFinished);
+        }
         let mut functions = BTreeMap::new();
         for row in &report.functions {
             functions
@@ -79,7 +90,12 @@ impl StateSnapshot {
         };
         let mut snapshot = Self {
             nodes: report.gcs.nodes.iter().map(|info| node_row(info, &report, is_history)).collect(),
-            jobs: report.gcs.jobs.iter().map(|info| job_row(info, of_jobs.get(&info.spec.id), is_history)).collect(),
+            jobs: report
+                .gcs
+                .jobs
+                .iter()
+                .map(|info| job_row(info, of_jobs.get(&info.spec.id), (!is_history).then_some(at_us)))
+                .collect(),
             actors: report.gcs.actors.iter().map(actor).collect(),
             functions,
             placement_groups: report.gcs.groups.iter().map(group_row).collect(),
@@ -134,7 +150,7 @@ fn node_row(info: &NodeInfo, report: &Report, is_history: bool) -> NodeRow {
     let (state, detail) = match (info.state, usage) {
         (NodeState::Dead { cause, .. }, _) => ("DEAD", Some(death_of_node(cause).to_owned())),
         (_, Some(usage)) if usage.is_draining => ("DRAINING", waiting),
-        (_, None) if !is_history => ("UNRESPONSIVE", None),
+        (_, None) => (if is_history { "UNKNOWN" } else { "UNRESPONSIVE" }, None),
         _ => ("ALIVE", waiting),
     };
     NodeRow {
@@ -165,10 +181,11 @@ fn state_of_job(outcome: &JobOutcome) -> (&'static str, &'static str) {
     }
 }
 
-fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, is_history: bool) -> JobRow {
+/// A history has no `now_us`.
+fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> JobRow {
     let (spec, started_at_us) = (&info.spec, micros(info.started_at));
     let (state, until) = match &info.state {
-        JobState::Running => ("RUNNING", if is_history { 0 } else { now_us() }),
+        JobState::Running => now_us.map_or(("UNKNOWN", 0), |now| ("RUNNING", now)),
         JobState::Finished { at, outcome } => (state_of_job(outcome).0, micros(*at)),
     };
     let count = |of: fn(&FunctionRow) -> u64| tasks.map_or(0, of);
@@ -205,12 +222,13 @@ fn actor_row(info: &ActorInfo, usage: Option<&ActorUsage>, supervisors: Vec<Stri
     let spec = &info.spec;
     let location = info.location.map(|at| ProcessId { node: at.node, worker: at.worker });
     let worker = usage.map(|usage| usage.worker).or(location).filter(|_| info.state != ActorState::Dead);
+    let is_ready = info.state == ActorState::DependenciesUnready && usage.is_some_and(|usage| usage.has_arguments);
     let death = info.death.as_ref().map(|death| death_of_actor(death).0);
     ActorRow {
         id: spec.id,
         class: spec.class_name.to_string(),
         name: spec.name.as_deref().map(str::to_owned),
-        state: info.state,
+        state: if is_ready { ActorState::PendingCreation } else { info.state },
         job: job_of(spec.lifetime),
         node: worker.map(|worker| worker.node),
         worker,
@@ -238,7 +256,7 @@ fn group_row(info: &PlacementGroupInfo) -> PlacementGroupRow {
     }
 }
 
-/// The replicas that have answered, and the voters that have not.
+/// The replicas that have answered, the voters that have not, and those of failed nodes that no other node has replaced.
 fn shard_rows(report: &Report) -> Vec<ShardRow> {
     let mut rows = report.shards.clone();
     for row in &mut rows {
@@ -248,7 +266,14 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
     }
     for (shard, voters) in (0..).zip(&report.gcs.replicas.shards) {
         let is_lost = |address: &String| !report.shards.iter().any(|row| row.shard == shard && row.address == *address);
-        for (address, _) in voters.iter().filter(|(address, _)| is_lost(address)) {
+        let has_failed =
+            |node: &&NodeInfo| matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left);
+        let (nodes, wanted) = (&report.gcs.nodes, report.gcs.replicas.wanted as usize);
+        let had_all = nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
+        let removed = nodes.iter().filter(has_failed).map(|node| &node.spec.address);
+        let removed = removed.filter(|address| had_all && voters.iter().all(|(voter, _)| voter != *address));
+        let unreplaced = removed.take(wanted.saturating_sub(voters.len()));
+        for address in voters.iter().map(|(address, _)| address).chain(unreplaced).filter(|address| is_lost(address)) {
             let (node, term, committed, applied, lag, log_bytes) = Default::default();
             let (address, role) = (address.clone(), "LOST".to_owned());
             rows.push(ShardRow { shard, node, address, role, term, committed, applied, lag, log_bytes });

@@ -20,6 +20,10 @@ fn rows_describe_a_known_program_embedded_and_on_a_cluster() {
         assert!(waiting.detail.as_ref().unwrap().contains("waits for its argument"), "{waiting:?}");
         assert!(state.explain(&known.waiting.id().to_string()).unwrap()[0].contains("sleeps"));
         assert_eq!(count("name=square state=finished inputs~:8"), 1, "an edge from a small object");
+        let first = StateQuery::new().filter("state=running").sort("duration_us").limit(1);
+        let page = state.list::<TaskRow>(&first).unwrap();
+        let second = state.list::<TaskRow>(&first.after(page.next.unwrap())).unwrap();
+        assert!(second.next.is_none() && second.rows[0].id != page.rows[0].id, "durations stand still between pages");
         assert_eq!(count("state=failed detail~purpose duration_us>=0"), 2);
 
         let [clerk] = &rows::<ActorRow>(&state, "")[..] else { panic!() };
@@ -142,4 +146,5 @@ fn the_state_continues_after_the_loss_of_the_head() {
     wait_until("the head is dead", || rows::<NodeRow>(&state, "is_head=true state=dead").len() == 1);
     wait_until("another node leads", || rows::<ShardRow>(&state, "role=leader").len() == 1);
     assert_eq!(rows::<EventRow>(&state, "severity=error").len(), 1);
+    assert!(state.snapshot().unwrap().faults()[0].contains("is lost"));
 }

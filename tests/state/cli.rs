@@ -100,6 +100,7 @@ fn a_submitted_job_is_inspected_and_ended() {
     machine.run("kill job 1").succeeds_with(&[]);
     wait_until("the driver has ended", || json(&machine, "job status s1")["exit_code"] == 143);
     assert_eq!(first("jobs")["state"], "STOPPED");
+    assert_eq!(first("tasks -F name=sleeps")["detail"], "its job has ended");
 
     let second = machine.start(&format!("--join {}", head.address));
     wait_until("it has joined", || json(&machine, "list nodes -F state=alive")["total"] == 2);

@@ -16,7 +16,7 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use serde_json::Value;
 
 use crate::{
-    processes::wait_until,
+    processes::{wait_until, PATIENCE},
     program::{has_tool, known, on_both, project_file},
 };
 
@@ -131,6 +131,10 @@ fn attacks_from_browsers_and_strangers_are_refused() {
     assert_eq!([(); 2].map(|()| call(address, "POST /api/v1/login", code).0), [200, 401]);
     wait_until("guesses are limited", || (0..100).any(|_| call(address, "GET /metrics", "guess").0 == 429));
     assert_eq!(call(address, "GET /metrics", &full).0, 200, "users have a limit of their own");
+    let mut unfinished = TcpStream::connect(address).unwrap();
+    write!(unfinished, "POST / HTTP/1.1\r\nHost: {address}\r\nTransfer-Encoding: chunked\r\n\r\n5\r\na").unwrap();
+    unfinished.set_read_timeout(Some(PATIENCE)).unwrap();
+    unfinished.read_to_end(&mut Vec::new()).expect("the server closes the connection");
     drop(rt);
     assert!(TcpStream::connect(address).is_err(), "the listener ends with its runtime");
 }

@@ -46,6 +46,8 @@ const GCS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// Lower, since requests wait behind the output.
+const OUTPUT_BACKLOG_BYTES_MAX: usize = 4 << 20;
 const OPEN_REQUESTS_MAX: usize = 128;
 const LINE_BYTES_MAX: usize = 4 << 10;
 
@@ -110,7 +112,9 @@ impl Backlog {
     /// Whether the event may be sent.
     pub(super) fn admits(&self, event: &StateEvent) -> bool {
         let bytes = event.droppable_bytes();
-        if bytes == 0 || self.bytes.load(Relaxed) < BACKLOG_BYTES_MAX {
+        let bytes_max =
+            if matches!(event, StateEvent::Output(..)) { OUTPUT_BACKLOG_BYTES_MAX } else { BACKLOG_BYTES_MAX };
+        if bytes == 0 || self.bytes.load(Relaxed) < bytes_max {
             self.bytes.fetch_add(bytes, Relaxed);
             return true;
         }
@@ -239,6 +243,7 @@ impl ServerState {
             LogRow { written_at_us, node, line, worker: *worker, job, name, is_stderr: *stderr, text }
         };
         let dropped_logs = self.shared.addresses.backlog.dropped_lines.swap(0, Relaxed);
+        self.last_line.update(|(line, time)| (line + dropped_logs, time));
         self.add(Batch { logs: text.split('\n').map(row).collect(), dropped_logs, ..Batch::default() });
     }
 
@@ -346,6 +351,7 @@ impl ServerState {
         let (mut report, missing) = self.gather(processes, want, PROCESSES_WAIT_MAX).await;
         // After the processes, which send their last batch before their answer.
         report.merge(self.history.borrow().report(want), want);
+        report.logs.dropped += shared.addresses.backlog.dropped_lines.load(Relaxed);
         report.is_found |= is_found;
         if let lost @ 1.. = shared.addresses.backlog.dropped_batches.load(Relaxed) {
             report

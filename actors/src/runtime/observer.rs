@@ -112,6 +112,8 @@ pub enum Ending<'a> {
     Failed(&'a TaskError),
     /// With this error; another attempt follows.
     Retried(&'a TaskError),
+    /// The task has not ended before its job.
+    Abandoned,
 }
 
 impl Observer {
@@ -156,7 +158,7 @@ impl Observer {
                     thread.counters.add(Count::TasksFinished, 1);
                     thread.counters.add(Count::TasksFailed, 1);
                 }
-                Ending::Retried(_) => {}
+                Ending::Retried(_) | Ending::Abandoned => {}
             }
             if std::ptr::eq(self, &thread.node.observer) {
                 self.record(&thread.counters.functions, head, ending);
@@ -169,6 +171,14 @@ impl Observer {
     /// As [`Observer::on_end`], on any thread and without the statistics of the runtime.
     pub fn on_end_elsewhere(&self, head: &TaskHead, ending: Ending<'_>) {
         self.record(&self.shared_counters.lock(), head, ending);
+    }
+
+    /// A call runs again after a crash or the loss of its actor's process.
+    pub fn on_call_retried(&self, head: &TaskHead) {
+        let (actor, method) = head.name.split_once('.').unwrap_or((head.name, head.name));
+        let (actor, method) = (actor.to_owned(), method.to_owned());
+        let reason = "it has crashed or was lost; the call runs again".to_owned();
+        self.on_end_elsewhere(head, Ending::Retried(&TaskErrorKind::ActorUnavailable { actor, method, reason }.into()));
     }
 
     /// The constructor of an actor has run. Each life counts.
@@ -191,6 +201,7 @@ impl Observer {
             Ending::Failed(error) if error.is_cancelled() => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
             Ending::Failed(_) => (TaskStatus::Failed, Some(Tally::Failed)),
             Ending::Retried(_) => (TaskStatus::Failed, None),
+            Ending::Abandoned => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
         };
         if let Some(tally) = tally.filter(|_| !head.is_kept_here() || is_constructor) {
             tallies.add(tally, 1);
@@ -209,10 +220,12 @@ impl Observer {
         let Some(engine) = self.engine.upgrade() else { return 0 };
         let now = now_us();
         let mut row = engine.task_row(head, status, now);
-        if let Ending::Failed(error) | Ending::Retried(error) = ending {
-            row.detail = Some(shortened(&error.to_string(), DETAIL_BYTES_MAX));
-            row.started_at_us.get_or_insert(now);
-        }
+        row.detail = match ending {
+            Ending::Finished => None,
+            Ending::Failed(error) | Ending::Retried(error) => Some(shortened(&error.to_string(), DETAIL_BYTES_MAX)),
+            Ending::Abandoned => Some("its job has ended".to_owned()),
+        };
+        row.started_at_us.get_or_insert(now);
         let duration = row.duration_us.unwrap_or(0);
         self.events.lock().push(row);
         self.start_timer();
@@ -257,6 +270,7 @@ impl Observer {
     /// Completes the files, if there are any.
     pub(super) fn save(&self) {
         let Some(engine) = self.engine.upgrade().filter(|_| self.flushed.lock().archive.is_some()) else { return };
+        engine.abandon_unfinished();
         self.flush();
         let Ok(rows) = GcsRows::read(&engine.gcs, true) else { return };
         if let Some(Err(error)) = self.flushed.lock().archive.as_ref().map(|archive| archive.save(&rows)) {
@@ -375,7 +389,8 @@ impl Engine {
         let worker = self.process();
         TaskRow {
             id: head.id,
-            attempt: head.attempts(),
+            // Bits 16 to 29 count the recoveries of a lost object. The first one continues the low bits.
+            attempt: head.attempts() % (1 << 16) + (head.attempts() >> 16 & 0x3fff).saturating_sub(1),
             name: given.map_or(Cow::Borrowed(head.name), |name| shortened(name, 200).into()),
             kind: kind.into(),
             state,

@@ -3,11 +3,12 @@
 //! | file in the folder of a cluster | contents |
 //! |---|---|
 //! | `NODE.batches`, `NODE.batches.old` | the [`Batch`]es of a node, each after its length; the first one of a file has the sums so far |
+//! | `NODE.logs`, `NODE.logs.old` | the same for its output, so that a flood of lines displaces no task event |
 //! | `NODE.tables` | the [`GcsRows`], when a job of that node has last started or ended, or when the node has ended |
 //!
 //! Invariants:
 //! - Only the user can read the files.
-//! - A node needs at most twice [`FILE_BYTES_MAX`] and one batch. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
+//! - A node needs at most four files of [`FILE_BYTES_MAX`] and one batch. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
 //! - A file that ends within a batch is read up to that batch.
 
 use std::{
@@ -26,17 +27,55 @@ use super::{
 };
 use crate::{net::connection::read_frame, store::files};
 
-pub const FILE_BYTES_MAX: u64 = 16 << 20;
+pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;
 
 /// The name of a cluster's folder begins with this.
 const PREFIX: &str = "history-";
 
-/// Writes the files of one node. It holds a lock on the current one.
-pub struct ArchiveWriter {
+/// A file of batches, and the one before it.
+struct BatchFile {
     path: PathBuf,
     file: File,
     bytes: u64,
+}
+
+fn old(path: &Path) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(".old");
+    path.into()
+}
+
+impl BatchFile {
+    fn create(path: PathBuf) -> io::Result<Self> {
+        let file = files::create_private(&path)?;
+        let _ = file.try_lock();
+        Ok(Self { path, file, bytes: 0 })
+    }
+
+    /// After an error the file is as before.
+    fn append(&mut self, batch: &Batch, totals: &dyn Fn() -> Batch) -> io::Result<()> {
+        if self.bytes > FILE_BYTES_MAX {
+            fs::rename(&self.path, old(&self.path))?;
+            *self = Self::create(self.path.clone())?;
+            self.write(&totals())?;
+        }
+        self.write(batch)
+    }
+
+    fn write(&mut self, batch: &Batch) -> io::Result<()> {
+        let body = rmp_serde::to_vec(batch).map_err(io::Error::other)?;
+        let frame = [&(body.len() as u32).to_le_bytes()[..], &body].concat();
+        self.file.write_all(&frame).inspect_err(|_| _ = self.file.set_len(self.bytes))?;
+        self.bytes += frame.len() as u64;
+        Ok(())
+    }
+}
+
+/// Writes the files of one node. It holds a lock on the current ones.
+pub struct ArchiveWriter {
+    tasks: BatchFile,
+    logs: BatchFile,
 }
 
 impl ArchiveWriter {
@@ -49,30 +88,20 @@ impl ArchiveWriter {
         ended.skip(ENDED_MAX).for_each(|folder| _ = fs::remove_dir_all(folder));
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        Self::at(folder.join(format!("{}.batches", node.short())))
+        let create = |ending| BatchFile::create(folder.join(format!("{}.{ending}", node.short())));
+        Ok(Self { tasks: create("batches")?, logs: create("logs")? })
     }
 
-    fn at(path: PathBuf) -> io::Result<Self> {
-        let file = files::create_private(&path)?;
-        let _ = file.try_lock();
-        Ok(Self { path, file, bytes: 0 })
-    }
-
-    /// Appends a batch that `history` does not contain yet.
+    /// Appends a batch that `history` does not contain yet. It has either output or anything else.
     ///
     /// # Errors
-    /// That of the system. The file is as before then.
+    /// That of the system.
     pub fn append(&mut self, batch: &Batch, history: &History) -> io::Result<()> {
-        if self.bytes > FILE_BYTES_MAX {
-            fs::rename(&self.path, self.path.with_extension("batches.old"))?;
-            *self = Self::at(self.path.clone())?;
-            self.append(&history.totals(), history)?;
+        if batch.logs.is_empty() {
+            self.tasks.append(batch, &|| Batch { dropped_logs: 0, ..history.totals() })
+        } else {
+            self.logs.append(batch, &|| Batch { dropped_logs: history.totals().dropped_logs, ..Batch::default() })
         }
-        let body = rmp_serde::to_vec(batch).map_err(io::Error::other)?;
-        let frame = [&(body.len() as u32).to_le_bytes()[..], &body].concat();
-        self.file.write_all(&frame).inspect_err(|_| _ = self.file.set_len(self.bytes))?;
-        self.bytes += frame.len() as u64;
-        Ok(())
     }
 
     /// Replaces the rows of the control store.
@@ -80,10 +109,10 @@ impl ArchiveWriter {
     /// # Errors
     /// That of the system.
     pub fn save(&self, rows: &GcsRows) -> io::Result<()> {
-        let draft = self.path.with_extension("draft");
+        let draft = self.tasks.path.with_extension("draft");
         let _ = fs::remove_file(&draft);
         files::create_private(&draft)?.write_all(&rmp_serde::to_vec(rows).map_err(io::Error::other)?)?;
-        fs::rename(draft, self.path.with_extension("tables"))
+        fs::rename(draft, self.tasks.path.with_extension("tables"))
     }
 }
 
@@ -145,12 +174,20 @@ fn read_node(path: &Path) -> io::Result<History> {
         std::iter::from_fn(move || read_frame::<Batch>(&mut reader).ok())
     };
     let mut history = History::new(NODE_TASKS_MAX);
-    for Batch { tasks, logs, events, .. } in
-        File::open(path.with_extension("batches.old")).into_iter().flat_map(batches)
-    {
-        history.add(Batch { tasks, logs, events, ..Batch::default() });
+    for path in [path.to_owned(), path.with_extension("logs")] {
+        // The rows of the previous file count as dropped in the first batch of the current one.
+        let mut found = (0, 0);
+        for Batch { tasks, logs, events, .. } in File::open(old(&path)).into_iter().flat_map(batches) {
+            found = (found.0 + tasks.len() as u64, found.1 + logs.len() as u64);
+            history.add(Batch { tasks, logs, events, ..Batch::default() });
+        }
+        for mut batch in batches(File::open(path)?) {
+            let (tasks, logs) = std::mem::take(&mut found);
+            batch.dropped_tasks = batch.dropped_tasks.saturating_sub(tasks);
+            batch.dropped_logs = batch.dropped_logs.saturating_sub(logs);
+            history.add(batch);
+        }
     }
-    batches(File::open(path)?).for_each(|batch| history.add(batch));
     Ok(history)
 }
 
@@ -172,10 +209,10 @@ mod tests {
             writer.append(&batch, &history).unwrap();
             history.add(batch);
         }
-        writer.file.set_len(writer.bytes - 1).unwrap();
+        writer.tasks.file.set_len(writer.tasks.bytes - 1).unwrap();
         let archive = Archive::open(root.path()).unwrap();
         assert_eq!(archive.report(&Want::Usage).functions[0].finished, 39);
-        assert_eq!(fs::read_dir(archive.folder).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(archive.folder).unwrap().count(), 3);
     }
 
     #[test]
@@ -186,6 +223,6 @@ mod tests {
         fs::create_dir(root.path().join("history-of-rome")).unwrap();
         (2..30).for_each(|cluster| drop(create(cluster)));
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), ENDED_MAX + 3);
-        assert!(running.path.exists());
+        assert!(running.tasks.path.exists());
     }
 }

@@ -88,14 +88,14 @@ impl History {
         }
     }
 
-    /// The sums of all batches, as one batch.
+    /// The sums of all batches, as one batch without rows. So all rows count as dropped in it.
     #[must_use]
     pub fn totals(&self) -> Batch {
         Batch {
             functions: self.functions.values().cloned().collect(),
             metrics: self.metrics.clone().into_iter().collect(),
-            dropped_tasks: self.dropped_tasks,
-            dropped_logs: self.dropped_logs,
+            dropped_tasks: self.dropped_tasks + self.tasks.len() as u64,
+            dropped_logs: self.dropped_logs + self.logs.len() as u64,
             ..Batch::default()
         }
     }

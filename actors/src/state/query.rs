@@ -31,11 +31,13 @@ pub struct StateQuery {
     sort: Option<String>,
     limit: usize,
     cursor: Option<String>,
+    /// The time of the first page. Durations of running tasks and jobs end there, so their order stays the same.
+    at_us: Option<u64>,
 }
 
 impl Default for StateQuery {
     fn default() -> Self {
-        Self { filters: Vec::new(), sort: None, limit: 100, cursor: None }
+        Self { filters: Vec::new(), sort: None, limit: 100, cursor: None, at_us: None }
     }
 }
 
@@ -65,8 +67,27 @@ impl StateQuery {
 
     /// Continues after the page that had this [`RowPage::next`].
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
-        self.cursor = Some(cursor.into());
+        let cursor = cursor.into();
+        let (position, at_us) = cursor.split_once('.').unwrap_or((&cursor, ""));
+        (self.cursor, self.at_us) = (Some(position.to_owned()), at_us.parse().ok());
         self
+    }
+
+    /// The same query, with the time of its first page.
+    #[doc(hidden)]
+    pub fn pinned(&self) -> Self {
+        Self { at_us: Some(self.at_us()), ..self.clone() }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_us(&self) -> u64 {
+        self.at_us.unwrap_or_else(super::now_us)
+    }
+
+    /// Whether a filter or the order uses this column.
+    pub(crate) fn uses(&self, column: &str) -> bool {
+        self.filters.iter().chain(&self.sort).any(|text| text.trim_start_matches([' ', '-']).starts_with(column))
     }
 }
 
@@ -109,6 +130,14 @@ pub enum QueryError {
     /// A number is compared with a text.
     #[error("the filter '{0}' needs a number")]
     NoNumber(String),
+    /// The column has a fixed set of values, and this is none of them.
+    #[error("the filter '{filter}' can never hold; the values are: {known}")]
+    NoSuchValue {
+        /// The filter.
+        filter: String,
+        /// The description of the column.
+        known: &'static str,
+    },
     /// The cursor does not come from a page.
     #[error("the cursor is invalid; use `next` of the previous page")]
     Cursor,
@@ -167,6 +196,20 @@ impl Condition {
             Operator::Compare(..) => vec![typed(&operand)?],
             _ => operand.split('|').map(typed).collect::<Result<_, _>>()?,
         };
+        // The description of a column with fixed values begins with them.
+        let known = columns[column].doc;
+        let is_known = |value: &str| {
+            known
+                .split(|c: char| !c.is_ascii_uppercase() && c != '_')
+                .any(|word| word.len() > 1 && word.eq_ignore_ascii_case(value))
+        };
+        let is_fixed = known.bytes().take(3).all(|letter| letter.is_ascii_uppercase());
+        if is_fixed
+            && matches!(operator, Operator::Equal | Operator::Unequal)
+            && !operands.iter().filter_map(Value::as_str).all(is_known)
+        {
+            return Err(QueryError::NoSuchValue { filter: text.to_owned(), known });
+        }
         Ok(Self { column, of, operator, operands })
     }
 
@@ -194,7 +237,9 @@ impl Condition {
             (Value::String(_) | Value::Bool(_), Value::String(wanted)) => {
                 let text = lower_case(cell);
                 let has_prefix = matches!(self.of, ColumnType::Id | ColumnType::List) && !wanted.is_empty();
-                (has_prefix && text.starts_with(wanted))
+                // An object is shown as the beginning of its task's id, a colon, and its index.
+                let (start, index) = wanted.split_at(wanted.rfind(':').unwrap_or(wanted.len()));
+                (has_prefix && text.starts_with(start) && text.ends_with(index))
                     || text.strip_suffix(wanted).is_some_and(|path| path.is_empty() || path.ends_with("::"))
             }
             (Value::Number(_), Value::Number(_)) => compare(cell, operand).is_eq(),
@@ -227,9 +272,10 @@ fn position_of(cursor: &str) -> Option<Position> {
     serde_json::from_slice(&(0..cursor.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?).ok()
 }
 
-fn cursor_of(position: &Position) -> String {
+fn cursor_of(position: &Position, at_us: Option<u64>) -> String {
     let mut cursor = String::new();
     serde_json::to_vec(position).unwrap_or_default().iter().for_each(|byte| _ = write!(cursor, "{byte:02x}"));
+    at_us.iter().for_each(|at_us| _ = write!(cursor, ".{at_us}"));
     cursor
 }
 
@@ -239,6 +285,7 @@ struct QueryPlan {
     sort: usize,
     is_descending: bool,
     after: Option<Position>,
+    at_us: Option<u64>,
     limit: usize,
 }
 
@@ -250,6 +297,7 @@ impl QueryPlan {
             sort: column_of(columns, sort.strip_prefix('-').unwrap_or(sort))?,
             is_descending: sort.starts_with('-'),
             after: query.cursor.as_deref().map(|text| position_of(text).ok_or(QueryError::Cursor)).transpose()?,
+            at_us: query.at_us,
             limit: query.limit.clamp(1, LIMIT_MAX),
         })
     }
@@ -317,7 +365,7 @@ impl<R: Row> Selection<R> {
     #[must_use]
     pub fn finish(mut self) -> RowPage<R> {
         self.trim();
-        let next = self.last.and(self.best.last()).map(|(position, _)| cursor_of(position));
+        let next = self.last.and(self.best.last()).map(|(position, _)| cursor_of(position, self.plan.at_us));
         let rows = self.best.into_iter().map(|(_, row)| row).collect();
         RowPage { rows, total: self.total, next, ..RowPage::default() }
     }
@@ -344,7 +392,7 @@ impl<R: Row> RowPage<R> {
         let RowPage { rows, next, .. } = selection.finish();
         let is_cut = next.or(self.next.take()).or(other.next).is_some();
         let sort = QueryPlan::new(query, R::COLUMNS, R::SORT).map_or(0, |plan| plan.sort);
-        self.next = rows.last().filter(|_| is_cut).map(|row| cursor_of(&(row.cell(sort), row.key())));
+        self.next = rows.last().filter(|_| is_cut).map(|row| cursor_of(&(row.cell(sort), row.key()), query.at_us));
         (self.rows, self.total, self.dropped) = (rows, self.total + other.total, self.dropped + other.dropped);
     }
 }
@@ -385,6 +433,9 @@ mod tests {
         assert!(error(StateQuery::new().filter("nme=a")).contains("the columns are: job, name"));
         assert!(error(StateQuery::new().sort("-nme")).contains("no column 'nme'"));
         assert!(error(StateQuery::new().filter("job>one")).contains("needs a number"));
+        assert!(
+            Selection::<crate::state::rows::TaskRow>::new(&StateQuery::new().filter("state=running|faild")).is_err()
+        );
         assert!(error(StateQuery::new().after("äö1")).contains("cursor is invalid"));
     }
 

@@ -36,7 +36,7 @@ pub enum Want {
     KillActor(ActorId),
     StopJob(JobId),
     StopNode(NodeId),
-    /// From a driver at its end: its workers pass their last events and spans on, since they may be killed soon.
+    /// The job is about to end: its processes record their unfinished tasks, and pass their last events and spans on.
     Flush(JobId),
 }
 
@@ -96,6 +96,8 @@ pub struct ActorUsage {
     pub worker: ProcessId,
     pub waiting: u64,
     pub running: u64,
+    /// Whether the arguments of its constructor are ready.
+    pub has_arguments: bool,
     pub constructor_failure: Option<String>,
 }
 

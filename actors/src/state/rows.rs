@@ -176,7 +176,7 @@ rows! {
     NodeRow("nodes", key(id), sort("started_at_us"), brief("id state is_head address hostname workers free resources")) {
         /// The id, for one life of the node's process.
         id: NodeId,
-        /// ALIVE, DRAINING, UNRESPONSIVE or DEAD.
+        /// ALIVE, DRAINING, UNRESPONSIVE or DEAD. In a history, UNKNOWN instead of ALIVE.
         state: String,
         /// Whether the node has founded the cluster.
         is_head: bool,
@@ -238,7 +238,7 @@ rows! {
     JobRow("jobs", key(id), sort("-id"), brief("id state started_at_us duration_us pending running finished failed entrypoint")) {
         /// The number of the job.
         id: JobId,
-        /// RUNNING, FINISHED (the driver has exited, with any status), FAILED, LOST or STOPPED.
+        /// RUNNING, FINISHED (the driver has exited, with any status), FAILED, LOST or STOPPED. In a history, UNKNOWN instead of RUNNING.
         state: String,
         /// The command line of the driver.
         entrypoint: String,
@@ -328,7 +328,7 @@ rows! {
         started_at_us: Option<u64>,
         /// The time until its end, or until now.
         duration_us: Option<u64>,
-        /// The error. For the first 100 unfinished tasks of a page: what they wait for.
+        /// The error. For the first 100 unfinished tasks of a page: what they wait for, unless the query uses this column.
         detail: Option<String>,
     }
 

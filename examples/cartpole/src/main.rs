@@ -61,7 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (node, returns) = rt.get(&random_play)?;
     println!("   Random actions reach {:.0}, in {} episodes.", returns.sum() / returns.len() as f32, returns.len());
     if node != last_node {
-        println!("   Those were lost with node {last_node:.8}, and computed again on node {node:.8}.");
+        println!("   These episodes were lost with node {last_node:.8}, and computed again on node {node:.8}.");
     }
 
     let url = service::start(&rt, policy)?;

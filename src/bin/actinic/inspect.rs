@@ -10,9 +10,9 @@ use std::{
 
 use actinic::{
     cluster::run_folder,
-    dashboard::{Dashboard, DashboardAccess, Permission, DEFAULT_ADDRESS},
+    dashboard::{Dashboard, DashboardAccess, Permission},
     state::{
-        ActorRow, Listed, ObjectRow, Row, RowKind, State, StateQuery, StateSnapshot, TaskRow, WorkerRow, KINDS,
+        ActorRow, Listed, LogRow, ObjectRow, Row, RowKind, State, StateQuery, StateSnapshot, TaskRow, WorkerRow, KINDS,
         LIMIT_MAX,
     },
 };
@@ -31,7 +31,7 @@ use crate::{
 pub(crate) struct Subject {
     #[command(flatten)]
     which: Which,
-    /// Reads the files of a cluster that has ended: the newest in this folder, or without a folder in the run directory
+    /// Reads the files of a cluster, which outlive it: those of --cluster or the newest, in this folder or the run directory
     #[arg(long, value_name = "FOLDER", num_args = 0..=1, require_equals = true)]
     history: Option<Option<PathBuf>>,
 }
@@ -39,7 +39,17 @@ pub(crate) struct Subject {
 impl Subject {
     pub(crate) fn state(&self) -> Fallible<State> {
         Ok(match &self.history {
-            Some(folder) => State::open(folder.clone().map_or_else(run_folder, Ok)?)?,
+            Some(folder) => {
+                let mut folder = folder.clone().map_or_else(run_folder, Ok)?;
+                if let Some(id) = &self.which.cluster {
+                    let name = format!("history-{id:.8}");
+                    let mut all = std::fs::read_dir(&folder)?.flatten();
+                    let found = all.find(|entry| entry.file_name().to_string_lossy().starts_with(&name));
+                    folder =
+                        found.ok_or_else(|| format!("{} has no history of cluster {id}", folder.display()))?.path();
+                }
+                State::open(folder).inspect(|state| eprintln!("actinic: reading {state}"))?
+            }
             None => State::of_node(&any_node(&self.which)?),
         })
     }
@@ -315,7 +325,7 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
                 Format::Json => line.to_json().to_string(),
                 Format::Yaml => format!("---\n{}", serde_norway::to_string(&line.to_json())?.trim_end()),
             };
-            if writeln!(std::io::stdout(), "{text}").is_err() {
+            if !crate::on_written(writeln!(std::io::stdout(), "{text}")) {
                 return Ok(());
             }
         }
@@ -325,7 +335,14 @@ pub(crate) fn logs(logs: &Logs) -> Outcome {
         if page.next.is_none() {
             std::thread::sleep(Duration::from_millis(200));
         }
+        let dropped = page.dropped;
         (page, is_shown) = (state.logs_after(&query, &known)?, true);
+        let follows = |line: &LogRow| known.insert(line.node, line.line).unwrap_or(0) + 1 == line.line;
+        let gaps = page.rows.iter().map(follows).filter(|follows| !follows).count();
+        if gaps > 0 && page.dropped > dropped {
+            eprintln!("actinic: lines may be missing, since workers write faster than their nodes can keep them");
+        }
+        page.warnings.iter().for_each(|warning| eprintln!("actinic: incomplete: {}", plain(warning)));
     }
 }
 
@@ -440,7 +457,7 @@ pub(crate) fn top(is_once: bool, which: &Which) -> Outcome {
 
 #[derive(Args)]
 pub(crate) struct Serve {
-    /// Starts a server at this address, even if a node serves the dashboard [default: 127.0.0.1:8265, or a free port]
+    /// Starts a server at this address, even if a node serves the dashboard [default: a free port of 127.0.0.1]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<String>,
     /// The link allows only reading
@@ -459,12 +476,9 @@ pub(crate) fn dashboard(serve: &Serve) -> Outcome {
             return Ok(());
         }
     }
-    let dashboard = match &serve.listen {
-        Some(address) => {
-            Dashboard::start(state, address).map_err(|error| format!("cannot listen at {address}: {error}"))?
-        }
-        None => Dashboard::start(state.clone(), DEFAULT_ADDRESS).or_else(|_| Dashboard::start(state, "127.0.0.1:0"))?,
-    };
+    // A browser trusts what an earlier server on the same port has installed, so the default is a free port.
+    let address = serve.listen.as_deref().unwrap_or("127.0.0.1:0");
+    let dashboard = Dashboard::start(state, address).map_err(|error| format!("cannot listen at {address}: {error}"))?;
     say!("{}", dashboard.login_link(permission));
     eprintln!("The link works once, within ten minutes. Enter prints another one, Ctrl-C ends the server.");
     if !dashboard.address().ip().is_loopback() {

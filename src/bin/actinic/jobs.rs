@@ -301,7 +301,15 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
             while submission.runs() && began.elapsed() < 2 * STOP_GRACE {
                 thread::sleep(POLL);
             }
-            say!("submission {id} is {}", submission.row()["state"].as_str().unwrap_or_default());
+            let row = submission.row();
+            if row["state"] == "LOST" {
+                return Err(format!(
+                    "the supervisor of {id} was killed; the program may still run as process {}",
+                    row["pid"]
+                )
+                .into());
+            }
+            say!("submission {id} is {}", row["state"].as_str().unwrap_or_default());
         }
     }
     Ok(())
@@ -316,7 +324,7 @@ pub(crate) struct Run {
     #[arg(long, value_parser = crate::units)]
     num_cpus: Option<f64>,
     /// Serves the dashboard while the program runs
-    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = actinic::dashboard::DEFAULT_ADDRESS)]
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:0")]
     dashboard: Option<String>,
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     command: Vec<OsString>,

@@ -1,6 +1,6 @@
 // Login, routing, the live connection and the keyboard. The address holds all state of a page, so every view has a link.
 
-import { PAGES, detail } from "./pages.js";
+import { PAGES, detail, failedPage } from "./pages.js";
 import { card, empty, h, href, patch, plain } from "./view.js";
 
 const [nav, header, notices, main, dialog] = ["nav", "header", "#notices", "main", "dialog"].map((name) => document.querySelector(name));
@@ -38,7 +38,7 @@ function drawFrame() {
   document.title = `${title} · Actinic`;
   const item = ([name, [key, title]]) => key && h("a", { href: `#/${name}`, "aria-current": name === page && "page", "aria-keyshortcuts": key }, title, h("kbd", { "aria-hidden": "true" }, key));
   patch(nav, [h("div", { class: "brand" }, h("img", { src: "icon.svg", width: 26, height: 26, alt: "" }), h("span", {}, "Actinic")), credential && Object.entries(PAGES).map(item)]);
-  const [style, text] = !status.isConnected ? ["bad", "Not connected"] : app.live.mode === "history" ? ["plain", "History"] : status.isPaused ? ["wait", "Paused"] : ["good", "Live"];
+  const [style, text] = !status.isConnected ? ["bad", "Not connected"] : app.live.error ? ["bad", "Out of date"] : app.live.mode === "history" ? ["plain", "History"] : status.isPaused ? ["wait", "Paused"] : ["good", "Live"];
   const button = (action, label, key) => h("button", { "data-action": action, title: key && `Key: ${key}`, "aria-keyshortcuts": key }, label);
   patch(header, [
     h("div", {}, h("h1", {}, title), h("p", { class: "soft" }, subtitle)),
@@ -47,7 +47,7 @@ function drawFrame() {
     credential && button("logout", "Log out"),
   ]);
   const notice = (style) => (text) => text && h("p", { class: `notice ${style}` }, plain(text[0].toUpperCase() + text.slice(1)));
-  const errors = credential ? [app.live.error, status.pageError, status.commandError] : [status.loginError];
+  const errors = credential ? [status.liveError, app.live.error, status.pageError, status.commandError] : [status.loginError];
   const warnings = credential ? [...(app.live.faults ?? []), ...status.warnings] : [];
   patch(notices, [[...new Set(errors)].map(notice("bad")), [...new Set(warnings)].slice(0, 5).map(notice("wait"))]);
 }
@@ -70,7 +70,7 @@ async function draw() {
   if (!app.kinds || !app.live.mode) return patch(main, [empty("Connecting…")]);
   const isNew = main.dataset.address !== address;
   const warnings = new Set();
-  let parts = isNew ? [h("p", { class: "empty" }, h("a", { href: `#/${now.page}` }, "Show this page without filters"))] : null;
+  let parts = isNew ? failedPage(now) : null;
   let error = null;
   isDrawing = true;
   try {
@@ -81,7 +81,9 @@ async function draw() {
   }
   if (number !== drawings) return;
   [isDrawing, status.pageError, status.warnings] = [false, error, warnings];
-  if (parts && credential) patch(main, parts);
+  const wasInFilter = document.activeElement.name === "filter";
+  if (parts && credential) patch(main, parts, !isNew);
+  if (wasInFilter) main.querySelector("input")?.focus();
   main.dataset.address = address;
   drawFrame();
 }
@@ -96,14 +98,14 @@ async function listen(signal) {
         const events = (rest + part.value).split("\n\n");
         rest = events.pop();
         const latest = events.findLast((event) => event.startsWith("data: "));
-        status.isConnected = true;
+        [status.isConnected, status.liveError] = [true, null];
         if (!latest || status.isPaused) continue;
         // After an error, the last figures stay on the page.
         app.live = { ...app.live, error: null, ...JSON.parse(latest.slice(6)) };
         if (!isDrawing && !(document.hidden && main.dataset.address != null)) draw();
       }
-    } catch {
-      status.isConnected = false;
+    } catch (error) {
+      [status.isConnected, status.liveError] = [false, error instanceof TypeError ? null : error.message];
       drawFrame();
     }
     await new Promise((resolve) => setTimeout(resolve, 1000));
@@ -132,7 +134,7 @@ async function logIn() {
 const ACTIONS = {
   skip: () => main.focus(),
   pause: () => ((status.isPaused = !status.isPaused), drawFrame()),
-  logout: () => useCredential(null),
+  logout: () => request("logout", { method: "POST" }).finally(() => useCredential(null)),
   token: (form) => useCredential(form.token.value.trim().replace(/[^\w.]/g, "") || null),
   theme() {
     const isDark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
@@ -141,7 +143,9 @@ const ACTIONS = {
   filter(form) {
     const [text, { page, filters, sort, view }] = [form.filter.value.trim(), route()];
     const column = { logs: "text", events: "message", jobs: "entrypoint", actors: "class", nodes: "hostname", objects: "made_by", workers: "running", shards: "address" }[page] ?? "name";
-    if (text) location.hash = href(page, { filters: [...filters, /[=<>~]/.test(text) ? text : `${column}~${text}`], sort, view });
+    const name = text.match(/^(\w+)\s*(?:!=|[=<>~])/)?.[1];
+    const isFilter = name && (page !== "logs" || app.kinds.logs.columns.some((known) => known.name === name));
+    if (text) location.hash = href(page, { filters: [...filters, isFilter ? text : `${column}~${text}`], sort, view });
     form.reset();
   },
   async trace() {

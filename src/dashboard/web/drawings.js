@@ -120,7 +120,7 @@ export function timeline(attempts, width) {
   const [left, right] = [128, width - 4];
   const x = (us) => left + ((us - start) / span) * (right - left);
   let y = 22;
-  const groups = [...Map.groupBy(tasks, (task) => task.worker)].sort().map(([worker, own]) => {
+  const groups = [...Map.groupBy(tasks, (task) => task.worker)].sort(([one], [other]) => one.localeCompare(other, "en", { numeric: true })).map(([worker, own]) => {
     const [ends, top] = [[], y];
     const bars = own.map((task) => {
       const free = ends.findIndex((end) => end <= task.started_at_us);

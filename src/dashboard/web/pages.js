@@ -45,8 +45,9 @@ const NOTHING = {
   logs: "No worker has written a line. Drivers and embedded runtimes write to their own terminal.",
 };
 
+const nothing = (name, route) => empty(route?.filters.length ? "Nothing matches these filters." : NOTHING[name] ?? "There is nothing yet.");
 const rowsOf = (app, name, rows, route) =>
-  rows.length ? table(app.kinds[name], COLUMNS[name], rows, route) : empty(route?.filters.length ? "No row matches these filters." : NOTHING[name] ?? "There is nothing yet.");
+  rows.length ? table(app.kinds[name], COLUMNS[name], rows, route) : nothing(name, route);
 
 // `states` maps each state to its count, or to null.
 function chips(route, column, states) {
@@ -65,6 +66,8 @@ function filterBar(route, example, ...first) {
   const input = h("input", { name: "filter", placeholder: `Filter, such as ${example}`, "aria-label": "Add a filter", autocomplete: "off", spellcheck: "false" });
   return h("div", { class: "row" }, first, h("span", { class: "grow" }), active, h("form", { "data-action": "filter" }, input));
 }
+
+export const failedPage = (route) => [h("section", { class: "card" }, filterBar(route, "state=running"), empty("This page cannot be shown. The reason is above."))];
 
 function footer(route, { rows, total, next, dropped }) {
   const to = (cursor, text) => h("a", { class: "button", href: href(route.page, { filters: route.filters, sort: route.sort, cursor }) }, text);
@@ -117,8 +120,9 @@ function overview(app) {
 async function tasks(app, route) {
   const filters = route.filters.filter((filter) => /^(job|name)\b/.test(filter));
   const { rows } = await app.list("functions", { filters, limit: 10000 });
+  const isCounted = route.filters.every((filter) => /^(job|name|state)\b/.test(filter));
   const sum = (state) => rows.reduce((total, row) => total + row[state.toLowerCase()], 0);
-  const states = Object.fromEntries(["WAITING", "QUEUED", "RUNNING", "FINISHED", "FAILED", "CANCELLED"].map((state) => [state, sum(state)]));
+  const states = Object.fromEntries(["WAITING", "QUEUED", "RUNNING", "FINISHED", "FAILED", "CANCELLED"].map((state) => [state, isCounted ? sum(state) : null]));
   const all = rows.length > 8 && h("a", { href: href("functions", { filters }) }, `All ${count(rows.length)}`);
   return [rows.length > 0 && card("By function", all, rowsOf(app, "functions", rows.slice(0, 8))), listing(app, route, "Tasks", "duration_us>1000", chips(route, "state", states))];
 }
@@ -159,7 +163,7 @@ async function taskGraph(app, route) {
   const [rows, total] = [pages.flatMap((page) => page.rows), pages[0].total + pages[1].total];
   const view = route.view ?? (total > 60 ? "functions" : "tasks");
   const choice = (name) => h("a", { class: "chip", href: href("graph", { filters: route.filters, view: name }), "aria-current": view === name && "true" }, `By ${name.slice(0, -1)}`);
-  const picture = rows.length ? h("div", { class: "body scroll", tabindex: 0 }, graph(rows, view === "functions" && ((name) => tasksOf(name, ...filters)) || null)) : empty(NOTHING.tasks);
+  const picture = rows.length ? h("div", { class: "body scroll", tabindex: 0 }, graph(rows, view === "functions" && ((name) => tasksOf(name, ...filters)) || null)) : nothing("tasks", route);
   const scope = `${count(rows.length)} of ${count(total)} tasks${isScoped ? "" : ` of job ${job}`}`;
   return [h("section", { class: "card" }, filterBar(route, "job=1", choice("functions"), choice("tasks")), picture,
     h("div", { class: "row" }, h("span", { class: "soft grow", "data-total": total }, scope), legend("accent", "passes a result"), legend("plain", "submits"), legend("busy", "next call of the same actor")))];
@@ -170,7 +174,7 @@ async function taskTimeline(app, route) {
   const drawing = page.rows.length && timeline(page.rows, Math.max(app.width - 32, 560));
   const save = h("button", { "data-action": "trace", title: "For ui.perfetto.dev, which can zoom" }, "Download as a Chrome trace");
   return [h("section", { class: "card" }, filterBar(route, "name=square", save),
-    drawing ? [h("div", { class: "body scroll", tabindex: 0 }, drawing.picture), h("div", { class: "row" }, drawing.legends), footer(route, page)] : empty(NOTHING.tasks))];
+    drawing ? [h("div", { class: "body scroll", tabindex: 0 }, drawing.picture), h("div", { class: "row" }, drawing.legends), footer(route, page)] : nothing("tasks", route))];
 }
 
 const logLines = (rows) => h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "log", "data-kind": "logs" }, h("tbody", {}, rows.map((row) =>
@@ -179,12 +183,12 @@ const logLines = (rows) => h("div", { class: "scroll", tabindex: 0 }, h("table",
 async function logs(app, route) {
   const page = await app.list("logs", { ...route, limit: 200 });
   const title = [h("h2", {}, "The latest first"), legend("wait", "standard error")];
-  return [h("section", { class: "card" }, filterBar(route, "text~error", title), page.total ? [logLines(page.rows), footer(route, page)] : empty(route.filters.length ? "No line matches these filters." : NOTHING.logs))];
+  return [h("section", { class: "card" }, filterBar(route, "text~error", title), page.total ? [logLines(page.rows), footer(route, page)] : nothing("logs", route))];
 }
 
-async function latestOutput(app, filters) {
+async function latestOutput(app, filters, title = "Latest output") {
   const { rows } = await app.list("logs", { filters, limit: 15 });
-  return rows.length > 0 && card("Latest output", h("a", { href: href("logs", { filters }) }, "All lines"), logLines(rows), h("div", { class: "body" }));
+  return rows.length > 0 && card(title, h("a", { href: href("logs", { filters }) }, "All lines"), logLines(rows), h("div", { class: "body" }));
 }
 
 const isOptional = true;
@@ -193,7 +197,8 @@ const RELATED = {
   workers: (app, { id }) => [excerpt(app, "Tasks", "tasks", [`worker=${id}`], { isOptional }), excerpt(app, "Objects", "objects", [`worker=${id}`], { isOptional }), latestOutput(app, [`worker=${id}`])],
   jobs: (app, { id }) => [excerpt(app, "Tasks by function", "functions", [`job=${id}`]), excerpt(app, "Actors", "actors", [`job=${id}`], { isOptional }), latestOutput(app, [`job=${id}`])],
   actors: (app, { id }) => [excerpt(app, "Calls", "tasks", [`actor=${id}`], { isOptional })],
-  tasks: (app, { id }) => [excerpt(app, "Tasks that it has submitted", "tasks", [`parent=${id}`], { isOptional }), excerpt(app, "Tasks that take its result", "tasks", [`inputs=${id}`], { isOptional })],
+  tasks: (app, { id, worker, started_at_us: start, duration_us: time }) => [
+    time != null && latestOutput(app, [`worker=${worker}`, `written_at_us>=${start}`, `written_at_us<=${start + time + 2000}`], "Output of its worker meanwhile"), excerpt(app, "Tasks that it has submitted", "tasks", [`parent=${id}`], { isOptional }), excerpt(app, "Tasks that take its result", "tasks", [`inputs=${id}`], { isOptional })],
 };
 const ENDS = { tasks: ["Cancel task", "WAITING QUEUED RUNNING"], actors: ["Kill actor", "DEPENDENCIES_UNREADY PENDING_CREATION ALIVE RESTARTING"], jobs: ["Stop job", "RUNNING"], nodes: ["Stop node", "ALIVE DRAINING"] };
 
@@ -205,10 +210,12 @@ export async function detail(app, { page: name, id }) {
   const canEnd = app.mayChange && states?.split(" ").includes(row.state) && (app.live.mode === "cluster" || (app.live.mode === "embedded" && ["tasks", "actors"].includes(name)));
   const end = canEnd && h("button", { class: "bad", "data-action": "ask", "data-path": `${name}/${row.id}/kill` }, verb);
   const field = ({ name: column, doc }) => h("tr", { title: doc }, h("th", { scope: "row" }, words(column)), h("td", { "data-field": column }, cell(name, column, row[column], true)));
-  const half = Math.ceil(kind.columns.length / 2);
-  const fields = [kind.columns.slice(0, half), kind.columns.slice(half)].map((columns) => h("table", { class: "fields" }, h("tbody", {}, columns.map(field))));
+  const shown = kind.columns.filter((column) => column.name !== "detail");
+  const half = Math.ceil(shown.length / 2);
+  const about = row.detail && h("div", { class: "body" }, h("p", { class: `notice whole ${tone(row.state)}` }, plain(row.detail)));
+  const fields = [shown.slice(0, half), shown.slice(half)].map((columns) => h("table", { class: "fields" }, h("tbody", {}, columns.map(field))));
   const title = short(row.name ?? row.class ?? row.hostname ?? `${words(name).slice(0, -1)} ${row.id}`);
-  return [card(title, end, h("div", { class: "pair" }, fields)), rows.length > 1 && card(name === "tasks" ? "Attempts" : "All matches", null, rowsOf(app, name, rows)), ...(RELATED[name]?.(app, row) ?? [])];
+  return [card(title, end, about, h("div", { class: "pair" }, fields)), rows.length > 1 && card(name === "tasks" ? "Attempts" : "All matches", null, rowsOf(app, name, rows)), ...(RELATED[name]?.(app, row) ?? [])];
 }
 
 const list = (title, example, column, states) => (app, route) =>
@@ -222,7 +229,7 @@ export const PAGES = {
   tasks: ["t", "Tasks", "Tasks and actor calls by state, and what they wait for.", tasks],
   graph: ["g", "Task graph", "How the latest tasks depend on each other.", taskGraph],
   timeline: ["i", "Timeline", "When the latest tasks have run, and in which process.", taskTimeline],
-  actors: ["a", "Actors", "The fullest mailbox first.", (app, route) => [listing(app, route, "Actors", "restarts>0", chips(route, "state", app.live.actors ?? {})), supervision(app)]],
+  actors: ["a", "Actors", "The fullest mailbox first.", (app, route) => [listing(app, route, "Actors", "restarts>0", chips(route, "state", Object.fromEntries(Object.entries(app.live.actors ?? {}).map(([state, all]) => [state, route.filters.every((filter) => filter.startsWith("state")) ? all : null])))), supervision(app)]],
   objects: ["b", "Objects", "Large objects in shared memory, and the processes that keep them alive.", objects],
   "placement-groups": ["r", "Placement groups", "Bundles of resources that are reserved together.", list("Placement groups", "state=pending")],
   shards: ["c", "Control store", "The Raft replicas. A shard works while most of its voters do; the lag counts log entries.", list("Replicas", "lag>0")],

@@ -11,7 +11,9 @@ export function h(tag, attributes, ...children) {
 }
 
 // Changes the children of `parent` in place, so that focus, selection and scroll position survive each refresh.
-export function patch(parent, children) {
+// A refresh leaves the rows of a table alone while the user is about to choose one of its links.
+export function patch(parent, children, isRefresh) {
+  if (isRefresh && parent.nodeName === "TBODY" && parent.querySelector("a:hover, a:focus-visible")) return;
   const wanted = children.flat(Infinity).filter(Boolean);
   wanted.forEach((next, at) => {
     const old = parent.childNodes[at];
@@ -20,7 +22,7 @@ export function patch(parent, children) {
     if (old.nodeType === Node.TEXT_NODE) return void (old.data !== next.data && (old.data = next.data));
     for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
     for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-    patch(old, [...next.childNodes]);
+    patch(old, [...next.childNodes], isRefresh);
   });
   while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
 }
@@ -35,7 +37,8 @@ export function bytes(value) {
   return `${digits(value / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 export function duration(us) {
-  const [size, unit] = [[864e8, "d"], [36e8, "h"], [6e7, "min"], [1e6, "s"], [1e3, "ms"]].find(([size]) => us >= size) ?? [1, "µs"];
+  if (us >= 6e7 && us < 36e8) return `${Math.floor(us / 6e7)} min ${Math.floor(us / 1e6) % 60} s`;
+  const [size, unit] = [[864e8, "d"], [36e8, "h"], [1e6, "s"], [1e3, "ms"]].find(([size]) => us >= size) ?? [1, "µs"];
   return `${digits(us / size)} ${unit}`;
 }
 export function clock(us) {
@@ -43,8 +46,8 @@ export function clock(us) {
   const day = time.toDateString() === new Date().toDateString() ? "" : time.toLocaleDateString("sv") + " ";
   return day + time.toLocaleTimeString("en-GB");
 }
-// Shows control characters and changes of the text direction instead of obeying them.
-export const plain = (text) => String(text).replace(/[\0-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
+// Drops colour codes. Shows other control characters and changes of the text direction instead of obeying them.
+export const plain = (text) => String(text).replace(/\x1b\[[\d;]*m/g, "").replace(/[\0-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
 export const short = (name) => plain(name).split("::").pop();
 export const words = (name) => (name[0].toUpperCase() + name.slice(1).toLowerCase()).replace(/(_at)?_(us|bytes)$/, "").replaceAll("_", " ");
 
@@ -110,6 +113,7 @@ export function cell(kind, name, value, isWhole) {
   if (name.endsWith("_bytes")) return bytes(value);
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value === "number") return name === "pid" ? String(value) : count(value);
+  if (name === "detail" && !isWhole) return plain(value).replace(/^task `[^`]*` (?:failed on node \S+: |(panicked) on node \S+ )/, "$1 ").trim();
   if (["role", "kind", "label", "strategy"].includes(name)) return words(value);
   const isPath = ["name", "class", "running"].includes(name) || (name === "made_by" && !value.includes(" "));
   return isPath && !isWhole ? h("span", { title: plain(value) }, short(value)) : plain(value);

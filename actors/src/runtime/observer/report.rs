@@ -5,8 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::DETAIL_BYTES_MAX;
+use actinic_gcs::resources::CPU;
+
+use super::{Ending, DETAIL_BYTES_MAX};
 use crate::{
+    options::Lifetime,
     protocol::objects::ObjectFigures,
     runtime::{
         cancel, context,
@@ -17,7 +20,6 @@ use crate::{
     },
     state::{
         metrics::{self, MetricType},
-        now_us,
         query::{RowPage, Selection, StateQuery},
         report::{ActorUsage, GcsRows, NodeUsage},
         rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
@@ -48,7 +50,11 @@ impl Engine {
                 let own = self.actors.get(*id).filter(|_| self.managing_worker(*id).is_none());
                 report.is_found = own.map(|actor| actor.kill("it was killed")).is_some();
             }
-            Want::Flush(_) => self.observer.on_job_end.get().into_iter().for_each(|flush| flush()),
+            Want::Flush(_) => {
+                self.abandon_unfinished();
+                self.observer.flush();
+                self.observer.on_job_end.get().into_iter().for_each(|flush| flush());
+            }
             Want::Logs(..) | Want::StopJob(_) | Want::StopNode(_) => {}
         }
         self.observer.flush();
@@ -59,6 +65,22 @@ impl Engine {
             }
         }
         report
+    }
+
+    /// The job ends: records its unfinished tasks, unless this process outlives it with a detached actor.
+    pub(super) fn abandon_unfinished(&self) {
+        if self.config.cluster.is_some()
+            && self.actors.all().iter().any(|actor| actor.options().lifetime == Lifetime::Detached)
+        {
+            return;
+        }
+        for task in task_registry::snapshot(self.tag).iter().filter(|task| task.head().state() != TaskState::Done) {
+            if self.status_of(task.head()).is_none() {
+                task.head().set_run_mark(RunMark::Elsewhere);
+            }
+            self.observer.on_end_elsewhere(task.head(), Ending::Abandoned);
+            task.head().set_run_mark(RunMark::Elsewhere);
+        }
     }
 
     /// `None` if the task has ended, or another process reports it.
@@ -80,12 +102,13 @@ impl Engine {
 
     fn unfinished_tasks(self: &Arc<Self>, query: &StateQuery) -> RowPage<TaskRow> {
         let Ok(mut selection) = Selection::new(query) else { return RowPage::default() };
-        let (tasks, now) = (task_registry::snapshot(self.tag), now_us());
+        let (tasks, now) = (task_registry::snapshot(self.tag), query.at_us());
         for head in tasks.iter().map(|task| task.head()) {
             self.status_of(head).into_iter().for_each(|status| selection.offer(&self.task_row(head, status, now)));
         }
         let mut page = selection.finish();
-        let mut shown: BTreeMap<_, _> = page.rows.iter_mut().take(EXPLAINED_MAX).map(|row| (row.id, row)).collect();
+        let explained = if query.uses("detail") { 0 } else { EXPLAINED_MAX };
+        let mut shown: BTreeMap<_, _> = page.rows.iter_mut().take(explained).map(|row| (row.id, row)).collect();
         for task in tasks.iter().filter(|task| task.head().state() != TaskState::Done) {
             if let Some(row) = shown.remove(&task.head().id) {
                 let (why, name) = (explain_task(self, task, 0), format!("`{}` ", task.head().name()));
@@ -124,7 +147,9 @@ impl Engine {
             for actor in self.actors.all() {
                 let ((waiting, running), constructor_failure) = (actor.load(), actor.constructor_failure());
                 let (waiting, running) = (waiting as u64, running as u64);
+                let has_arguments = actor.clone().creation().head().state() != TaskState::Waiting;
                 report.actors.push(ActorUsage {
+                    has_arguments,
                     actor: actor.id(),
                     worker: worker.id,
                     waiting,
@@ -170,7 +195,10 @@ impl Engine {
             objects: stats.objects as u64,
             ..ObjectFigures::default()
         };
-        let free = self.scheduler.free().unwrap_or_default();
+        let mut free = self.scheduler.free().unwrap_or_default();
+        // Ordinary tasks take a permit of the run queue, without the scheduler.
+        let cpus = free.of(CPU).units();
+        free = free.with(CPU, cpus.min(self.run_queue.free_permits().max(0) as f64 + cpus.fract()));
         report.nodes.push(NodeUsage { node: self.id, free, store, is_draining: false, waiting: Vec::new() });
     }
 }

@@ -211,6 +211,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             && !head.is_cancelled()
             && inner.core.phase() != ActorPhase::Dead;
         if again {
+            self.node.observer.on_call_retried(head);
             head.mark_requeued();
             let (access, sequence) = self.place_of(call.as_ref());
             // The actor is not dead, see above.

@@ -1,0 +1,49 @@
+//! Gives each connection an end, whatever its peer does.
+//!
+//! Actix-web limits only the time for the head of the first request. A peer could keep a connection with an unfinished body, or by
+//! not reading.
+
+use std::{
+    any::Any,
+    cell::Cell,
+    net::{Shutdown, TcpStream},
+    os::fd::AsFd,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use actix_web::{dev::Extensions, HttpRequest};
+
+/// The life of a connection without a credential, and the interval of the checks.
+const FIRST: Duration = Duration::from_secs(5);
+
+struct ConnectionDeadline {
+    socket: TcpStream,
+    until: Cell<Instant>,
+}
+
+/// A connection was accepted.
+pub(super) fn watch(connection: &dyn Any, data: &mut Extensions) {
+    let stream = connection.downcast_ref::<actix_rt::net::TcpStream>();
+    let Some(Ok(socket)) = stream.map(|stream| stream.as_fd().try_clone_to_owned()) else { return };
+    let deadline = Rc::new(ConnectionDeadline { socket: socket.into(), until: Cell::new(Instant::now()) });
+    let weak = Rc::downgrade(&deadline);
+    data.insert(deadline);
+    actix_rt::spawn(async move {
+        loop {
+            tokio::time::sleep(FIRST).await;
+            match weak.upgrade() {
+                Some(deadline) if deadline.until.get() > Instant::now() => {}
+                late => return late.into_iter().for_each(|late| _ = late.socket.shutdown(Shutdown::Both)),
+            }
+        }
+    });
+}
+
+/// The connection of this request may stay for `time` from now.
+pub(super) fn extend(request: &HttpRequest, time: Duration) {
+    request
+        .conn_data::<Rc<ConnectionDeadline>>()
+        .into_iter()
+        .for_each(|deadline| deadline.until.set(Instant::now() + time));
+}
