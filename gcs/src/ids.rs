@@ -74,9 +74,20 @@ impl NodeId {
 #[serde(transparent)]
 pub struct JobId(pub u32);
 
+impl JobId {
+    /// The bit that marks the job of workers with detached actors. They outlive the job that has created these.
+    pub const DETACHED: u32 = 1 << 31;
+
+    /// The job that has a driver.
+    #[must_use]
+    pub fn origin(self) -> Self {
+        Self(self.0 & !Self::DETACHED)
+    }
+}
+
 impl fmt::Display for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:08x}", self.0)
+        write!(f, "{}", self.0)
     }
 }
 

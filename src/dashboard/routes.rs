@@ -15,6 +15,7 @@ use actix_web::{
     },
     web, HttpRequest, HttpResponse,
 };
+use futures::{future::ready, StreamExt};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
@@ -31,7 +32,7 @@ const FILTERS_MAX: usize = 32;
 const REQUESTS_PER_SECOND: f64 = 100.0;
 /// Requests that are being answered, or wait for a thread.
 const OPEN_MAX: usize = 64;
-/// The time for an answer, and for a live stream. A browser then connects again, so its credential is checked again.
+/// The time for an answer, and for a live stream. A browser then connects again.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -183,6 +184,9 @@ impl Site {
             let Some(events) = self.sampler.stream(permission == Some(Permission::Full), ANSWER_MAX / 2) else {
                 return too_many();
             };
+            let credential = credential.to_owned();
+            let events =
+                events.take_while(move |_| ready(self.authenticator.permission(&credential, now_us()).is_some()));
             return Ok(HttpResponse::Ok().content_type("text/event-stream").streaming(events));
         }
         let (query, state) = (query_of(request.query_string())?, self.state.clone());

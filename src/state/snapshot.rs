@@ -322,6 +322,10 @@ fn events_of(report: &Report) -> Vec<EventRow> {
             Some((why, true)) => {
                 add(*since, "ERROR", "ACTOR_DIED", spec.id.to_string(), format!("{class} is dead: {why}"))
             }
+            Some((why, false)) if *incarnation > 0 || *death == Some(ActorDeath::Killed) => {
+                let message = format!("{class} is dead after {incarnation} restarts: {why}");
+                add(*since, "INFO", "ACTOR_DIED", spec.id.to_string(), message);
+            }
             None if *incarnation > 0 => {
                 add(
                     *since,

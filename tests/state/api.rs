@@ -124,13 +124,15 @@ fn the_history_of_an_ended_cluster_or_runtime_can_be_read() {
         };
         rt.get((0..50).map(|n| square.remote(n)).collect::<Vec<_>>()).unwrap();
         wait_until("all are counted", || rt.stats().tasks_finished == 50);
-        let live = rt.state();
+        let (live, _unfinished) = (rt.state(), square.remote(crate::program::sleeps.remote()));
         drop((rt, cluster));
         assert!(matches!(live.snapshot(), Err(StateError::Ended(_))));
         let state = State::open(folder.path()).unwrap();
         assert_eq!(rows::<TaskRow>(&state, "state=finished").len(), 50);
-        assert_eq!(rows::<JobRow>(&state, "state=finished")[0].finished, 50);
-        let trace: serde_json::Value = serde_json::from_str(&state.timeline(&StateQuery::new()).unwrap()).unwrap();
+        let job = &rows::<JobRow>(&state, "state=finished")[0];
+        assert_eq!((job.finished, job.failed, job.cancelled), (50, 0, 2));
+        let trace: serde_json::Value =
+            serde_json::from_str(&state.timeline(&StateQuery::new().filter("state=finished")).unwrap()).unwrap();
         assert_eq!(trace["traceEvents"].as_array().unwrap().iter().filter(|event| event["ph"] == "X").count(), 50);
     }
 }

@@ -124,6 +124,16 @@ fn run_and_submit_exit_with_the_status_of_their_program() {
     assert!(machine.run("job submit -- /no/such/program").text.contains("cannot start /no/such/program"));
     machine.run("job submit --no-wait -- sleep 1000").succeeds_with(&["s2"]);
     machine.run("job stop s2").succeeds_with(&["STOPPED"]);
+    for (id, stop, state) in [("s3", "job stop s3", "STOPPED"), ("s4", "stop", "LOST")] {
+        output_of(with_driver(&machine, "job submit --no-wait", "known")).succeeds_with(&[id]);
+        wait_until("the program is ready", || {
+            machine.run(&format!("job logs {id}")).text.contains("the state is known")
+        });
+        machine.run(stop).succeeds_with(&[]);
+        let source = if stop == "stop" { "--history" } else { "" };
+        assert_eq!(json(&machine, &format!("list jobs {source}"))["rows"][0]["state"], state);
+    }
+    assert_eq!(json(&machine, "list jobs --history -F id=2")["rows"][0]["cancelled"], 8);
 }
 
 #[test]

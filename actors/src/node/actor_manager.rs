@@ -28,8 +28,6 @@ use crate::protocol::{
 
 /// Interval between checks for back-offs and timeouts.
 const LOOK: Duration = Duration::from_millis(20);
-/// Marks the ids of jobs that do not end with their driver.
-const DETACHED: u32 = 1 << 31;
 
 /// Events for the actor manager.
 #[derive(Message, Debug)]
@@ -193,7 +191,7 @@ fn seen_by(shared: &NodeShared, to: ProcessId, place: ActorStatus) -> ActorStatu
 
 /// The job of a detached actor's workers, which does not end with the driver.
 fn outliving(code: &JobCode) -> JobCode {
-    let job = JobId(code.job.0 | DETACHED);
+    let job = JobId(code.job.0 | JobId::DETACHED);
     JobCode { job, driver: ProcessId::manager(code.driver.node), ..code.clone() }
 }
 

@@ -18,9 +18,15 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{msgpack, replica::ReplicaStatus, spec::JobOutcome, JobId, NodeId, WorkerId};
+use actinic_gcs::{
+    msgpack,
+    replica::ReplicaStatus,
+    spec::{JobOutcome, JobState, NodeDeath, NodeState},
+    JobId, Millis, NodeId, WorkerId,
+};
 use actix::prelude::*;
 use bytes::Bytes;
+use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use tokio::{
     sync::mpsc,
@@ -43,6 +49,7 @@ use crate::{
 const PROCESSES_WAIT_MAX: Duration = Duration::from_secs(3);
 const NODES_WAIT_MAX: Duration = Duration::from_secs(5);
 const GCS_WAIT_MAX: Duration = Duration::from_secs(3);
+const LAST_FLUSH_MAX: Duration = Duration::from_millis(150);
 /// The time between SIGTERM and SIGKILL for the driver of a job that is stopped.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
@@ -95,7 +102,7 @@ impl StateEvent {
 #[rtype(result = "Bytes")]
 pub(super) struct ToolRequest(pub(super) Bytes);
 
-/// Writes the rows of the control store to the files.
+/// The node ends: completes its files.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct SaveTables;
@@ -178,7 +185,7 @@ impl Handler<StateEvent> for StateServer {
                 });
             }
             StateEvent::Received(Reporter::Process(_), StateMessage::Request { .. }) => {}
-            StateEvent::Output(job, output) => state.add_output(job, &output),
+            StateEvent::Output(job, output) => state.add_output(job.origin(), &output),
             StateEvent::DriverStarted(driver, pid) => {
                 state.drivers.borrow_mut().insert(driver, pid);
                 actix_rt::spawn(state.save_soon());
@@ -219,7 +226,14 @@ impl Handler<SaveTables> for StateServer {
 
     fn handle(&mut self, _: SaveTables, _: &mut Context<Self>) -> Self::Result {
         let state = self.0.clone();
-        Box::pin(async move { state.save().await })
+        Box::pin(async move {
+            if state.archive.borrow().is_some() {
+                let flushes = state.shared.processes.jobs().into_iter().map(Want::Flush).collect::<Vec<_>>();
+                let _ =
+                    timeout(LAST_FLUSH_MAX, join_all(flushes.iter().map(|flush| state.cluster_report(flush)))).await;
+                state.save(true).await;
+            }
+        })
     }
 }
 
@@ -254,16 +268,26 @@ impl ServerState {
         while self.saving.replace((true, false)).1 {
             // The actors of a job that has ended are dead by then.
             sleep(Duration::from_millis(250)).await;
-            self.save().await;
+            self.save(false).await;
         }
         self.saving.take();
     }
 
-    async fn save(&self) {
+    /// With `is_last`, the rows show this node and the jobs of its drivers as ended. The control store learns that later.
+    async fn save(&self, is_last: bool) {
         if self.archive.borrow().is_none() {
             return;
         }
-        let Ok(rows) = self.read_gcs(true).await else { return };
+        let Ok(mut rows) = self.read_gcs(true).await else { return };
+        let (own, at) = (is_last.then_some(self.shared.spec.id), Millis(now_us() / 1_000));
+        for node in rows.nodes.iter_mut().filter(|node| Some(node.spec.id) == own) {
+            node.state = NodeState::Dead { at, cause: NodeDeath::Left };
+        }
+        for job in
+            rows.jobs.iter_mut().filter(|job| Some(job.spec.driver_node) == own && job.state == JobState::Running)
+        {
+            job.state = JobState::Finished { at, outcome: JobOutcome::DriverLost };
+        }
         if let Some(Err(error)) = self.archive.borrow().as_ref().map(|archive| archive.save(&rows)) {
             tracing::warn!(%error, "cannot write the history");
         }

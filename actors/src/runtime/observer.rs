@@ -198,7 +198,9 @@ impl Observer {
         let tallies = counters.of(head.name);
         let (status, tally) = match ending {
             Ending::Finished => (TaskStatus::Finished, Some(Tally::Finished)),
-            Ending::Failed(error) if error.is_cancelled() => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
+            Ending::Failed(error) if error.is_cancelled() || is_shutdown(error) => {
+                (TaskStatus::Cancelled, Some(Tally::Cancelled))
+            }
             Ending::Failed(_) => (TaskStatus::Failed, Some(Tally::Failed)),
             Ending::Retried(_) => (TaskStatus::Failed, None),
             Ending::Abandoned => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
@@ -245,7 +247,7 @@ impl Observer {
             size_bytes,
             worker: engine.process(),
             reference: if is_owner { "OWNER" } else { "BORROWER" }.to_owned(),
-            job: engine.config.job,
+            job: engine.config.job.origin(),
             node,
             made_by: None,
             created_at_us: now_us(),
@@ -331,7 +333,7 @@ impl Flushed {
             let [finished, failed, cancelled, timed, timed_us, dropped] =
                 std::array::from_fn(|at| now[at] - before[at]);
             if now != before {
-                let empty = FunctionRow::empty(engine.config.job, name);
+                let empty = FunctionRow::empty(engine.config.job.origin(), name);
                 batch.functions.push(FunctionRow { finished, failed, cancelled, timed, timed_us, ..empty });
                 batch.dropped_tasks += dropped;
             }
@@ -358,6 +360,10 @@ impl Flushed {
         }
         self.history.add(batch);
     }
+}
+
+fn is_shutdown(error: &TaskError) -> bool {
+    matches!(error.kind(), TaskErrorKind::NoRuntime { .. })
 }
 
 /// A task has ended with an error, on any thread.
@@ -394,7 +400,7 @@ impl Engine {
             name: given.map_or(Cow::Borrowed(head.name), |name| shortened(name, 200).into()),
             kind: kind.into(),
             state,
-            job: self.config.job,
+            job: self.config.job.origin(),
             parent: Some(head.parent).filter(|parent| *parent != TaskId::driver(self.config.job)),
             actor,
             inputs: head.dependencies.iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),

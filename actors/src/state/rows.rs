@@ -469,7 +469,7 @@ impl WorkerRow {
             role: role.to_owned(),
             state: "IDLE".to_owned(),
             node: id.node,
-            job,
+            job: job.map(JobId::origin),
             pid,
             running: Vec::new(),
             actors: 0,

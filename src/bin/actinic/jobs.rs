@@ -19,13 +19,13 @@ use std::{
 };
 
 use actinic::{
-    cluster::{run_folder, Cluster},
+    cluster::{find, run_folder, Cluster},
     dashboard::{Dashboard, Permission},
-    state::State,
+    state::{JobRow, State, StateQuery, LIMIT_MAX},
 };
 use actinic_actors::state::now_us;
 use clap::{Args, Subcommand};
-use rustix::process::{kill_process, kill_process_group, Pid, Signal};
+use rustix::process::{getpgid, kill_process, kill_process_group, Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 use tokio::signal::unix::{signal, SignalKind};
@@ -173,6 +173,21 @@ impl Submission {
         json!({ "id": self.id(), "state": state, "exit_code": exit_code, "cluster": cluster, "pid": pid, "started_at_us": started_at_us, "command": command })
     }
 
+    /// Stops the jobs of its processes through their cluster, which records that and their unfinished tasks.
+    fn stop_jobs(&self) -> Outcome {
+        let (status, here) = (self.status(), find()?);
+        let state = State::connect(&status.cluster)?;
+        let group_of = |pid: u32| getpgid(Pid::from_raw(pid as i32)).ok();
+        for job in state.list::<JobRow>(&StateQuery::new().filter("state=running").limit(LIMIT_MAX))?.rows {
+            let is_here = here.iter().any(|node| node.card.node == job.node.to_string());
+            if self.runs() && is_here && job.pid.and_then(group_of) == Pid::from_raw(status.pid as i32) {
+                private_file(self.0.join("stopping"))?;
+                state.stop_job(job.id.0)?;
+            }
+        }
+        Ok(())
+    }
+
     fn print_log(&self, follow: bool) -> io::Result<()> {
         let (path, mut out) = (self.0.join("log"), io::stdout());
         if let Ok(mut old) = File::open(self.0.join("log.old")) {
@@ -224,7 +239,8 @@ impl Submission {
         // Processes that the program has left behind. One that has left the group may keep the pipe open.
         let _ = kill_process_group(group, Signal::KILL);
         (0..20).take_while(|_| !copying.is_finished()).for_each(|_| thread::sleep(POLL));
-        (status.exit_code, status.is_stopped) = (Some(code_of(ended)), stopped_at.is_some());
+        (status.exit_code, status.is_stopped) =
+            (Some(code_of(ended)), stopped_at.is_some() || self.0.join("stopping").exists());
         self.save(&status)
     }
 }
@@ -297,6 +313,7 @@ pub(crate) fn job(command: JobCommand) -> Outcome {
         }
         JobCommand::Stop { id } => {
             let (submission, began) = (Submission::find(&id)?, Instant::now());
+            let _ = submission.stop_jobs();
             private_file(submission.0.join("stop"))?;
             while submission.runs() && began.elapsed() < 2 * STOP_GRACE {
                 thread::sleep(POLL);

@@ -27,7 +27,10 @@ impl Format {
     pub(crate) fn print(self, value: &impl serde::Serialize, table: impl FnOnce()) {
         match self {
             Self::Table => table(),
-            Self::Json => say!("{}", serde_json::to_string_pretty(value).unwrap_or_default()),
+            Self::Json if std::io::stdout().is_terminal() => {
+                say!("{}", serde_json::to_string_pretty(value).unwrap_or_default())
+            }
+            Self::Json => say!("{}", serde_json::to_string(value).unwrap_or_default()),
             Self::Yaml => say!("{}", serde_norway::to_string(value).unwrap_or_default().trim_end()),
         }
     }

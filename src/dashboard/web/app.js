@@ -11,9 +11,10 @@ let credential = localStorage.getItem("credential");
 let connection = null;
 
 async function request(path, options = {}) {
-  const response = await fetch("api/v1/" + path, { headers: { Authorization: `Bearer ${options.credential ?? credential}` }, ...options });
+  const sent = options.credential ?? credential;
+  const response = await fetch("api/v1/" + path, { headers: { Authorization: `Bearer ${sent}` }, ...options });
   if (response.ok) return response;
-  if (response.status === 401 && !options.credential) useCredential(null, "The session has ended, or the token is not valid.");
+  if (response.status === 401 && sent === credential) useCredential(null, "The session has ended, or the token is not valid.");
   throw new Error((await response.json().catch(() => null))?.error ?? `the server has answered with status ${response.status}`);
 }
 
@@ -125,8 +126,12 @@ async function logIn() {
   const code = location.hash.slice("#login=".length);
   history.replaceState(null, "", "#/overview");
   try {
-    useCredential((await (await request("login", { method: "POST", credential: code })).json()).session);
+    const { session } = await (await request("login", { method: "POST", credential: code })).json();
+    const former = credential;
+    useCredential(session);
+    if (former) await request("logout", { method: "POST", credential: former });
   } catch (error) {
+    status.commandError = credential && error.message;
     useCredential(credential, error.message);
   }
 }
@@ -180,6 +185,8 @@ async function act(event, element) {
 
 addEventListener("click", (event) => act(event, event.target.closest("button[data-action]")));
 addEventListener("submit", (event) => act(event, event.target));
+// All tabs share one credential.
+addEventListener("storage", () => localStorage.getItem("credential") !== credential && useCredential(localStorage.getItem("credential")));
 addEventListener("resize", () => isDrawing || draw());
 addEventListener("hashchange", (event) => {
   if (location.hash.startsWith("#login=")) return logIn();

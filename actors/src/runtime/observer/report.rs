@@ -9,7 +9,6 @@ use actinic_gcs::resources::CPU;
 
 use super::{Ending, DETAIL_BYTES_MAX};
 use crate::{
-    options::Lifetime,
     protocol::objects::ObjectFigures,
     runtime::{
         cancel, context,
@@ -67,13 +66,8 @@ impl Engine {
         report
     }
 
-    /// The job ends: records its unfinished tasks, unless this process outlives it with a detached actor.
+    /// The job ends: records its unfinished tasks.
     pub(super) fn abandon_unfinished(&self) {
-        if self.config.cluster.is_some()
-            && self.actors.all().iter().any(|actor| actor.options().lifetime == Lifetime::Detached)
-        {
-            return;
-        }
         for task in task_registry::snapshot(self.tag).iter().filter(|task| task.head().state() != TaskState::Done) {
             if self.status_of(task.head()).is_none() {
                 task.head().set_run_mark(RunMark::Elsewhere);
@@ -170,7 +164,7 @@ impl Engine {
                 *held_results += u64::from(has_result && !head.is_kept_here());
                 continue;
             };
-            let row = rows.entry(head.name).or_insert_with(|| FunctionRow::empty(self.config.job, head.name));
+            let row = rows.entry(head.name).or_insert_with(|| FunctionRow::empty(self.config.job.origin(), head.name));
             *match status {
                 TaskStatus::Waiting => &mut row.waiting,
                 TaskStatus::Queued => &mut row.queued,
