@@ -79,9 +79,19 @@ pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
     names.filter_map(|name| Some((name.clone(), variable(&name)?.into_string().ok()?)))
 }
 
+/// Whether this thread still has its context. `opentelemetry` panics without it, and the destructor of a thread-local value may
+/// make calls.
+#[inline]
+fn has_context() -> bool {
+    // Created after the context, and so destroyed before it.
+    thread_local!(static MARK: Box<u8> = Context::map_current(|_| Box::new(0)));
+    MARK.try_with(|_| ()).is_ok()
+}
+
 /// The span of this thread, if there is one.
 #[inline]
 pub(crate) fn current() -> Option<Box<TraceParent>> {
+    has_context().then_some(())?;
     Context::map_current(|context| {
         let span = context.has_active_span().then(|| context.span())?;
         let span = Some(span.span_context()).filter(|span| span.is_valid())?;
@@ -130,6 +140,7 @@ pub(crate) fn around_body<V: 'static>(
     body: impl FnOnce() -> Body<V>,
 ) -> Body<V> {
     let context = match parent {
+        _ if !has_context() => return body(),
         Some(parent) => context_of(head, parent),
         // A thread that waits inside a span can run a task that does not belong to it.
         None if Context::map_current(Context::has_active_span) => Context::new(),

@@ -102,11 +102,13 @@ pub(crate) fn known(rt: &Runtime) -> Known {
     Known { sleeping, waiting, stalled, clerk, _kept: (objects, supervisor, group) }
 }
 
-/// Waiting, queued, running, finished, failed and cancelled tasks.
+/// Waiting, queued, running, finished, failed and cancelled tasks of running jobs.
 pub(crate) fn wait_for_counts(state: &State, wanted: [u64; 6]) {
     let mut last = None;
     wait_until("the tasks are in their states", || {
-        let tasks = state.snapshot().unwrap().tasks();
+        let mut all = state.snapshot().unwrap();
+        all.functions.retain(|row| all.jobs.iter().any(|job| job.id == row.job && job.state == "RUNNING"));
+        let tasks = all.tasks();
         let counts = [tasks.waiting, tasks.queued, tasks.running, tasks.finished, tasks.failed, tasks.cancelled];
         if last.replace(counts) != Some(counts) {
             println!("counts: {counts:?}");
