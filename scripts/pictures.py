@@ -65,7 +65,7 @@ def dashboard():
     except ImportError:
         return
     picture = Image.open(PICTURES / "dashboard.png").convert("RGB")
-    picture.quantize(128, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(PICTURES / "dashboard.png", optimize=True)
+    picture.quantize(256, Image.Quantize.MEDIANCUT, dither=Image.Dither.NONE).save(PICTURES / "dashboard.png", optimize=True)
 
 
 PICTURES.mkdir(exist_ok=True)
