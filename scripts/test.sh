@@ -69,7 +69,7 @@ tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow --n
 # One build tests all, with Arrow record batches. The test programs themselves are not optimised, since that would take most of the
 # build; the libraries that they call are.
 tests "tests and doctests of the workspace" "$cargo" test --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
+    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -80,7 +80,7 @@ fi
 
 # Tests are there; what is run below is linked from the same pieces.
 step "examples and programs" "$cargo" build --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic-gcs/suite --bins --examples
+    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite --bins --examples
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)

@@ -6,8 +6,10 @@
 mod create;
 pub(crate) mod remote;
 pub(crate) mod replay;
+pub(crate) mod stop;
+pub(crate) mod timers;
 
-pub use self::create::{checkpoint_fns, create, try_create, Creation};
+pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
 
 use std::{
     fmt,
@@ -26,7 +28,7 @@ use actinic_actors::{
     options::Lifetime,
     protocol::LinkedActor,
     runtime::{
-        actor::{ActorCell, AnyActor, CheckpointFns, TimerHandle},
+        actor::{ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
         blocking,
         cluster_port::disconnected,
         context,
@@ -37,12 +39,15 @@ use actinic_actors::{
 use actinic_gcs::{spec, ActorId};
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use self::create::typed;
+use self::{create::typed, timers::LatestCall};
 use crate::{
     arg::ArgSet,
+    data::Data,
+    entity::address::EntityRef,
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
     runtime::Runtime,
+    services::Services,
     task_cell::Given,
 };
 
@@ -54,10 +59,14 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     type Handle: Handle<Actor = Self>;
     /// The name of the class with its module path.
     const NAME: &'static str;
-    /// Whether the class has `async` methods on `&self`. Only these can overlap by default.
-    const HAS_ASYNC_READERS: bool;
-    /// The concurrency groups of its methods.
-    const GROUPS: &'static [&'static str];
+    /// Whether it is a class of entities.
+    const IS_ENTITY: bool;
+    /// Whether the constructor takes a [`Local`](crate::Local) value.
+    const IS_IN_PROCESS: bool;
+    /// Its hooks.
+    const HOOKS: Hooks<Self>;
+    /// Properties of the methods in all its `impl` blocks.
+    fn methods() -> &'static remote::ClassMethods;
     /// Runs the constructor.
     ///
     /// # Errors
@@ -82,7 +91,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// A handle to the actor that runs a method or its constructor on this thread. `None` elsewhere.
     ///
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
-    /// actor can end itself with [`ActorHandle::kill`].
+    /// actor can end itself with [`ActorHandle::stop`].
     ///
     /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle from a method keeps
     /// the actor alive only once it has left. So if it may be the last one, wait for the call that takes it.
@@ -106,6 +115,63 @@ pub trait Handle: Clone + Send + Sync + 'static {
             false
         })
     }
+
+    /// Calls a method once after `delay`. A timer of the actor with the same name is cancelled, so this also sets a timer anew.
+    ///
+    /// The names belong to the process that sets the timers. A timer does not survive the loss of that process.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// struct Sensor {
+    ///     is_silent: bool,
+    /// }
+    ///
+    /// #[remote]
+    /// impl Sensor {
+    ///     fn new() -> Self {
+    ///         Self { is_silent: false }
+    ///     }
+    ///
+    ///     fn reading(&mut self) {
+    ///         self.is_silent = false;
+    ///         let me = SensorHandle::current().expect("a method runs");
+    ///         me.start_timer("silence", Duration::from_secs(30), |me| me.on_silence());
+    ///     }
+    ///
+    ///     fn on_silence(&mut self) {
+    ///         self.is_silent = true;
+    ///     }
+    /// }
+    /// # let rt = Runtime::init()?;
+    /// # rt.get(Sensor::remote().reading())?;
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    fn start_timer<T: Data>(
+        &self,
+        name: &str,
+        delay: Duration,
+        call: impl Fn(&Self) -> ObjectRef<T> + Send + Sync + 'static,
+    ) {
+        self.raw().named_timer(name, delay, false, move |raw| call(&Self::from_raw(raw.clone())));
+    }
+
+    /// As [`Handle::start_timer`], but calls the method every `period`. A tick is skipped while the call of an earlier one has no answer.
+    fn start_interval<T: Data>(
+        &self,
+        name: &str,
+        period: Duration,
+        call: impl Fn(&Self) -> ObjectRef<T> + Send + Sync + 'static,
+    ) {
+        self.raw().named_timer(name, period, true, move |raw| call(&Self::from_raw(raw.clone())));
+    }
+
+    /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
+    fn cancel_timer(&self, name: &str) -> bool {
+        let cancel = |actor| context::with_thread(|thread| Services::of(&thread.node).timers.cancel(actor, name));
+        self.raw().id().and_then(cancel).unwrap_or(false)
+    }
 }
 
 /// The process of an actor.
@@ -114,6 +180,8 @@ pub(crate) enum Place<A: Send + Sync + 'static> {
     Here(Arc<ActorCell<A>>),
     /// Another process of the cluster.
     There(Arc<RemoteActor>),
+    /// Wherever the entity is activated.
+    Entity(Arc<EntityRef>),
 }
 
 struct Shared<A: Send + Sync + 'static> {
@@ -151,6 +219,7 @@ pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace<A>);
 enum WeakPlace<A: Send + Sync + 'static> {
     Here(Weak<ActorCell<A>>),
     There(WeakRemoteActor),
+    Entity(Arc<EntityRef>),
     /// The actor could not be created.
     Nowhere,
 }
@@ -160,6 +229,7 @@ impl<A: Send + Sync + 'static> Clone for WeakHandle<A> {
         Self(match &self.0 {
             WeakPlace::Here(cell) => WeakPlace::Here(cell.clone()),
             WeakPlace::There(remote) => WeakPlace::There(remote.clone()),
+            WeakPlace::Entity(entity) => WeakPlace::Entity(entity.clone()),
             WeakPlace::Nowhere => WeakPlace::Nowhere,
         })
     }
@@ -183,13 +253,14 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
         Ok(match &self.0 {
             WeakPlace::Here(cell) => cell.upgrade().and_then(|cell| ActorHandle::to(&cell, false)),
             WeakPlace::There(remote) => remote.upgrade()?.map(|remote| ActorHandle::at(Ok(Place::There(remote)))),
+            WeakPlace::Entity(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity.clone())))),
             WeakPlace::Nowhere => None,
         })
     }
 }
 
 impl<A: Send + Sync + 'static> ActorHandle<A> {
-    fn at(place: Result<Place<A>, TaskError>) -> Self {
+    pub(crate) fn at(place: Result<Place<A>, TaskError>) -> Self {
         if let Ok(Place::There(remote)) = &place {
             remote.add_handle();
         }
@@ -207,6 +278,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
         let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
+        if let Some(entity) = EntityRef::of_cell(&*cell) {
+            return Some(Self::at(Ok(Place::Entity(entity))));
+        }
         let handle = Self::to(&cell, true)?;
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
         let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
@@ -229,16 +303,27 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     fn linked(&self, core: &CoreWorker) -> Result<LinkedActor> {
         match self.place()? {
             Place::There(remote) => Ok(remote.linked()),
+            Place::Entity(entity) => Err(entity.unsupported("a link").into()),
             Place::Here(cell) => core.linked_hosted(cell.id()).ok_or_else(|| {
-                Error::Unsupported(format!("actor `{}` belongs to another runtime, or has ended", cell.label()))
+                Error::Unsupported(format!(
+                    "actor `{}` cannot be linked to one of the cluster: it is an in-process actor, belongs to another runtime, or has ended",
+                    cell.label()
+                ))
             }),
         }
     }
 
     fn set_link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>, is_linked: bool) -> Result<()> {
-        let (ids, core) = match self.place()? {
-            Place::Here(cell) => ((cell.id(), other.id()?), CoreWorker::of(cell.node()).ok_or(cell.node())),
-            Place::There(remote) => ((remote.id(), other.id()?), Ok(remote.core().ok_or_else(disconnected)?)),
+        let ids = (self.id()?, other.id()?);
+        let core = match (self.place()?, other.place()?) {
+            (Place::Entity(entity), _) | (_, Place::Entity(entity)) => return Err(entity.unsupported("a link").into()),
+            (Place::Here(cell), Place::Here(_))
+                if [ids.0, ids.1].iter().all(|id| cell.node().managing_worker(*id).is_none()) =>
+            {
+                Err(cell.node())
+            }
+            (Place::Here(cell), _) => CoreWorker::of(cell.node()).ok_or(cell.node()),
+            (Place::There(remote), _) => Ok(remote.core().ok_or_else(disconnected)?),
         };
         match core {
             Err(node) => node.supervisor.link(ids.0, ids.1, is_linked),
@@ -264,6 +349,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.node().has_ended(&**cell),
             Ok(Place::There(remote)) => remote.is_ended(),
+            Ok(Place::Entity(_)) => false,
             Err(_) => true,
         }
     }
@@ -276,7 +362,38 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Ok(match self.place()? {
             Place::Here(cell) => cell.id(),
             Place::There(remote) => remote.id(),
+            Place::Entity(entity) => entity.id(),
         })
+    }
+
+    /// Ends the actor in order: it refuses further calls with `ActorDied`, completes those that it has accepted, and runs its hook
+    /// `stopping`. It does not restart. The result is ready when the state is dropped, and tells how the actor has ended.
+    ///
+    /// The earlier calls of this caller are accepted. An entity is passivated instead, and refuses no call.
+    pub fn stop(&self) -> ObjectRef<Exit> {
+        match self.place() {
+            Ok(Place::Here(cell)) => {
+                let exit = self.exit_after_drop(cell);
+                cell.clone().stop();
+                exit
+            }
+            Ok(Place::There(remote)) => {
+                // The host reports the end after the drop of the state.
+                let exit = self.watch();
+                drop(crate::method::call_there::<stop::Stop>(remote, ()));
+                exit
+            }
+            Ok(Place::Entity(entity)) => entity.passivate(),
+            Err(error) => ObjectRef::failed(error),
+        }
+    }
+
+    /// As [`ActorHandle::watch`], but ready only once the state is dropped.
+    pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell<A>>) -> ObjectRef<Exit> {
+        let object = ObjectCell::<Exit>::pending(context::next_put(cell.node()).1);
+        let (watcher, cell) = (Watcher(object.clone()), cell.clone());
+        self.on_death(move |exit| cell.after_drop(Box::new(move || watcher.fill(exit))));
+        ObjectRef::of(object)
     }
 
     /// Ends the actor now. Waiting calls return the error `ActorDied`. If the actor has a name, this waits until the
@@ -297,6 +414,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.crash(RESTARTED.to_owned()),
             Ok(Place::There(remote)) => remote.restart(RESTARTED),
+            Ok(Place::Entity(entity)) => drop(entity.passivate()),
             Err(_) => {}
         }
     }
@@ -305,6 +423,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.kill(reason),
             Ok(Place::There(remote)) => remote.end(reason, false),
+            Ok(Place::Entity(entity)) => drop(entity.passivate()),
             Err(_) => {}
         }
     }
@@ -317,11 +436,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             return watched.clone();
         }
         let watched = || {
-            self.place()?;
+            if let Place::Entity(entity) = self.place()? {
+                return Err(entity.unsupported("a watch"));
+            }
             let id = context::with_thread(|thread| context::next_put(&thread.node).1)?;
             let object = ObjectCell::<Exit>::pending(id);
             let watcher = Watcher(object.clone());
-            self.on_death(move |exit| watcher.0.fill(Ok(actinic_actors::runtime::slot::Stored::Live(exit))));
+            self.on_death(move |exit| watcher.fill(exit));
             Ok(ObjectRef::of(object))
         };
         match watched() {
@@ -335,6 +456,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => cell.node().supervisor.watch(cell.id(), Box::new(on_death)),
             Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
+            // An entity never dies.
+            Ok(Place::Entity(_)) => {}
             Err(error) => {
                 let exit = Exit::Failed(error.to_string());
                 // Without a runtime there is no worker thread.
@@ -370,6 +493,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Ok(match self.place()? {
             Place::Here(cell) => cell.load(),
             Place::There(remote) => remote.load(),
+            Place::Entity(entity) => entity.load(),
         })
     }
 
@@ -379,6 +503,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         WeakHandle(match self.place() {
             Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
             Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
+            Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers()),
             Err(_) => WeakPlace::Nowhere,
         })
     }
@@ -404,15 +529,41 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(NoAnswer) => true,
         };
         match self.place() {
-            Ok(Place::Here(cell)) => cell.start_timer(period, repeat, Box::new(tick)),
+            Ok(Place::Here(cell)) => cell.clone().start_timer(period, repeat, Box::new(tick)),
             Ok(Place::There(remote)) => remote.start_timer((period, repeat), Box::new(tick)),
+            Ok(Place::Entity(entity)) => entity.start_timer((period, repeat), Box::new(tick)),
             Err(_) => TimerHandle::ended(),
         }
+    }
+
+    fn named_timer<T: Data>(
+        &self,
+        name: &str,
+        period: Duration,
+        repeat: bool,
+        call: impl Fn(&Self) -> ObjectRef<T> + Send + Sync + 'static,
+    ) {
+        let Ok(actor) = self.id() else { return };
+        let latest = Arc::new(parking_lot::Mutex::default());
+        let of_timer = latest.clone();
+        let timer = self.timer(period, repeat, move |handle| {
+            if LatestCall::is_done(&of_timer) {
+                call(handle).as_object().producer().iter().for_each(|call| LatestCall::set(&of_timer, call));
+            }
+            true
+        });
+        let _ = context::with_thread(|thread| Services::of(&thread.node).timers.insert(actor, name, timer, latest));
     }
 }
 
 /// The result of a watch. If it is dropped before the actor has ended, its readers get an error.
 struct Watcher(Arc<ObjectCell<Exit>>);
+
+impl Watcher {
+    fn fill(self, exit: Exit) {
+        self.0.fill(Ok(actinic_actors::runtime::slot::Stored::Live(exit)));
+    }
+}
 
 impl Drop for Watcher {
     fn drop(&mut self) {
@@ -441,18 +592,28 @@ impl<A: Send + Sync + 'static> fmt::Debug for ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => write!(f, "ActorHandle({}, {:?})", cell.label(), cell.id()),
             Ok(Place::There(remote)) => write!(f, "ActorHandle({}, {:?})", remote.wire().label, remote.id()),
+            Ok(Place::Entity(entity)) => write!(f, "ActorHandle({entity})"),
             Err(error) => write!(f, "ActorHandle(none: {error})"),
         }
     }
 }
 
-/// A handle within a value: the index of its reference, or why the actor could not be created.
-type EncodedHandle = Result<codec::RefIndex, TaskError>;
+/// A handle within a value.
+#[derive(Serialize, Deserialize)]
+enum EncodedHandle {
+    /// The index of its reference.
+    Ok(codec::RefIndex),
+    /// Why the actor could not be created.
+    Err(TaskError),
+    /// The encoded key of an entity. This form can be stored.
+    Entity(bytes::Bytes),
+}
 
 impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let inside: codec::AnyRef = match self.place() {
             Ok(Place::There(remote)) => remote.clone(),
+            Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.address.key()).serialize(serializer),
             Ok(Place::Here(cell)) => match CoreWorker::of(cell.node()).and_then(|core| core.share_hosted(cell.id())) {
                 Some(Ok(remote)) => remote,
                 Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
@@ -469,8 +630,9 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
 impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let index = match EncodedHandle::deserialize(deserializer)? {
-            Ok(codec::RefIndex(index)) => index,
-            Err(error) => return Ok(Self::at(Err(error))),
+            EncodedHandle::Ok(codec::RefIndex(index)) => index,
+            EncodedHandle::Err(error) => return Ok(Self::at(Err(error))),
+            EncodedHandle::Entity(key) => return Ok(Self::at(EntityRef::decoded::<A>(&key).map(Place::Entity))),
         };
         let handle = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;

@@ -26,6 +26,7 @@ use actinic_actors::{
     },
 };
 use actinic_gcs::ObjectId;
+use serde::{de::DeserializeOwned, Serialize};
 
 use crate::{
     borrowed::RemoteArg,
@@ -118,7 +119,7 @@ fn missing() -> TaskError {
 }
 
 impl<T: Data> Arg<T> {
-    fn resolve(self) -> Result<T, TaskError> {
+    pub(crate) fn resolve(self) -> Result<T, TaskError> {
         match self {
             Self::Value(value) => Ok(value),
             Self::Received(encoded) => panics::catch(|| decode(&encoded.into()))
@@ -256,7 +257,7 @@ impl IntoArg<String> for &str {
 /// All arguments of a call.
 pub trait ArgSet: Clone + Send + Sync + 'static {
     /// The values.
-    type Params: Send;
+    type Params: Serialize + DeserializeOwned + Send + 'static;
     /// Reads the values.
     ///
     /// # Errors

@@ -24,6 +24,8 @@ use crate::{
     error::{Error, Result},
     options::Units,
     runtime::Runtime,
+    services::Services,
+    storage::StorageUrl,
 };
 
 /// The settings of a new runtime, with Ray's names.
@@ -42,6 +44,7 @@ pub struct RuntimeBuilder {
     threads_max: usize,
     seed: u64,
     gcs: GcsStorage,
+    storage: Option<StorageUrl>,
     cluster: ClusterSettings,
     #[cfg(feature = "chaos")]
     chaos: Option<crate::chaos::Chaos>,
@@ -87,6 +90,7 @@ impl Default for RuntimeBuilder {
             threads_max: ThreadPoolLimits::default().threads_max,
             seed: 0,
             gcs: GcsStorage::default(),
+            storage: None,
             cluster: ClusterSettings::default(),
             #[cfg(feature = "chaos")]
             chaos: None,
@@ -234,6 +238,13 @@ impl RuntimeBuilder {
         self
     }
 
+    /// Where durable entities, their messages and reminders are stored. See [`storage`](crate::storage) for the URLs and the defaults.
+    /// Without this setting, the environment variable `ACTINIC_STORAGE` has the same effect.
+    pub fn storage(mut self, url: impl Into<String>) -> Self {
+        self.storage = Some(StorageUrl::from(url.into()));
+        self
+    }
+
     /// Connects to a cluster instead of running embedded. The address is `host:port` of any node of the cluster, or `auto` for the
     /// cluster on this machine. One node must run on this machine. The environment variable `ACTINIC_ADDRESS` has the same effect.
     ///
@@ -300,10 +311,12 @@ impl RuntimeBuilder {
             // A second runtime of the process must not take the port again.
             (!address.is_empty() && Runtime::current().is_err()).then_some(address)
         });
+        let storage = self.storage.clone().or_else(StorageUrl::of_environment);
         let runtime = match address {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
+        Services::of(&runtime.node).entities.start(&runtime.node, storage)?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
         Ok(runtime)

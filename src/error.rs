@@ -75,6 +75,12 @@ pub enum Error {
     /// The control store refused the request, or cannot be reached.
     #[error("the control store: {0}")]
     Gcs(#[from] actinic_actors::gcs::client::GcsError),
+    /// The storage of durable entities cannot be used.
+    #[error(transparent)]
+    Storage(#[from] crate::storage::StorageError),
+    /// A subscription to a topic has no next message.
+    #[error(transparent)]
+    Topic(#[from] crate::topic::TopicError),
     /// A request of the state API failed.
     #[error(transparent)]
     State(#[from] crate::state::StateError),
@@ -84,6 +90,12 @@ pub enum Error {
 }
 
 actinic_actors::debug_as_sentence!(Error);
+
+impl From<TaskErrorKind> for Error {
+    fn from(kind: TaskErrorKind) -> Self {
+        Self::Task(kind.into())
+    }
+}
 
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -90,6 +90,7 @@ pub mod arg;
 mod as_completed;
 mod borrowed;
 mod builder;
+mod cancel_on_drop;
 #[cfg(feature = "chaos")]
 pub mod chaos;
 pub mod cluster;
@@ -98,23 +99,32 @@ mod control_store;
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
 pub mod data;
+pub mod entity;
 pub mod error;
 pub mod function;
 mod group;
+mod local;
 pub mod message;
 pub mod method;
 pub mod metrics;
 pub mod object_ref;
+mod opaque;
 pub mod options;
 pub mod output;
+mod reply;
 mod runtime;
+mod services;
 pub mod state;
+pub mod storage;
 pub mod stream;
 mod supervisor;
 pub mod task_cell;
 #[cfg(feature = "opentelemetry")]
 pub mod telemetry;
+pub mod topic;
 pub mod util;
+#[cfg(feature = "web")]
+pub mod web;
 
 use actinic_actors::runtime::{blocking, context};
 
@@ -127,11 +137,15 @@ pub use self::{
     actor::{ActorHandle, Handle, WeakHandle},
     as_completed::AsCompleted,
     builder::RuntimeBuilder,
+    cancel_on_drop::CancelOnDrop,
     data::{Bytes, Data, Tensor},
+    entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
     group::{PlacementGroup, PlacementStrategy},
-    message::{spawn_actor, spawn_actor_with, ActorRef, AskError, SpawnOptions},
+    local::{Local, LocalOnce},
+    message::{spawn_actor, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions},
     object_ref::ObjectRef,
+    reply::Reply,
     runtime::{Cancel, EnterGuard, Get, Runtime, Waited},
     stream::ObjectRefStream,
     supervisor::Supervisor,
@@ -151,8 +165,8 @@ pub mod supervision {
 pub mod prelude {
     pub use crate::options::{Lifetime, OverflowPolicy, SchedulingStrategy};
     pub use crate::{
-        remote, remote_message, Bytes, Data, Handle, ObjectRef, ObjectRefStream, PlacementStrategy, ResourceSet,
-        Runtime, TaskError, Tensor,
+        remote, remote_message, Bytes, Data, Entity, Handle, Local, LocalOnce, ObjectRef, ObjectRefStream,
+        PlacementStrategy, Reply, ResourceSet, Runtime, TaskError, Tensor,
     };
     pub use std::time::Duration;
 }
@@ -267,6 +281,11 @@ pub fn wait<T: Data>(
     Runtime::current()?.wait(refs, count, timeout)
 }
 
+/// The blocks of the guide, as tests.
+#[cfg(all(doctest, feature = "sqlite"))]
+#[doc = include_str!("../docs/SERVICES.md")]
+struct ServicesGuide;
+
 /// For generated code only.
 #[doc(hidden)]
 pub mod __private {
@@ -274,7 +293,7 @@ pub mod __private {
         error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
         options::{ActorOptions, TaskOptions},
         runtime::{
-            actor::cell::{CheckpointFns, MethodInfo, StateLock},
+            actor::cell::{CheckpointFns, Hooks, MethodInfo, StateLock},
             supervisor::restart_limit,
         },
     };
@@ -286,13 +305,22 @@ pub mod __private {
 
     pub use crate::{
         actor::{
-            checkpoint_fns, create,
-            remote::{class_id, import_actor, NotSaved, Probe, RegisteredClass, Saved},
+            checkpoint_fns, child_watcher, create,
+            remote::{
+                class_id, import_actor, ClassMethods, NotSaved, Probe, RegisteredClass, RegisteredMethods, Saved,
+            },
             try_create, ActorClass, ActorHandle, Creation, Handle,
         },
         arg::{Arg, ArgSet, IntoArg},
+        entity::{
+            class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity},
+            entity_of, Sender,
+        },
         function::{function_id, Function, RemoteFunction},
-        message::{Guarded, GuardedReply, RegisteredMessage},
+        message::{
+            proxy::{MessageProbe, NotPortable as NotPortableMessage, Portable as PortableMessage, RegisteredMessage},
+            Guarded, GuardedReply,
+        },
         method::{method_id, Method, RemoteMethod},
         options::retry_limit,
         output::{Many, Output, Pair, Quadruple, Quintuple, Sextuple, Single, Triple},

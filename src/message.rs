@@ -1,4 +1,11 @@
-//! Message-style actors: plain Actix actors with their own messages, restarted after a panic.
+//! Plain Actix actors with their own messages, with the names, the supervision and the placement of class actors.
+//!
+//! | | [`spawn_actor`], from a factory | [`spawn_remote_actor`], from a value |
+//! |---|---|---|
+//! | lives in | this process | any worker of the cluster, or this process if it is embedded |
+//! | its reference and name are valid in | this process | all processes |
+//! | state, messages and results need | `Send` for messages and results | `Serialize` and `Deserialize` |
+//! | a message costs | as in Actix | a call of a class actor, and a switch to the arbiter's thread and back |
 //!
 //! An [`ActorRef`] sends each message in an envelope ([`Guarded`]), which catches panics of the handler. The caller gets the text
 //! of the panic. The actor continues with a new state from its factory; its mailbox and the waiting messages remain.
@@ -7,56 +14,32 @@
 //! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
 
 mod host;
+mod lives;
+pub(crate) mod proxy;
+mod reference;
+mod spawn;
 
 use std::{
     any::Any,
-    fmt,
-    future::Future,
     pin::Pin,
     sync::Arc,
     task::{Context as TaskContext, Poll},
 };
 
-use actinic_actors::{
-    error::TaskErrorKind,
-    panics,
-    runtime::context,
-    supervision::{ActorSpec, RestartLimit},
-};
+use actinic_actors::panics;
 use actix::{
-    dev::{MessageResponse, OneshotSender, SendError, ToEnvelope},
+    dev::{MessageResponse, OneshotSender},
     prelude::*,
 };
-use serde::{de::DeserializeOwned, Serialize};
 use tokio::sync::oneshot;
 
-use self::host::{Hosting, Place};
-use crate::{
-    error::{Result, TaskError},
-    runtime::running,
+use self::{host::Hosting, proxy::Handled};
+pub use self::{
+    proxy::{ActixActor, ActixActorHandle},
+    reference::ActorRef,
+    spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
 };
-
-/// A message that can be encoded. Implemented for every type with the required traits.
-///
-/// Message-style actors and the senders of their messages are in one process. For a message that cannot be encoded, such as one with
-/// a `Recipient`, use the Actix address of the actor ([`ActorRef::address`]).
-pub trait RemoteMessage: Message + Serialize + DeserializeOwned + Send + 'static
-where
-    Self::Result: Send,
-{
-}
-
-impl<M: Message + Serialize + DeserializeOwned + Send + 'static> RemoteMessage for M where M::Result: Send {}
-
-/// An actor and a message from `#[remote_message]`, collected at link time.
-pub struct RegisteredMessage {
-    /// The type of the actor.
-    pub actor: fn() -> &'static str,
-    /// The type of the message.
-    pub message: fn() -> &'static str,
-}
-
-inventory::collect!(RegisteredMessage);
+use crate::error::TaskError;
 
 /// Why a message has no answer.
 #[derive(Clone, thiserror::Error)]
@@ -100,6 +83,9 @@ pub enum AskError {
         /// The type of the message.
         message: &'static str,
     },
+    /// The message or its result cannot be encoded for an actor from a value, or the runtime has refused it.
+    #[error(transparent)]
+    Task(TaskError),
 }
 
 actinic_actors::debug_as_sentence!(AskError);
@@ -108,7 +94,10 @@ impl AskError {
     /// Whether the message certainly had no effect, so it can safely be sent again.
     #[must_use]
     pub fn is_safe_to_retry(&self) -> bool {
-        matches!(self, Self::Gone { .. } | Self::Full { .. })
+        match self {
+            Self::Task(error) => error.is_safe_to_retry(),
+            _ => matches!(self, Self::Gone { .. } | Self::Full { .. }),
+        }
     }
 }
 
@@ -116,6 +105,8 @@ impl AskError {
 pub struct Guarded<A, M> {
     message: M,
     hosting: Arc<Hosting<A>>,
+    /// Set if the proxy waits for the handler.
+    handled: Option<Handled>,
 }
 
 impl<A: 'static, M: Message> Message for Guarded<A, M> {
@@ -131,7 +122,7 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting } = self;
+        let Self { message, hosting, handled: _handled } = self;
         let life = hosting.on_message();
         let handled = panics::catch(|| {
             let mut response = Some(run_handler(actor, message, ctx)?);
@@ -152,7 +143,7 @@ where
             Ok(None) => Reply::Later(oneshot::channel().1),
             Err(panic) => Reply::Panicked(panic),
         };
-        GuardedReply { reply, hosting, life }
+        GuardedReply { reply, hosting, life, _handled }
     }
 }
 
@@ -193,6 +184,7 @@ pub struct GuardedReply<A: Actor, M: Message> {
     reply: Reply<A, M>,
     hosting: Arc<Hosting<A>>,
     life: u32,
+    _handled: Option<Handled>,
 }
 
 type AnswerSender<M> = OneshotSender<std::result::Result<<M as Message>::Result, AskError>>;
@@ -225,6 +217,7 @@ impl<A, M: Message> Answer<A, M> {
 
 impl<A, M: Message> Drop for Answer<A, M> {
     fn drop(&mut self) {
+        self.hosting.on_answer_ended();
         if let Some(sender) = self.sender.take() {
             let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
             let crash = self.hosting.crash_of(self.life);
@@ -241,7 +234,8 @@ where
     M::Result: Send,
 {
     fn handle(self, ctx: &mut Context<A>, sender: Option<AnswerSender<M>>) {
-        let Self { reply, hosting, life } = self;
+        let Self { reply, hosting, life, _handled } = self;
+        hosting.on_answer_begun();
         let thread = hosting.keep_thread();
         let answer = Answer::<A, M> { sender, hosting, life };
         match reply {
@@ -314,177 +308,4 @@ where
         }
         Poll::Ready(())
     }
-}
-
-/// The default capacity of a mailbox in Actix.
-const MAILBOX_DEFAULT: usize = 16;
-
-/// The options of a message-style actor.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SpawnOptions {
-    own_thread: bool,
-    mailbox: Option<usize>,
-    max_restarts: Option<u32>,
-}
-
-impl SpawnOptions {
-    /// The default options: a shared arbiter, the default mailbox of Actix (16 messages), and no limit of restarts.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Gives the actor its own thread, so its handlers may block. The thread ends with the actor, and so do other Actix actors that
-    /// it has started there.
-    #[must_use]
-    pub fn own_thread(mut self) -> Self {
-        self.own_thread = true;
-        self
-    }
-
-    /// The maximum number of restarts after panics. Then the actor ends: its state and timers are dropped, and messages return
-    /// [`AskError::Gone`].
-    #[must_use]
-    pub fn max_restarts(mut self, times: u32) -> Self {
-        self.max_restarts = Some(times);
-        self
-    }
-
-    /// The capacity of the mailbox for `try_send` and `send`.
-    #[must_use]
-    pub fn mailbox(mut self, messages: usize) -> Self {
-        self.mailbox = Some(messages.max(1));
-        self
-    }
-}
-
-/// A reference to a plain Actix actor, with the methods of Actix.
-pub struct ActorRef<A: Actor<Context = Context<A>>> {
-    address: Addr<A>,
-    hosting: Arc<Hosting<A>>,
-}
-
-impl<A: Actor<Context = Context<A>>> Clone for ActorRef<A> {
-    fn clone(&self) -> Self {
-        Self { address: self.address.clone(), hosting: self.hosting.clone() }
-    }
-}
-
-impl<A: Actor<Context = Context<A>>> fmt::Debug for ActorRef<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ActorRef<{}>", std::any::type_name::<A>())
-    }
-}
-
-impl<A: Actor<Context = Context<A>> + Supervised> ActorRef<A> {
-    /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
-    /// message is sent when the future is polled and there is room.
-    ///
-    /// As in Actix, a message is skipped if its future is dropped before the actor handles it, for example because the client of a
-    /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
-    ///
-    /// # Errors
-    /// If the handler panicked, or the actor has ended.
-    pub fn send<M>(&self, message: M) -> impl Future<Output = std::result::Result<M::Result, AskError>> + Send + 'static
-    where
-        M: RemoteMessage,
-        M::Result: Send,
-        A: Handler<M> + Handler<Guarded<A, M>>,
-        Context<A>: ToEnvelope<A, Guarded<A, M>>,
-    {
-        let sent = self.address.send(Guarded { message, hosting: self.hosting.clone() });
-        let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
-        async move { sent.await.unwrap_or(Err(AskError::Gone { actor, message })) }
-    }
-
-    /// Sends a message without awaiting an answer. Fails if the mailbox is full or the actor has ended.
-    ///
-    /// # Errors
-    /// Contains the message, so that it can be sent again.
-    pub fn try_send<M>(&self, message: M) -> std::result::Result<(), (AskError, M)>
-    where
-        M: RemoteMessage,
-        M::Result: Send,
-        A: Handler<M> + Handler<Guarded<A, M>>,
-        Context<A>: ToEnvelope<A, Guarded<A, M>>,
-    {
-        let (actor, name) = (std::any::type_name::<A>(), std::any::type_name::<M>());
-        self.address.try_send(Guarded { message, hosting: self.hosting.clone() }).map_err(|error| match error {
-            SendError::Full(back) => (AskError::Full { actor, message: name }, back.message),
-            SendError::Closed(back) => (AskError::Gone { actor, message: name }, back.message),
-        })
-    }
-
-    /// Sends a message, even if the mailbox is full. If the actor has ended, the log records a dead letter.
-    pub fn do_send<M>(&self, message: M)
-    where
-        M: RemoteMessage,
-        M::Result: Send,
-        A: Handler<M> + Handler<Guarded<A, M>>,
-        Context<A>: ToEnvelope<A, Guarded<A, M>>,
-    {
-        if !self.address.connected() {
-            tracing::warn!(
-                actor = std::any::type_name::<A>(),
-                message = std::any::type_name::<M>(),
-                "dead letter: the actor has ended"
-            );
-            return;
-        }
-        self.address.do_send(Guarded { message, hosting: self.hosting.clone() });
-    }
-
-    /// The number of restarts after panics.
-    #[must_use]
-    pub fn restarts(&self) -> u32 {
-        self.hosting.restarts()
-    }
-
-    /// The address of the actor in Actix, for functions that exist only there. If a handler panics on a message that was sent to
-    /// this address, the caller gets `MailboxError::Closed`; the actor restarts as usual.
-    #[must_use]
-    pub fn address(&self) -> &Addr<A> {
-        &self.address
-    }
-}
-
-/// Starts a plain Actix actor. `factory` creates its state, now and after each panic.
-///
-/// Any panic of the actor is a crash: in a handler, a response future, a timer, a stream or `started`. The state and everything in
-/// the actor's context are dropped. After a back-off of at most 30 s, `restarting` and `started` are called on a new state. There
-/// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set. An actor that stops its context has ended,
-/// and does not restart.
-///
-/// # Errors
-/// `NoRuntime` if no runtime is running, or if a thread cannot be started.
-pub fn spawn_actor<A>(factory: impl Fn() -> A + Send + Sync + 'static) -> Result<ActorRef<A>>
-where
-    A: Actor<Context = Context<A>> + Supervised,
-{
-    spawn_actor_with(SpawnOptions::new(), factory)
-}
-
-/// As [`spawn_actor`], with options.
-///
-/// # Errors
-/// `NoRuntime` if no runtime is running.
-pub fn spawn_actor_with<A>(
-    options: SpawnOptions,
-    factory: impl Fn() -> A + Send + Sync + 'static,
-) -> Result<ActorRef<A>>
-where
-    A: Actor<Context = Context<A>> + Supervised,
-{
-    let running = context::with_thread(|thread| running(&thread.node))?;
-    let running =
-        running.ok_or_else(|| TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }))?;
-    let limit = options.max_restarts.map_or(RestartLimit::UNLIMITED, RestartLimit::in_all);
-    let place = Place {
-        arbiter: running.message_arbiter(options.own_thread)?,
-        own: options.own_thread,
-        mailbox: options.mailbox.unwrap_or(MAILBOX_DEFAULT),
-        spec: ActorSpec { limit, ..ActorSpec::default() },
-    };
-    let (address, hosting) = host::start(place, Box::new(factory));
-    Ok(ActorRef { address, hosting })
 }

@@ -12,9 +12,10 @@ use actinic_actors::{
     protocol::RunTask,
     runtime::{
         actor::{inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
-        context,
+        context::{self, ThreadState},
         counters::Count,
         engine::Engine,
+        services::refused_by_drain,
         slot::{Dependent, Waiter},
         task::{CallsBefore, Task, TaskKind},
     },
@@ -23,8 +24,10 @@ use actinic_gcs::{FunctionId, TaskId};
 use futures::future::BoxFuture;
 
 use crate::{
-    actor::{remote::RegisteredMethod, replay::replay_call, ActorHandle, Place},
+    actor::{remote::RegisteredMethod, replay::replay_call, stop::Stop, ActorHandle, Place},
     arg::ArgSet,
+    entity::{self, class::EntityMethod, Sender},
+    object_ref::ObjectRef,
     output::Output,
     task_cell::{Body, Given, Invoke, TaskCell},
 };
@@ -39,6 +42,12 @@ pub trait Method: Send + Sync + 'static {
     type Out: Output;
     /// Properties of the method for the mailbox.
     const INFO: &'static MethodInfo;
+    /// Whether its class is one of entities.
+    const IS_OF_ENTITY: bool = false;
+    /// Whether its calls are the events of a durable entity (option `event`).
+    const IS_EVENT: bool = false;
+    /// Whether it runs on the caller's thread if the actor is idle (option `inline`).
+    const IS_INLINE: bool = false;
     /// The id. The macro computes it once.
     fn id() -> FunctionId
     where
@@ -61,6 +70,8 @@ pub trait Method: Send + Sync + 'static {
 pub struct RemoteMethod<S: Send + Sync + 'static, A, R> {
     /// [`call`].
     pub call: fn(&ActorHandle<S>, A) -> R,
+    /// Stores a call as a message to an entity.
+    pub send: fn(Sender, A) -> ObjectRef<()>,
     /// The entry by which the actor's process finds the method.
     pub registered: RegisteredMethod,
 }
@@ -72,8 +83,12 @@ impl<S: Send + Sync + 'static, A, R> RemoteMethod<S, A, R> {
     where
         M::Out: Output<Refs = R>,
     {
-        let registered = RegisteredMethod { id: method_id::<M>, import: import_call::<M>, replay: replay_call::<M> };
-        Self { call: call::<M>, registered }
+        // Decided at compile time, so that other classes get none of the code for entities.
+        let entity = if M::IS_OF_ENTITY { Some(EntityMethod::of::<M>()) } else { None };
+        let call = if M::IS_OF_ENTITY { entity::call::call::<M> } else { call::<M> };
+        let (id, import, replay) = (method_id::<M>, import_call::<M>, replay_call::<M>);
+        let send = if M::IS_OF_ENTITY { Sender::send::<M> } else { Sender::refuse::<A> };
+        Self { call, send, registered: RegisteredMethod { id, info: M::INFO, import, replay, entity } }
     }
 }
 
@@ -178,11 +193,7 @@ impl<M: Method> Call<M::Actor> for TaskCell<MethodCall<M>> {
         let node = self.kind.actor.node().clone();
         match self.params() {
             Some(Ok(params)) => {
-                let future = M::start(state, params);
-                #[cfg(feature = "chaos")]
-                let future = crate::chaos::inject::around_future(self.head.name, future);
-                #[cfg(feature = "opentelemetry")]
-                let future = crate::telemetry::around_future(&self.head, self.trace.as_deref(), future);
+                let future = self.observed_later(M::start(state, params));
                 Box::pin(self.settle_later(node, future))
             }
             // The call keeps its future until it ends, so it may end only once it has one.
@@ -204,7 +215,7 @@ impl<K: Invoke> Dependent for Edge<K> {
 }
 
 /// Registers a call with each missing argument.
-fn arm<K: Invoke>(cell: &Arc<TaskCell<K>>) {
+pub(crate) fn arm<K: Invoke>(cell: &Arc<TaskCell<K>>) {
     let edge: Arc<dyn Dependent> = Arc::new(Edge(cell.clone()));
     cell.each_dependency(&mut |object| {
         cell.head.add_missing();
@@ -222,32 +233,57 @@ pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out
     match handle.place() {
         Ok(Place::Here(actor)) => call_here::<M>(actor, args),
         Ok(Place::There(actor)) => call_there::<M>(actor, args),
+        Ok(Place::Entity(entity)) => M::Out::failed(entity.unsupported("a method of another class"), None),
         Err(error) => M::Out::failed(error, None),
     }
 }
 
 fn call_here<M: Method>(actor: &Arc<ActorCell<M::Actor>>, args: M::Args) -> <M::Out as Output>::Refs {
-    let called = context::with_thread(|thread| {
-        let kind = TaskKind::Method(actor.id());
-        let cell = TaskCell::<MethodCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| MethodCall {
-            actor: actor.clone(),
-            caller: thread.caller(parent),
-            method: PhantomData,
-        });
-        let refs = M::Out::refs(&cell);
-        actor.node().register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
-        thread.counters.add(Count::ActorCalls, 1);
-        if cell.head.dependencies.is_none() {
-            actor.offer(cell, true, Some(thread));
-        } else {
-            // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
-            // there.
-            actor.offer(cell.clone(), false, Some(thread));
-            arm(&cell);
-        }
-        refs
-    });
+    let called = context::with_thread(|thread| call_on::<M>(thread, actor, args));
     called.unwrap_or_else(|error| M::Out::failed(error, None))
+}
+
+/// Calls an actor of this process.
+#[inline]
+pub(crate) fn call_on<M: Method>(
+    thread: &ThreadState,
+    actor: &Arc<ActorCell<M::Actor>>,
+    args: M::Args,
+) -> <M::Out as Output>::Refs {
+    let kind = TaskKind::Method(actor.id());
+    let cell = TaskCell::<MethodCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| MethodCall {
+        actor: actor.clone(),
+        caller: thread.caller(parent),
+        method: PhantomData,
+    });
+    let refs = M::Out::refs(&cell);
+    offer(thread, actor, cell, M::IS_INLINE);
+    refs
+}
+
+/// Registers a new call, and adds it to the mailbox of its actor.
+#[inline]
+pub(crate) fn offer<A, K>(thread: &ThreadState, actor: &Arc<ActorCell<A>>, cell: Arc<TaskCell<K>>, is_inline: bool)
+where
+    A: Send + Sync + 'static,
+    K: Invoke,
+    TaskCell<K>: Call<A>,
+{
+    actor.node().register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
+    thread.counters.add(Count::ActorCalls, 1);
+    if thread.is_refused_by_drain(cell.head.parent) {
+        cell.fail(refused_by_drain());
+    } else if cell.head.dependencies.is_some() {
+        // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
+        // there.
+        actor.offer(cell.clone(), false, Some(thread));
+        arm(&cell);
+    } else if is_inline {
+        actor.offer(cell.clone(), true, Some(thread));
+        actor.run_inline(&cell.head, thread);
+    } else {
+        actor.offer(cell, true, Some(thread));
+    }
 }
 
 // --- in other processes ----------------------------------------------------------------------------------------------
@@ -310,7 +346,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
     }
 }
 
-fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as Output>::Refs {
+pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as Output>::Refs {
     let called = context::with_thread(|thread| {
         let kind = TaskKind::Method(actor.id());
         let cell = TaskCell::<RemoteCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| RemoteCall {
@@ -323,6 +359,10 @@ fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as 
         let task: Arc<dyn Task> = cell.clone();
         thread.node.register(&task, thread);
         thread.counters.add(Count::ActorCalls, 1);
+        if thread.is_refused_by_drain(cell.head.parent) && M::id() != Stop::id() {
+            cell.fail(refused_by_drain());
+            return refs;
+        }
         // The call gets its place in the order before its arguments are registered, so that an argument that becomes ready finds it
         // there.
         let plain = cell.head.dependencies.is_none();

@@ -444,6 +444,10 @@ impl Drop for Registration {
 }
 
 impl<T: Data> GetFuture<T> {
+    pub(crate) fn object(&self) -> &ObjectRef<T> {
+        &self.object
+    }
+
     /// Polls a value that is ready or on its way to this machine.
     fn poll_ready(&mut self, cx: &Context<'_>) -> Option<Poll<Result<T, TaskError>>> {
         let outcome = self.object.cell().slot().outcome()?;

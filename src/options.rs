@@ -108,9 +108,15 @@ macro_rules! __task_options {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __actor_options {
-    ($name:ident, $class:ty) => {
+    ([$($generics:tt)*] $name:ty, $class:ty, [$($bounds:tt)*]) => {
         #[allow(dead_code, unreachable_pub)]
-        impl $name {
+        impl $($generics)* $name $($bounds)* {
+            /// Keeps the actor in this process, also on a cluster, so that its calls can take and return `Local` values. Its handle
+            /// and its name are then valid only in this process.
+            pub fn in_process(mut self, stays_: bool) -> Self {
+                self.creation.is_in_process = stays_;
+                self
+            }
             /// The number of CPUs that the actor reserves for its life. The default is none.
             pub fn num_cpus(mut self, units_: impl $crate::options::Units) -> Self {
                 self.creation.options.set_resource("CPU", units_.units());
@@ -297,4 +303,4 @@ pub struct ClassOptions {
 }
 
 #[cfg(doc)]
-__actor_options!(ClassOptions, ());
+__actor_options!([] ClassOptions, (), []);

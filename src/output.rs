@@ -20,13 +20,14 @@ use crate::{
     borrowed::came,
     data::Data,
     object_ref::{seal, ObjectCell, ObjectRef, TypedObject},
+    opaque::Opaque,
     task_cell::{Invoke, TaskCell},
 };
 
 /// The results of a task.
 pub trait Output: Send + Sync + Sized + 'static {
     /// The return type of the function, without its `Result`.
-    type Value: Send;
+    type Value: Send + 'static;
     /// What the caller gets.
     type Refs;
     /// Creates the empty results of `task`.
@@ -44,6 +45,13 @@ pub trait Output: Send + Sync + Sized + 'static {
         value: Self::Value,
     ) -> BoxFuture<'a, Result<(), TaskError>> {
         future::ready(self.fill(node, task, value)).boxed()
+    }
+    /// Encodes the results of a method for [`Output::fill_encoded`].
+    ///
+    /// # Errors
+    /// If a value cannot be encoded.
+    fn encode(_value: &Self::Value) -> Result<Vec<Opaque>, TaskError> {
+        Err(TaskErrorKind::codec(std::any::type_name::<Self>(), "it is no result of a method".to_owned()))
     }
     /// Whether this is a stream.
     const IS_STREAM: bool = false;
@@ -120,6 +128,10 @@ impl<T: Data> Output for Single<T> {
         Ok(())
     }
 
+    fn encode(value: &T) -> Result<Vec<Opaque>, TaskError> {
+        Ok(vec![Opaque::of(value)?])
+    }
+
     fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
         let [parts] = exactly(parts)?;
         self.0.fill(Ok(came(parts)));
@@ -164,6 +176,10 @@ macro_rules! tuple_output {
                 let sealed = ($(seal_here(node, self.$at.id(), value.$at)?,)+);
                 $(self.$at.fill(Ok(sealed.$at));)+
                 Ok(())
+            }
+
+            fn encode(value: &Self::Value) -> Result<Vec<Opaque>, TaskError> {
+                Ok(vec![$(Opaque::of(&value.$at)?),+])
             }
 
             fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {

@@ -549,6 +549,12 @@ impl Runtime {
         actors.map(|actor| u64::from(actor.incarnation)).sum()
     }
 
+    /// Whether [`Runtime::drain`] has begun, or the runtime has ended.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.node.actors.port.is_draining() || self.node.is_down()
+    }
+
     /// Ends the runtime now. Dropping the last clone has the same effect.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
@@ -560,11 +566,15 @@ impl Runtime {
         }
     }
 
-    /// Waits until all tasks and calls have ended, but at most `timeout`, and then ends the runtime like [`Runtime::shutdown`].
-    /// Returns whether all had ended.
+    /// Ends the runtime in order, within `timeout`. Returns `false` if the time did not suffice; the runtime then ends like
+    /// [`Runtime::shutdown`].
     ///
-    /// It also waits for tasks and calls that are submitted meanwhile, so first stop their source, such as timers. A streaming task ends only
-    /// when its stream is read to the end or dropped. `drain` does not wait for messages to message-style actors.
+    /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
+    ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
+    /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
+    /// 3. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
+    ///    other, in reverse order of the supervision tree. So a hook can still call the actors that were created before its own.
+    /// 4. Entities are passivated. On a cluster, other jobs of the namespace take them over.
     ///
     /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
     /// run any more.

@@ -7,7 +7,7 @@ use std::{
     future::{poll_fn, Future},
     pin::pin,
     sync::{
-        atomic::{AtomicBool, Ordering},
+        atomic::{fence, AtomicBool, Ordering},
         Arc,
     },
     task::Poll,
@@ -41,6 +41,7 @@ use crate::{
     error::Error,
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     output::{Output, Single},
+    reply::{Deferred, DeferredCall},
 };
 
 /// The result of user code: a value or an error.
@@ -52,6 +53,8 @@ pub enum Body<V> {
     Now(Given<V>),
     /// The result comes from a future.
     Later(BoxFuture<'static, Given<V>>),
+    /// The result comes from a [`Reply`](crate::Reply).
+    Deferred(Deferred<V>),
 }
 
 /// A call that failed in another process. A worker thread decides whether it runs again.
@@ -63,6 +66,24 @@ struct Failed<K: Invoke> {
 impl<K: Invoke> Turn for Failed<K> {
     fn run(self: Arc<Self>, node: &Arc<Engine>) {
         self.cell.end(node, Err(self.error.clone()));
+    }
+}
+
+/// A call that waits for its reply.
+struct Unanswered<K: Invoke>(Arc<TaskCell<K>>, Arc<Engine>);
+
+impl<K: Invoke> DeferredCall<<K::Out as Output>::Value> for Unanswered<K> {
+    fn answer(self: Arc<Self>, given: Option<Given<<K::Out as Output>::Value>>) {
+        let Self(cell, node) = &*self;
+        match given {
+            _ if cell.head.state() == TaskState::Done => {}
+            Some(given) => cell.finish(node, given),
+            None => cell.end_without_retry(node, cell.dropped_reply()),
+        }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.0.head.is_cancelled()
     }
 }
 
@@ -97,6 +118,12 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn arguments_ready(_cell: &TaskCell<Self>) {}
     /// The call has failed, possibly before its arguments were ready, so later calls no longer wait for it.
     fn failed(_cell: &TaskCell<Self>) {}
+    /// The call ends with this error.
+    fn on_error(_cell: &TaskCell<Self>, _error: &TaskError) {}
+    /// The call was cancelled after its start. Returns whether this has dealt with it.
+    fn on_cancel(_cell: &Arc<TaskCell<Self>>) -> bool {
+        false
+    }
     /// See [`Task::calls_before`].
     fn calls_before(_cell: &TaskCell<Self>) -> CallsBefore {
         CallsBefore::Each(Vec::new())
@@ -147,12 +174,25 @@ impl<K: Invoke> TaskCell<K> {
             Some(_) if K::CAN_LEAVE => args.promoted(thread),
             _ => args,
         };
+        Self::with(thread, name, task_kind, Some(args), options, kind)
+    }
+
+    /// As [`TaskCell::new`], for a call in this process. Without `args`, its kind has the arguments.
+    #[inline(always)] // Built in place: the struct is large, and each call creates one.
+    pub(crate) fn with(
+        thread: &ThreadState,
+        name: &'static str,
+        task_kind: TaskKind,
+        args: Option<K::Args>,
+        options: Option<Arc<TaskOptions>>,
+        kind: impl FnOnce(TaskId) -> K,
+    ) -> Arc<Self> {
         let (parent, id) = context::next_child(&thread.node);
         let out = K::Out::new(id, options.as_deref());
-        let (dependencies, kind) = (args.dependencies(), kind(parent));
+        let (dependencies, kind) = (args.as_ref().and_then(ArgSet::dependencies), kind(parent));
         Arc::new(Self {
             head: TaskHead::new(id, parent, name, task_kind, dependencies, options),
-            args: Mutex::new(Some(Args::Own(args))),
+            args: Mutex::new(args.map(Args::Own)),
             has_shared_args: AtomicBool::new(false),
             out,
             inflight: Mutex::default(),
@@ -242,21 +282,69 @@ impl<K: Invoke> TaskCell<K> {
         node: &Arc<Engine>,
         body: impl FnOnce() -> Body<<K::Out as Output>::Value>,
     ) -> Ran<<K::Out as Output>::Value> {
+        let filled = panics::catch(|| match self.observed(body) {
+            Body::Now(given) => Ok(self.fill(node, given)),
+            other => Err(other),
+        })?;
+        match filled {
+            Ok(filled) => self.end(node, filled),
+            Err(Body::Later(future)) => return Ok(Some(future)),
+            Err(Body::Deferred(deferred)) => self.defer(deferred, Arc::new(Unanswered(self.clone(), node.clone()))),
+            Err(Body::Now(_)) => {}
+        }
+        Ok(None)
+    }
+
+    /// Runs synchronous user code with its injected faults and its span.
+    #[inline(always)] // Nothing is left of it without these features.
+    pub(crate) fn observed<V: Send + 'static>(&self, body: impl FnOnce() -> Body<V>) -> Body<V> {
         #[cfg(feature = "chaos")]
         let body = || crate::chaos::inject::around_body(self.head.name, K::IS_ASYNC, body);
         #[cfg(feature = "opentelemetry")]
         let body = || crate::telemetry::around_body(&self.head, self.trace.as_deref(), body);
-        let filled = panics::catch(|| match body() {
-            Body::Now(given) => Ok(self.fill(node, given)),
-            Body::Later(future) => Err(future),
-        })?;
-        match filled {
-            Ok(filled) => {
-                self.end(node, filled);
-                Ok(None)
-            }
-            Err(future) => Ok(Some(future)),
+        body()
+    }
+
+    /// As [`TaskCell::observed`], for an `async` method.
+    pub(crate) fn observed_later<V: Send + 'static>(
+        &self,
+        future: BoxFuture<'static, Given<V>>,
+    ) -> BoxFuture<'static, Given<V>> {
+        #[cfg(feature = "chaos")]
+        let future = crate::chaos::inject::around_future(self.head.name, future);
+        #[cfg(feature = "opentelemetry")]
+        let future = crate::telemetry::around_future(&self.head, self.trace.as_deref(), future);
+        future
+    }
+
+    /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
+    #[cold]
+    pub(crate) fn defer<V>(&self, deferred: Deferred<V>, call: Arc<dyn DeferredCall<V>>) {
+        let _ = self.head.suspend();
+        deferred.bind(call);
+        // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the state.
+        fence(Ordering::SeqCst);
+        self.end_if_deferred_and_cancelled();
+    }
+
+    fn end_if_deferred_and_cancelled(&self) {
+        let is_deferred = self.head.state() == TaskState::Suspended && self.inflight.lock().is_none();
+        if is_deferred && matches!(self.head.kind, TaskKind::Method(_)) && self.head.is_cancelled() {
+            self.fail(self.head.cancelled_error());
         }
+    }
+
+    /// Stores the result of user code that has ended earlier, and ends the call.
+    pub(crate) fn finish(self: &Arc<Self>, node: &Arc<Engine>, given: Given<<K::Out as Output>::Value>) {
+        let filled = panics::catch(|| self.fill(node, given));
+        self.end(node, filled.unwrap_or_else(|panic| Err(self.panicked(panic))));
+    }
+
+    /// The error of a call whose reply was dropped.
+    pub(crate) fn dropped_reply(&self) -> TaskError {
+        let actor = self.head.name.split('.').next().unwrap_or_default().to_owned();
+        let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
+        TaskErrorKind::ActorUnavailable { actor, method: self.head.name.to_owned(), reason }.into()
     }
 
     /// Stores the result of user code.
@@ -323,6 +411,7 @@ impl<K: Invoke> TaskCell<K> {
     /// Ends the call with `error`, whatever its options say.
     pub(crate) fn end_without_retry(&self, node: &Engine, error: TaskError) {
         node.observer.on_end(&self.head, Ending::Failed(&error));
+        K::on_error(self, &error);
         self.out.fail(error);
         self.close(node);
     }
@@ -354,7 +443,7 @@ impl<K: Invoke> TaskCell<K> {
     }
 
     /// The error for an `Err` of user code. Its value is encoded now, while user code may run.
-    fn failed(&self, node: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> TaskError {
+    pub(crate) fn failed(&self, node: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> TaskError {
         let error = match error.downcast::<Error>().map(|error| *error) {
             Ok(Error::Task(error)) => error.into(),
             Ok(other) => other.into(),
@@ -440,6 +529,7 @@ impl<K: Invoke> Task for TaskCell<K> {
 
     fn fail(&self, error: TaskError) {
         observer::on_failed(&self.head, &error);
+        K::on_error(self, &error);
         self.out.fail(error);
         self.head.finish();
         // Also that of an earlier attempt, if the call was to run again.
@@ -541,6 +631,9 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn nudge(self: Arc<Self>) {
+        if K::on_cancel(&self) {
+            return;
+        }
         if let (Some(cluster), false) = (self.cluster(), self.head.is_kept_here()) {
             cluster.cancel(&self.head);
         }
@@ -551,6 +644,8 @@ impl<K: Invoke> Task for TaskCell<K> {
         let inflight = self.inflight.lock().clone();
         if let Some(inflight) = inflight {
             std::task::Wake::wake(inflight);
+        } else {
+            self.end_if_deferred_and_cancelled();
         }
     }
 }

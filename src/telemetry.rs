@@ -150,6 +150,10 @@ pub(crate) fn around_body<V: 'static>(
     match body() {
         Body::Now(given) => Body::Now(outcome.set(given)),
         Body::Later(future) => Body::Later(Box::pin(async move { outcome.set(future.await) }.with_context(context))),
+        deferred @ Body::Deferred(_) => {
+            let _ = outcome.set(Ok(()));
+            deferred
+        }
     }
 }
 

@@ -53,7 +53,7 @@ pub mod fuzzing;
 pub mod gcs;
 #[cfg(test)]
 mod interleavings;
-mod log_rate;
+pub mod log_rate;
 pub mod net;
 pub mod node;
 pub mod options;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Allows a number of lines per period, and counts the omitted ones.
 #[derive(Debug)]
-pub(crate) struct LogRateLimit {
+pub struct LogRateLimit {
     lines_max: u32,
     period: Duration,
     state: Mutex<State>,
@@ -20,12 +20,12 @@ struct State {
 }
 
 impl LogRateLimit {
-    pub(crate) fn new(lines_max: u32, period: Duration) -> Self {
+    pub fn new(lines_max: u32, period: Duration) -> Self {
         Self { lines_max, period, state: Mutex::default() }
     }
 
     /// If the event may be logged, returns the number of events omitted since the last line.
-    pub(crate) fn on_event(&self, now: Instant) -> Option<u64> {
+    pub fn on_event(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         if state.since.is_none_or(|since| now.saturating_duration_since(since) >= self.period) {
             (state.since, state.lines) = (Some(now), 0);

@@ -1,11 +1,12 @@
-//! `#[remote]` on a type and on its `impl` block: actor classes.
+//! `#[remote]` on an `impl` block of an actor class: its constructor, its hooks and the methods of its handle.
 
 use proc_macro2::{Group, TokenStream, TokenTree};
-use quote::{format_ident, quote, quote_spanned};
-use syn::{Attribute, Error, Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, Result, ReturnType, Type};
+use quote::{format_ident, quote, quote_spanned, ToTokens};
+use syn::{Attribute, Error, Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, PathArguments, Result, ReturnType, Type};
 
 use crate::{
     arguments::{self, Arguments},
+    class,
     signature::{self, Param, Returned},
 };
 
@@ -20,15 +21,10 @@ struct RemoteMethod {
     exclusive: bool,
     is_async: bool,
     group: Option<String>,
-}
-
-impl RemoteMethod {
-    /// An expression that tells whether the method is compiled.
-    fn is_compiled(&self) -> TokenStream {
-        let conditions = self.conditions.iter().filter_map(|attribute| attribute.meta.require_list().ok());
-        let conditions = conditions.map(|condition| &condition.tokens);
-        quote!(::std::cfg!(all(#(#conditions),*)))
-    }
+    is_inline: bool,
+    is_event: bool,
+    /// Whether its last parameter is a `Reply`, which is not in `params`.
+    has_reply: bool,
 }
 
 struct Constructor {
@@ -38,115 +34,156 @@ struct Constructor {
     fallible: bool,
 }
 
-pub(crate) fn expand(arguments: &Arguments, mut class: ItemImpl) -> Result<TokenStream> {
+/// The names of the methods that can be hooks.
+const HOOKS: [&str; 3] = ["started", "stopping", "on_child_death"];
+
+/// The items of an `impl` block.
+#[derive(Default)]
+struct Block {
+    methods: Vec<RemoteMethod>,
+    constructors: Vec<Constructor>,
+    hooks: Vec<Ident>,
+}
+
+/// A class without type parameters, or a generic one with concrete types.
+struct Class {
+    name: Ident,
+    /// The type of the state.
+    of: Type,
+    /// The type arguments, which the generated types have, too.
+    arguments: PathArguments,
+    /// The path by which the methods of the block are called.
+    owner: TokenStream,
+    /// The name with its type arguments.
+    shown: String,
+}
+
+impl Class {
+    /// A type that `#[remote]` has generated for the state.
+    fn generated(&self, ident: &Ident) -> TokenStream {
+        let arguments = &self.arguments;
+        quote!(#ident #arguments)
+    }
+
+    /// The type arguments as part of an identifier. The id of a method derives from it.
+    fn instance_name(&self) -> String {
+        let arguments = &self.shown[self.name.to_string().len()..];
+        arguments.chars().map(|letter| if letter.is_alphanumeric() { letter } else { '_' }).collect()
+    }
+
+    fn handle(&self) -> TokenStream {
+        self.generated(&class::handle_name(&self.name))
+    }
+}
+
+pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenStream> {
     arguments.without_num_returns()?;
-    if arguments.calls(&[]).is_err() {
+    if arguments.calls(arguments::OF_BLOCKS).is_err() {
         let message = "options of a class go on its type: `#[remote(max_restarts = 3)] struct ..`";
-        return Err(Error::new_spanned(&class.self_ty, message));
+        return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if let Some((_, path, _)) = &class.trait_ {
-        return Err(Error::new_spanned(path, "#[remote] goes on the type's own impl block, not on a trait's"));
+    let (name, type_arguments) = class_name(&item.self_ty)?;
+    let block = block_of(&mut item)?;
+    let extends = item.trait_.is_some() || arguments.find("extends").is_some();
+    if block.constructors.is_empty() && !extends {
+        let message = "a class of actors needs `fn new(..) -> Self`, or `-> Result<Self, E>`; \
+                       mark a further block of methods `#[remote(extends)]`";
+        return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if !class.generics.params.is_empty() {
-        return Err(Error::new_spanned(
-            &class.generics,
-            "a class of actors cannot be generic: each needs a name of its own",
-        ));
+    if let Some(hook) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
+        return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
     }
-    let name = class_name(&class.self_ty)?;
-    let mut methods = Vec::new();
-    let mut constructors = Vec::new();
-    for item in &mut class.items {
-        let ImplItem::Fn(function) = item else { continue };
-        let local = take_attribute(function, "local").is_some();
-        let mut group = take_attribute(function, "concurrency_group")
+    let of = &item.self_ty;
+    let owner = item.trait_.as_ref().map_or_else(|| quote!(<#of>), |(_, path, _)| quote!(<#of as #path>));
+    let instances = instances(arguments, &item)?.into_iter().map(|(aliases, shown)| {
+        let class = Class {
+            shown: format!("{name}{shown}"),
+            name: name.clone(),
+            of: (**of).clone(),
+            arguments: type_arguments.clone(),
+            owner: owner.clone(),
+        };
+        let creations = block.constructors.iter().map(|constructor| creation(&class, constructor, &block.hooks));
+        let conversions = (!block.constructors.is_empty()).then(|| conversions(&class));
+        let methods = methods(&class, &block.methods);
+        quote! {
+            #[allow(private_interfaces, dead_code, unreachable_pub, clippy::too_many_arguments)]
+            const _: () = {
+                #aliases
+                #(#creations)*
+                #conversions
+                #methods
+            };
+        }
+    });
+    let instances: TokenStream = instances.collect();
+    Ok(quote!(#item #instances))
+}
+
+/// For each instance of the block: aliases that give its type parameters their types, and these types as text.
+fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream, String)>> {
+    let params: Vec<&Ident> = item.generics.type_params().map(|param| &param.ident).collect();
+    if item.generics.params.is_empty() {
+        let shown = class_name(&item.self_ty)?.1.to_token_stream().to_string().replace(' ', "");
+        return Ok(vec![(TokenStream::new(), shown)]);
+    }
+    if arguments.types.is_empty() || params.len() != item.generics.params.len() {
+        let message = "a generic class lists its types, since a worker finds each by name: \
+                       `#[remote(for_types(u32, String))]`, with a tuple for several parameters";
+        return Err(Error::new_spanned(&item.generics, message));
+    }
+    let instance = |listed: &Type| {
+        let types: Vec<&Type> = match listed {
+            _ if params.len() == 1 => vec![listed],
+            Type::Tuple(tuple) if tuple.elems.len() == params.len() => tuple.elems.iter().collect(),
+            _ => return Err(Error::new_spanned(listed, format!("expected a tuple of {} types", params.len()))),
+        };
+        Ok((quote!(#(type #params = #types;)*), quote!(<#(#types),*>).to_string().replace(' ', "")))
+    };
+    arguments.types.iter().map(instance).collect()
+}
+
+/// Finds the remote items of a block, and removes their attributes.
+fn block_of(item: &mut ItemImpl) -> Result<Block> {
+    let mut block = Block::default();
+    for function in &mut item.items {
+        let ImplItem::Fn(function) = function else { continue };
+        let is_local = take_attribute(function, "local").is_some();
+        let is_hook = take_attribute(function, "hook").is_some();
+        let group = take_attribute(function, "concurrency_group")
             .map(|attribute| attribute.parse_args::<LitStr>().map(|text| text.value()))
             .transpose()?;
-        let single = take_attribute(function, "remote")
-            .map(|attribute| {
-                let arguments = attribute.parse_args::<Arguments>()?;
-                arguments.calls(arguments::OF_METHODS)?;
-                group = arguments.text("concurrency_group")?.or(group.take());
-                Ok::<bool, Error>(arguments.single())
-            })
-            .transpose()?;
-        if local {
+        let arguments = take_attribute(function, "remote").map(|attribute| attribute.parse_args::<Arguments>());
+        let arguments = arguments.transpose()?.unwrap_or_default();
+        arguments.calls(arguments::OF_METHODS)?;
+        let name = &function.sig.ident;
+        if is_hook && (!HOOKS.iter().any(|hook| name == hook) || (function.sig.asyncness.is_some() && name != HOOKS[2]))
+        {
+            let message = "the hooks are `fn started(&mut self)`, `fn stopping(&mut self)` and \
+                           `fn on_child_death(&mut self, child: ActorId, exit: Exit)`";
+            return Err(Error::new_spanned(name, message));
+        }
+        block.hooks.extend(is_hook.then(|| name.clone()));
+        // The runtime calls `on_child_death` through the mailbox, like any method.
+        if is_local || (is_hook && name != HOOKS[2]) {
             continue;
         }
         if function.sig.receiver().is_some() {
-            methods.push(method(function, &class.self_ty, group, single.unwrap_or(false))?);
-        } else if function.sig.ident == "new" {
-            constructors.push(constructor_of(function, &class.self_ty)?);
+            block.methods.push(method(function, &item.self_ty, group, &arguments)?);
+        } else if name == "new" && item.trait_.is_none() {
+            block.constructors.push(constructor_of(function, &item.self_ty)?);
         }
     }
-    if constructors.is_empty() {
-        return Err(Error::new_spanned(
-            &class.self_ty,
-            "a class of actors needs `fn new(..) -> Self`, or `-> Result<Self, E>`",
-        ));
-    }
-    let handle = handle(&name, &class.self_ty, &methods);
-    let creations = constructors.iter().map(|constructor| creation(&name, &class.self_ty, constructor, &methods));
-    let options = format_ident!("__actinic_{name}_options");
-    let of = &class.self_ty;
-    Ok(quote! {
-        #class
-        #(#creations)*
-        #handle
-        ::actinic::__actor_options!(#options, #of);
-    })
+    Ok(block)
 }
 
-/// `#[remote]` on the type of the state: generates its handle and options, with the visibility of the type.
-pub(crate) fn state(
-    arguments: &Arguments,
-    state: &syn::Item,
-    vis: &syn::Visibility,
-    name: &Ident,
-    generics: &syn::Generics,
-) -> Result<TokenStream> {
-    if !generics.params.is_empty() {
-        return Err(Error::new_spanned(generics, "a class of actors cannot be generic: each needs a name of its own"));
-    }
-    arguments.without_num_returns()?;
-    let set = arguments.calls(arguments::OF_ACTORS)?;
-    let handle = format_ident!("{name}Handle");
-    let options = format_ident!("__actinic_{name}_options");
-    let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
-    let about_options = format!("Options of an actor of class [`{name}`].");
-    Ok(quote! {
-        #state
-
-        #[doc = #about_handle]
-        #[allow(dead_code)]
-        #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-        #vis struct #handle(::actinic::__private::ActorHandle<#name>);
-
-        #[doc = #about_options]
-        #[allow(non_camel_case_types, dead_code)]
-        #[must_use = "nothing is made before remote(..)"]
-        #vis struct #options {
-            creation: ::actinic::__private::Creation<#name>,
-        }
-
-        impl #options {
-            #[doc(hidden)]
-            #[allow(dead_code, clippy::should_implement_trait)]
-            fn __of_type() -> Self {
-                Self { creation: ::std::default::Default::default() } #set
-            }
-        }
-    })
-}
-
-fn class_name(of: &Type) -> Result<Ident> {
+fn class_name(of: &Type) -> Result<(Ident, PathArguments)> {
     match of {
-        Type::Path(path) => match path.path.segments.last() {
-            Some(last) if last.arguments.is_empty() => Ok(last.ident.clone()),
-            _ => Err(Error::new_spanned(of, "a class of actors cannot be generic")),
-        },
-        _ => Err(Error::new_spanned(of, "a class of actors is a type of this crate")),
+        Type::Path(path) if path.qself.is_none() => path.path.segments.last(),
+        _ => None,
     }
+    .map(|last| (last.ident.clone(), last.arguments.clone()))
+    .ok_or_else(|| Error::new_spanned(of, "a class of actors is a type of this crate"))
 }
 
 fn take_attribute(function: &mut ImplItemFn, name: &str) -> Option<Attribute> {
@@ -168,7 +205,7 @@ fn without_self(tokens: TokenStream, class: &Type) -> TokenStream {
     tokens.into_iter().flat_map(replace).collect()
 }
 
-fn method(function: &ImplItemFn, class: &Type, group: Option<String>, single: bool) -> Result<RemoteMethod> {
+fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments: &Arguments) -> Result<RemoteMethod> {
     let mut function = function.clone();
     let signature = function.sig;
     function.sig = syn::parse2(without_self(quote!(#signature), class))?;
@@ -181,7 +218,29 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, single: bo
     }
     let attributes =
         |name: &str| function.attrs.iter().filter(|attribute| attribute.path().is_ident(name)).cloned().collect();
-    let returned = signature::returned(&function.sig.output, single)?;
+    let mut params = signature::params(&function.sig)?;
+    let reply = params.last().and_then(|last| signature::inside(&last.of, "Reply"));
+    let (exclusive, is_async) = (receiver.mutability.is_some(), function.sig.asyncness.is_some());
+    let returned = match &reply {
+        None => signature::returned(&function.sig.output, arguments.single())?,
+        Some(_) if is_async || !matches!(function.sig.output, ReturnType::Default) => {
+            return Err(Error::new_spanned(
+                &function.sig,
+                "a method with a `Reply` is not async, and has no return type",
+            ));
+        }
+        Some(value) => signature::returned(&syn::parse_quote!(-> #value), true).map(|returned| Returned {
+            fallible: false,
+            kind: if returned.fallible { signature::Kind::Single(value.clone()) } else { returned.kind },
+        })?,
+    };
+    params.truncate(params.len() - usize::from(reply.is_some()));
+    if let Some(event) = arguments.find("event").filter(|_| is_async || !exclusive || reply.is_some()) {
+        return Err(Error::new_spanned(event, "an event is a synchronous method on `&mut self` without a `Reply`"));
+    }
+    if let Some(inline) = arguments.find("inline").filter(|_| is_async) {
+        return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
+    }
     if matches!(returned.kind, signature::Kind::Iter(_) | signature::Kind::Stream(_)) {
         return Err(Error::new_spanned(
             &function.sig.output,
@@ -192,12 +251,15 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, single: bo
         name: function.sig.ident.clone(),
         docs: attributes("doc"),
         conditions: attributes("cfg"),
-        params: signature::params(&function.sig)?,
+        params,
         returned,
         output: function.sig.output.clone(),
-        exclusive: receiver.mutability.is_some(),
-        is_async: function.sig.asyncness.is_some(),
-        group,
+        exclusive,
+        is_async,
+        group: arguments.text("concurrency_group")?.or(group),
+        is_inline: arguments.find("inline").is_some(),
+        is_event: arguments.find("event").is_some(),
+        has_reply: reply.is_some(),
     })
 }
 
@@ -219,17 +281,28 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
     Ok(Constructor { conditions, params, fallible })
 }
 
-fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[RemoteMethod]) -> TokenStream {
-    let handle = format_ident!("{name}Handle");
-    let options = format_ident!("__actinic_{name}_options");
-    let async_readers =
-        methods.iter().filter(|method| method.is_async && !method.exclusive).map(RemoteMethod::is_compiled);
-    let groups = methods.iter().filter_map(|RemoteMethod { conditions, group, .. }| {
-        let group = group.as_ref()?;
-        Some(quote!(#(#conditions)* #group))
+/// The value of `ActorClass::HOOKS`.
+fn hooks(class: &Type, hooks: &[Ident]) -> TokenStream {
+    let [started, stopping, on_child_death] = HOOKS.map(|name| match hooks.iter().find(|hook| *hook == name) {
+        None => quote!(::std::option::Option::None),
+        Some(hook) if name == HOOKS[2] => quote_spanned! {hook.span()=>
+            ::std::option::Option::Some(|__parent| {
+                ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
+                    ::std::mem::drop(__me.#hook(__child, __exit))
+                })
+            })
+        },
+        Some(hook) => quote_spanned!(hook.span()=> ::std::option::Option::Some(|__state| <#class>::#hook(__state))),
     });
+    quote!(::actinic::__private::Hooks { started: #started, stopping: #stopping, on_child_death: #on_child_death })
+}
+
+fn creation(of: &Class, constructor: &Constructor, hook_names: &[Ident]) -> TokenStream {
+    let (class, handle, shown) = (&of.of, of.handle(), &of.shown);
+    let options = of.generated(&class::options_name(&of.name));
+    let hooks = hooks(class, hook_names);
+    let is_in_process = constructor.params.iter().any(|param| signature::mentions_local(&param.of));
     let (names, types): (Vec<_>, Vec<_>) = constructor.params.iter().map(|param| (&param.name, &param.of)).unzip();
-    let shown = name.to_string();
     let build = if constructor.fallible {
         quote!(<#class>::new(#(#names),*).map_err(::std::convert::Into::into))
     } else {
@@ -245,8 +318,15 @@ fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[Re
                 type Args = (#(::actinic::__private::Arg<#types>,)*);
                 type Handle = #handle;
                 const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
-                const HAS_ASYNC_READERS: bool = false #(|| #async_readers)*;
-                const GROUPS: &'static [&'static str] = &[#(#groups),*];
+                const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
+                const IS_IN_PROCESS: bool = #is_in_process;
+                const HOOKS: ::actinic::__private::Hooks<Self> = #hooks;
+
+                fn methods() -> &'static ::actinic::__private::ClassMethods {
+                    static __METHODS: ::std::sync::OnceLock<::actinic::__private::ClassMethods> =
+                        ::std::sync::OnceLock::new();
+                    __METHODS.get_or_init(|| ::actinic::__private::ClassMethods::of(::std::any::TypeId::of::<Self>()))
+                }
 
                 fn build(
                     (#(#names,)*): <Self::Args as ::actinic::__private::ArgSet>::Params,
@@ -272,7 +352,7 @@ fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[Re
 
                 /// Options for one actor.
                 pub fn options() -> #options {
-                    #options::__of_type()
+                    <#options>::__of_type()
                 }
             }
 
@@ -298,24 +378,10 @@ fn creation(name: &Ident, class: &Type, constructor: &Constructor, methods: &[Re
     }
 }
 
-fn handle(name: &Ident, class: &Type, methods: &[RemoteMethod]) -> TokenStream {
-    let handle = format_ident!("{name}Handle");
-    let calls = methods.iter().map(|method| call(name, method));
-    let markers = methods.iter().map(|method| marker(name, class, method));
-    let entries = methods.iter().map(|method| {
-        let (conditions, entry) = (&method.conditions, entry_name(name, method));
-        quote!(#(#conditions)* #entry.registered)
-    });
-    let errors = methods.iter().map(|method| {
-        let (conditions, error) = (&method.conditions, method.returned.registered_error(&method.output));
-        if error.is_empty() {
-            error
-        } else {
-            quote!(#(#conditions)* #error)
-        }
-    });
+/// The traits of the handle, and the registration of the class.
+fn conversions(of: &Class) -> TokenStream {
+    let (class, handle) = (&of.of, of.handle());
     quote! {
-        #[allow(private_interfaces, dead_code, unreachable_pub, clippy::too_many_arguments)]
         const _: () = {
             impl ::actinic::__private::Handle for #handle {
                 type Actor = #class;
@@ -351,34 +417,79 @@ fn handle(name: &Ident, class: &Type, methods: &[RemoteMethod]) -> TokenStream {
                 }
             }
 
-            impl #handle {
-                #(#calls)*
-            }
-
-            #(#markers)*
-
-            #(#errors)*
-
             ::actinic::__private::inventory::submit! {
                 ::actinic::__private::RegisteredClass {
                     id: ::actinic::__private::class_id::<#class>,
                     import: ::actinic::__private::import_actor::<#class>,
-                    methods: &[#(#entries),*],
                 }
             }
         };
     }
 }
 
-fn marker_name(class: &Ident, method: &RemoteMethod) -> Ident {
-    format_ident!("__{}_{}", class, method.name)
+/// The methods of the handle and of the sender, and their registration.
+fn methods(of: &Class, methods: &[RemoteMethod]) -> TokenStream {
+    let (class, handle, sender) = (&of.of, of.handle(), of.generated(&class::sender_name(&of.name)));
+    let calls = methods.iter().map(|method| call(of, method));
+    let sends = methods.iter().map(|method| send(of, method));
+    let markers = methods.iter().map(|method| marker(of, method));
+    let entries = methods.iter().map(|method| {
+        let (conditions, entry) = (&method.conditions, entry_name(of, method));
+        quote!(#(#conditions)* #entry.registered)
+    });
+    let errors = methods.iter().map(|method| {
+        let (conditions, error) = (&method.conditions, method.returned.registered_error(&method.output));
+        if error.is_empty() {
+            error
+        } else {
+            quote!(#(#conditions)* #error)
+        }
+    });
+    quote! {
+        impl #handle {
+            #(#calls)*
+        }
+
+        impl #sender {
+            #(#sends)*
+        }
+
+        #(#markers)*
+
+        #(#errors)*
+
+        ::actinic::__private::inventory::submit! {
+            ::actinic::__private::RegisteredMethods {
+                class: ::std::any::TypeId::of::<#class>,
+                methods: &[#(#entries),*],
+            }
+        }
+    }
 }
 
-fn entry_name(class: &Ident, method: &RemoteMethod) -> Ident {
-    format_ident!("__CALL_{}_{}", class, method.name)
+fn marker_name(class: &Class, method: &RemoteMethod) -> Ident {
+    format_ident!("__{}{}_{}", class.name, class.instance_name(), method.name)
 }
 
-fn call(class: &Ident, method: &RemoteMethod) -> TokenStream {
+fn entry_name(class: &Class, method: &RemoteMethod) -> Ident {
+    format_ident!("__CALL_{}_{}", class.name, method.name)
+}
+
+/// The method of the sender, which stores the call as a message.
+fn send(class: &Class, method: &RemoteMethod) -> TokenStream {
+    let RemoteMethod { name, conditions, params, .. } = method;
+    let entry = entry_name(class, method);
+    let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
+    quote! {
+        #(#conditions)*
+        #[allow(missing_docs)]
+        pub fn #name(self, #(#names: impl ::actinic::__private::IntoArg<#types>),*) -> ::actinic::ObjectRef<()> {
+            (#entry.send)(self.0, (#(::actinic::__private::IntoArg::<#types>::into_arg(#names),)*))
+        }
+    }
+}
+
+fn call(class: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, docs, conditions, params, returned, .. } = method;
     let entry = entry_name(class, method);
     let refs = returned.refs();
@@ -399,12 +510,13 @@ fn call(class: &Ident, method: &RemoteMethod) -> TokenStream {
     }
 }
 
-fn marker(class_name: &Ident, class: &Type, method: &RemoteMethod) -> TokenStream {
-    let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, .. } = method;
-    let marker = marker_name(class_name, method);
+fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
+    let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, is_inline, is_event, .. } =
+        method;
+    let (class, owner, handle, marker) = (&of.of, &of.owner, of.handle(), marker_name(of, method));
     let output = returned.output();
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
-    let shown = format!("{class_name}.{name}");
+    let shown = format!("{}.{name}", of.shown);
     let group = match group {
         Some(group) => quote!(::std::option::Option::Some(#group)),
         None => quote!(::std::option::Option::None),
@@ -415,8 +527,15 @@ fn marker(class_name: &Ident, class: &Type, method: &RemoteMethod) -> TokenStrea
         let _ = (__state, __params);
         ::actinic::__private::Body::Now(::std::result::Result::Err("this method is not called this way".into()))
     };
-    let now = {
-        let given = returned.given(&quote!(<#class>::#name(__state, #(#names),*)));
+    let now = if method.has_reply {
+        quote! {
+            let (#(#names,)*) = __params;
+            let (__reply, __deferred) = ::actinic::Reply::pair();
+            #owner::#name(__state, #(#names,)* __reply);
+            ::actinic::__private::Body::Deferred(__deferred)
+        }
+    } else {
+        let given = returned.given(&quote!(#owner::#name(__state, #(#names),*)));
         quote! {
             let (#(#names,)*) = __params;
             ::actinic::__private::Body::Now(#given)
@@ -428,7 +547,7 @@ fn marker(class_name: &Ident, class: &Type, method: &RemoteMethod) -> TokenStrea
         (false, false) => (now.clone(), now),
     };
     let start = if *is_async {
-        let given = returned.given(&quote!(<#class>::#name(__state, #(#names),*).await));
+        let given = returned.given(&quote!(#owner::#name(__state, #(#names),*).await));
         let lock = if *exclusive {
             quote! {
                 let mut __guard = __state.write_arc();
@@ -460,7 +579,7 @@ fn marker(class_name: &Ident, class: &Type, method: &RemoteMethod) -> TokenStrea
     };
     let id = crate::function::known_id(&quote!(method_id));
     let clause = returned.data_clause(params);
-    let (entry, refs) = (entry_name(class_name, method), returned.refs());
+    let (entry, refs) = (entry_name(of, method), returned.refs());
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
     quote! {
         #(#conditions)*
@@ -484,6 +603,10 @@ fn marker(class_name: &Ident, class: &Type, method: &RemoteMethod) -> TokenStrea
                 exclusive: #exclusive,
                 is_async: #is_async,
             };
+
+            const IS_OF_ENTITY: bool = <#handle>::__IS_ENTITY;
+            const IS_EVENT: bool = #is_event;
+            const IS_INLINE: bool = #is_inline;
 
             #id
 

@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::{
     parse::{Parse, ParseStream},
     punctuated::Punctuated,
-    Error, Expr, ExprLit, Ident, Lit, LitInt, Result, Token,
+    Error, Expr, ExprLit, Ident, Lit, LitInt, Result, Token, Type,
 };
 
 /// Options that are allowed on functions: those of the generated `options()`.
@@ -23,7 +23,22 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
-pub(crate) const OF_METHODS: &[&str] = &["concurrency_group"];
+pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event"];
+
+/// Options that are allowed on `impl` blocks.
+pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];
+
+/// Options of entities that their activations have as actors.
+pub(crate) const OF_ACTIVATIONS: &[&str] = &["max_concurrency", "concurrency_group", "max_pending_calls"];
+
+/// Options of entities only, besides `entity` and `durable`.
+pub(crate) const OF_ENTITIES: &[&str] = &["idle_timeout", "entity_name"];
+
+/// Options of durable entities only.
+pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event"];
+
+/// Options without a value.
+const FLAGS: &[&str] = &["entity", "durable", "inline", "event", "extends"];
 
 /// Options that are allowed on types: those of the generated `options()`.
 pub(crate) const OF_ACTORS: &[&str] = &[
@@ -48,6 +63,7 @@ pub(crate) const OF_ACTORS: &[&str] = &[
     "label_selector",
     "checkpoint_every",
     "replay_calls",
+    "in_process",
 ];
 
 struct Setting {
@@ -56,14 +72,17 @@ struct Setting {
 }
 
 /// The arguments of the attribute.
+#[derive(Default)]
 pub(crate) struct Arguments {
     single: Option<Ident>,
     settings: Vec<Setting>,
+    /// The types of `for_types`.
+    pub(crate) types: Vec<Type>,
 }
 
 impl Parse for Arguments {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
-        let (mut single, mut settings) = (None, Vec::new());
+        let (mut single, mut settings, mut types) = (None, Vec::new(), Vec::new());
         while !input.is_empty() {
             let name: Ident = input.parse()?;
             if name == "num_returns" {
@@ -74,6 +93,13 @@ impl Parse for Arguments {
                     return Err(Error::new_spanned(count, hint));
                 }
                 single = Some(name);
+            } else if FLAGS.iter().any(|flag| name == flag) {
+                settings.push(Setting { name, values: Punctuated::new() });
+            } else if name == "for_types" {
+                let content;
+                syn::parenthesized!(content in input);
+                types.extend(Punctuated::<Type, Token![,]>::parse_terminated(&content)?);
+                settings.push(Setting { name, values: Punctuated::new() });
             } else if input.peek(syn::token::Paren) {
                 let content;
                 syn::parenthesized!(content in input);
@@ -86,7 +112,7 @@ impl Parse for Arguments {
                 input.parse::<Token![,]>()?;
             }
         }
-        Ok(Self { single, settings })
+        Ok(Self { single, settings, types })
     }
 }
 
@@ -94,6 +120,22 @@ impl Arguments {
     /// Whether a tuple is returned as one object.
     pub(crate) fn single(&self) -> bool {
         self.single.is_some()
+    }
+
+    /// The name of an option, if it is given.
+    pub(crate) fn find(&self, option: &str) -> Option<&Ident> {
+        self.settings.iter().map(|setting| &setting.name).find(|name| *name == option)
+    }
+
+    /// The value of an option, if it is given.
+    pub(crate) fn value(&self, option: &str) -> Option<&Expr> {
+        self.settings.iter().find(|setting| setting.name == option)?.values.first()
+    }
+
+    /// The calls that set those of the options that are in `chosen`.
+    pub(crate) fn calls_of(&self, chosen: &[&str]) -> TokenStream {
+        let settings = self.settings.iter().filter(|setting| chosen.iter().any(|name| setting.name == name));
+        settings.map(|Setting { name, values }| quote_spanned!(name.span()=> .#name(#values))).collect()
     }
 
     /// The text that an option is set to.

@@ -12,6 +12,7 @@ use syn::{parse_macro_input, Item};
 
 mod actor;
 mod arguments;
+mod class;
 mod function;
 mod message;
 mod signature;
@@ -24,10 +25,10 @@ pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
         Item::Fn(function) => function::expand(&arguments, function),
         Item::Impl(class) => actor::expand(&arguments, class),
         Item::Struct(state) => {
-            actor::state(&arguments, &Item::Struct(state.clone()), &state.vis, &state.ident, &state.generics)
+            class::state(&arguments, &Item::Struct(state.clone()), &state.vis, &state.ident, &state.generics)
         }
         Item::Enum(state) => {
-            actor::state(&arguments, &Item::Enum(state.clone()), &state.vis, &state.ident, &state.generics)
+            class::state(&arguments, &Item::Enum(state.clone()), &state.vis, &state.ident, &state.generics)
         }
         other => {
             Err(syn::Error::new_spanned(other, "#[remote] goes on a function, a struct, an enum or an impl block"))

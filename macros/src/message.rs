@@ -11,6 +11,10 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     }
     let actor = &handler.self_ty;
     let message = message_of(handler)?;
+    let probes = quote! {
+        #[allow(unused_imports)]
+        use ::actinic::__private::{NotPortableMessage as _, PortableMessage as _};
+    };
     Ok(quote! {
         #handler
 
@@ -30,6 +34,14 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
             ::actinic::__private::RegisteredMessage {
                 actor: || ::std::any::type_name::<#actor>(),
                 message: || ::std::any::type_name::<#message>(),
+                start: || {
+                    #probes
+                    (&::actinic::__private::MessageProbe::<(#actor,)>::new()).codec()
+                },
+                codec: || {
+                    #probes
+                    (&::actinic::__private::MessageProbe::<(#actor, #message)>::new()).codec()
+                },
             }
         }
     })

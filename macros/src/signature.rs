@@ -136,6 +136,7 @@ fn refuse_inside(of: &Type, borrowed: &str) -> Result<()> {
         Type::Array(array) => refuse_inside(&array.elem, borrowed),
         Type::Paren(inner) => refuse_inside(&inner.elem, borrowed),
         Type::Group(inner) => refuse_inside(&inner.elem, borrowed),
+        Type::Path(_) if is_local(of) => Ok(()),
         Type::Path(path) => path.path.segments.iter().try_for_each(|segment| {
             let PathArguments::AngleBracketed(arguments) = &segment.arguments else { return Ok(()) };
             arguments.args.iter().try_for_each(|argument| match argument {
@@ -155,6 +156,24 @@ pub(crate) fn inside_result(of: &Type) -> Option<Type> {
     let Type::Path(path) = of else { return None };
     let last = path.path.segments.last().filter(|segment| segment.ident == "Result")?;
     first_type(&last.arguments)
+}
+
+/// `T` of `name<T>`, for any path.
+pub(crate) fn inside(of: &Type, name: &str) -> Option<Type> {
+    let Type::Path(path) = of else { return None };
+    first_type(&path.path.segments.last().filter(|segment| segment.ident == name)?.arguments)
+}
+
+fn is_local(of: &Type) -> bool {
+    inside(of, "Local").is_some() || inside(of, "LocalOnce").is_some()
+}
+
+/// Whether the type is or contains `Local<..>` or `LocalOnce<..>`.
+pub(crate) fn mentions_local(of: &Type) -> bool {
+    let text = quote!(#of).to_string().replace(" <", "<");
+    text.split(|c: char| !c.is_alphanumeric() && !"_<".contains(c))
+        .flat_map(|word| word.split_inclusive('<'))
+        .any(|word| matches!(word, "Local<" | "LocalOnce<"))
 }
 
 /// `T` of `Vec<T>`.

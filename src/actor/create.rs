@@ -14,13 +14,17 @@ use actinic_actors::{
     gcs::client::GcsError,
     options::{ActorOptions, Lifetime, SchedulingStrategy},
     runtime::{
-        actor::{cell::ActorParts, ActorCell, AnyActor, CheckpointFns},
-        context,
+        actor::{
+            cell::{ActorParts, OnChildDeath},
+            ActorCell, AnyActor, CheckpointFns, Extras,
+        },
+        context::{self, ThreadState},
         counters::Count,
         engine::Engine,
         resource_scheduler::invalid_demand,
         task::{TaskHead, TaskKind},
     },
+    supervision::Exit,
 };
 use actinic_gcs::{
     spec::{self, ActorSpec, Limit},
@@ -33,8 +37,10 @@ use serde::{de::DeserializeOwned, Serialize};
 use super::{remote, ActorClass, ActorHandle, Handle, Place};
 use crate::{
     arg::ArgSet,
+    entity::address::EntityRef,
     error::{Error, Result},
     runtime::running,
+    services::Services,
 };
 
 /// The options of an actor of class `A`, with the functions that save its state.
@@ -43,11 +49,13 @@ pub struct Creation<A> {
     pub options: ActorOptions,
     /// The functions that save and load the state, if checkpoints are enabled.
     pub checkpoints: Option<CheckpointFns<A>>,
+    /// Whether the actor lives in this process, also on a cluster.
+    pub is_in_process: bool,
 }
 
 impl<A> Default for Creation<A> {
     fn default() -> Self {
-        Self { options: ActorOptions::default(), checkpoints: None }
+        Self { options: ActorOptions::default(), checkpoints: None, is_in_process: false }
     }
 }
 
@@ -83,20 +91,9 @@ pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle 
 /// # Errors
 /// If the name is taken, the demand can never be met, an option is invalid, or no runtime is running.
 pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result<A::Handle> {
+    check::<A>(&creation)?;
     context::with_thread(|thread| {
         let node = &thread.node;
-        if let Some(error) = invalid_demand(A::NAME, &creation.options.demand) {
-            return Err(error.into());
-        }
-        if creation.options.max_pending_calls == 0 {
-            let hint = "a call waits in the mailbox until it starts, so the limit must be at least 1".to_owned();
-            return Err(Error::Setting { name: "max_pending_calls", value: "0".to_owned(), hint });
-        }
-        if creation.options.replay_calls && creation.checkpoints.is_none() {
-            let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
-            return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
-        }
-        check_groups::<A>(&creation.options)?;
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
             let namespace = creation.options.namespace.as_ref().unwrap_or(&node.config.namespace);
@@ -106,55 +103,139 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
                 }
             }
         }
-        if let Some(core) = CoreWorker::of(node) {
-            return remote::create::<A>(&core, thread, args, &creation);
-        }
-        let Creation { mut options, checkpoints } = creation;
-        let namespace = options.namespace.clone().unwrap_or_else(|| node.config.namespace.clone());
-        let name = options.name.clone();
-        if let Some(error) = node.scheduler.refusal_of(A::NAME, &options.demand, &options.strategy, &options.labels) {
-            return Err(error.into());
-        }
+        let stops_in_order = creation.options.lifetime == Lifetime::Job
+            && (creation.options.supervisor.is_some() || A::HOOKS.stopping.is_some());
         let (parent, task) = context::next_child(node);
+        let handle = match CoreWorker::of(node).filter(|_| !creation.is_in_process && !A::IS_IN_PROCESS) {
+            Some(core) => remote::create::<A>(&core, thread, (parent, task), args, &creation)?,
+            None => create_here::<A>(thread, (parent, task), args, creation)?,
+        };
         let id = ActorId::of_creation(task);
-        let mut dependencies = Vec::new();
-        args.each(&mut |object| dependencies.push(object));
-        let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
-        let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
-        let head = TaskHead::new(task, parent, A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
-        options.namespace = Some(namespace.clone());
-        if let Some(found) = register::<A>(node, id, task, &options, checkpoints.as_ref().map(|fns| fns.every))? {
-            return Ok(found);
+        if (stops_in_order || parent != node.driver.id()) && handle.raw().id() == Ok(id) {
+            on_created(node, id, handle.raw(), stops_in_order);
         }
-        let factory = factory::<A>(args, is_built_once(&options));
-        let parts = ActorParts {
-            id,
-            class: A::NAME,
-            head,
-            options,
-            factory,
-            dependencies,
-            checkpoints,
-            has_async_readers: A::HAS_ASYNC_READERS,
-        };
-        let cell = ActorCell::new(node, parts);
-        let handle = ActorHandle::at(Ok(Place::Here(cell.clone())));
-        if let Some(name) = &name {
-            node.actors.name(&namespace, name, id);
-        }
-        thread.counters.add(Count::ActorsCreated, 1);
-        let Some(running) = running(node) else {
-            return Err(TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into());
-        };
-        running.start_actor(cell, thread);
-        Ok(A::Handle::from_raw(handle))
+        Ok(handle)
     })?
+}
+
+/// Refuses invalid options.
+fn check<A: ActorClass>(creation: &Creation<A>) -> Result<()> {
+    if A::IS_ENTITY {
+        return Err(Error::Unsupported(format!("{} is a class of entities; use `of(key)`, not `remote(..)`", A::NAME)));
+    }
+    if let Some(error) = invalid_demand(A::NAME, &creation.options.demand) {
+        return Err(error.into());
+    }
+    if creation.options.max_pending_calls == 0 {
+        let hint = "a call waits in the mailbox until it starts, so the limit must be at least 1".to_owned();
+        return Err(Error::Setting { name: "max_pending_calls", value: "0".to_owned(), hint });
+    }
+    if creation.options.replay_calls && creation.checkpoints.is_none() {
+        let hint = "a checkpoint ends the log, so set checkpoint_every, too".to_owned();
+        return Err(Error::Setting { name: "replay_calls", value: "true".to_owned(), hint });
+    }
+    check_groups::<A>(&creation.options)
+}
+
+/// Connects a new actor to the hook of its parent, and to the drain.
+fn on_created<A: ActorClass>(node: &Arc<Engine>, id: ActorId, handle: &ActorHandle<A>, stops_in_order: bool) {
+    let kind = context::current_task().map(|task| task.head().kind);
+    if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
+        if let Some(on_child_death) = node.actors.get(parent).and_then(AnyActor::child_watcher) {
+            handle.on_death(move |exit| on_child_death(id, exit));
+        }
+    }
+    if stops_in_order {
+        let weak = handle.downgrade();
+        handle.on_death(Services::stop_in_order(node, id, Arc::new(move || Some(weak.upgrade()?.stop()))));
+    }
+}
+
+/// Creates the callback that calls the hook `on_child_death` of `parent`.
+pub fn child_watcher<A: ActorClass>(parent: Arc<dyn AnyActor>, call: fn(&A::Handle, ActorId, Exit)) -> OnChildDeath {
+    let parent = parent.into_any().downcast::<ActorCell<A>>().ok().as_ref().map(Arc::downgrade).unwrap_or_default();
+    Box::new(move |child, exit| {
+        let handle_to = |cell: Arc<ActorCell<A>>| match EntityRef::of_cell(&*cell) {
+            Some(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity)))),
+            None => ActorHandle::to(&cell, true),
+        };
+        if let Some(handle) = parent.upgrade().filter(|cell| !cell.is_ending()).and_then(handle_to) {
+            call(&A::Handle::from_raw(handle), child, exit);
+        }
+    })
+}
+
+fn create_here<A: ActorClass>(
+    thread: &ThreadState,
+    (parent, task): (TaskId, TaskId),
+    args: A::Args,
+    Creation { mut options, checkpoints, .. }: Creation<A>,
+) -> Result<A::Handle> {
+    let node = &thread.node;
+    let namespace = options.namespace.clone().unwrap_or_else(|| node.config.namespace.clone());
+    let name = options.name.clone();
+    let is_on_cluster = node.config.cluster.is_some();
+    if is_on_cluster && (demand_options(&options).is_some() || !options.labels.is_empty()) {
+        let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
+        return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", A::NAME)));
+    }
+    if let Some(error) = node.scheduler.refusal_of(A::NAME, &options.demand, &options.strategy, &options.labels) {
+        return Err(error.into());
+    }
+    let id = ActorId::of_creation(task);
+    let mut dependencies = Vec::new();
+    args.each(&mut |object| dependencies.push(object));
+    let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
+    let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
+    let head = TaskHead::new(task, parent, A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
+    options.namespace = Some(namespace.clone());
+    // On a cluster, the name of an in-process actor is known only in its process.
+    let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());
+    let found = match &name {
+        Some(name) if is_on_cluster => holder_of::<A>(node, &namespace, name, options.get_if_exists)?,
+        None if is_on_cluster => None,
+        _ => register::<A>(node, id, task, &options, checkpoints.as_ref().map(|fns| fns.every))?,
+    };
+    if let Some(found) = found {
+        return Ok(found);
+    }
+    let factory = factory::<A>(args, is_built_once(&options));
+    let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, None));
+    let parts =
+        ActorParts { id, class: A::NAME, head, options, factory, dependencies, checkpoints, has_async_readers, extras };
+    let cell = ActorCell::new(node, parts);
+    let handle = ActorHandle::at(Ok(Place::Here(cell.clone())));
+    if let Some(name) = &name {
+        node.actors.name(&namespace, name, id);
+    }
+    thread.counters.add(Count::ActorsCreated, 1);
+    let Some(running) = running(node) else {
+        return Err(TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }).into());
+    };
+    running.start_actor(cell, thread);
+    Ok(A::Handle::from_raw(handle))
+}
+
+/// The in-process actor with this name, if it may be shared. `None` if the name is free.
+fn holder_of<A: ActorClass>(
+    node: &Arc<Engine>,
+    namespace: &str,
+    name: &str,
+    shares: bool,
+) -> Result<Option<A::Handle>> {
+    let Some(cell) = node.actors.find(namespace, name) else { return Ok(None) };
+    match shares.then(|| typed::<A>(node, cell.clone(), name)).transpose()?.flatten() {
+        None if !node.wait_for_end(&*cell) => {
+            Err(Error::NameTaken { name: name.to_owned(), namespace: namespace.to_owned() })
+        }
+        found => Ok(found),
+    }
 }
 
 /// Checks that the options declare the concurrency group of each method. If they declare none, all methods use the default one.
 fn check_groups<A: ActorClass>(options: &ActorOptions) -> Result<()> {
     let declared: Vec<&str> = options.concurrency_groups.iter().map(|(name, _)| name.as_str()).collect();
-    match A::GROUPS.iter().find(|group| !declared.is_empty() && !declared.contains(group)) {
+    match A::methods().groups.iter().find(|group| !declared.is_empty() && !declared.contains(group)) {
         None => Ok(()),
         Some(group) => {
             let hint = format!("a method belongs to the group '{group}'; correct the name, or declare this group, too");
@@ -231,7 +312,7 @@ pub(super) fn spec_of<A: ActorClass>(
             times => Limit::AtMost(times),
         },
         max_concurrency: options
-            .concurrency_limits(A::HAS_ASYNC_READERS)
+            .concurrency_limits(A::methods().has_async_readers)
             .into_iter()
             .fold(0, |sum, limit| sum.saturating_add(u32::try_from(limit.max(1)).unwrap_or(u32::MAX))),
         max_pending_calls: Limit::AtMost(u32::try_from(options.max_pending_calls).unwrap_or(u32::MAX)),

@@ -4,6 +4,8 @@
 //! methods are found by name; the names are the same in all processes of a job, since all run the same executable.
 
 use std::{
+    any::TypeId,
+    collections::BTreeMap,
     marker::PhantomData,
     sync::{
         atomic::{AtomicUsize, Ordering},
@@ -24,7 +26,7 @@ use actinic_actors::{
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::task::TaskEncoder,
     runtime::{
-        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, CheckpointFns, Factory},
+        actor::{cell::ActorParts, is_dropping_here, ActorCell, AnyActor, CheckpointFns, Extras, Factory, MethodInfo},
         context::{self, ThreadState},
         counters::Count,
         slot::{Dependent, Waiter},
@@ -34,18 +36,21 @@ use actinic_actors::{
 use actinic_gcs::{
     spec::{self, ActorInfo, ActorLocation},
     tables::{ActorWrite, IfExists, Reply, TableError},
-    ActorId, FunctionId, ObjectId, ResourceSet,
+    ActorId, FunctionId, ObjectId, ResourceSet, TaskId,
 };
 use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
     create::{checkpoint_fns, factory, is_built_once, spec_of, Creation, NAME_PATIENCE},
+    stop::{self, Stop},
     ActorClass, ActorHandle, Handle, Place,
 };
 use crate::{
     arg::ArgSet,
+    entity::class::EntityMethod,
     error::{Error, Result},
+    method::Method,
     runtime::running,
 };
 
@@ -55,11 +60,46 @@ pub struct RegisteredClass {
     pub id: fn() -> FunctionId,
     /// Creates an actor in this process for its managing node.
     pub import: ActorImporter,
-    /// The methods of the class.
+}
+
+/// The methods of one `impl` block, collected at link time.
+pub struct RegisteredMethods {
+    /// The type of the class.
+    pub class: fn() -> TypeId,
+    /// The methods.
     pub methods: &'static [RegisteredMethod],
 }
 
-/// A method of a [`RegisteredClass`].
+/// All methods of a class.
+pub struct ClassMethods {
+    /// Whether there are `async` methods on `&self`. Only these can overlap by default.
+    pub(crate) has_async_readers: bool,
+    /// Their concurrency groups.
+    pub(crate) groups: Vec<&'static str>,
+    /// The methods by their names, without that of the class.
+    pub(crate) by_name: BTreeMap<&'static str, &'static RegisteredMethod>,
+}
+
+impl ClassMethods {
+    /// Collects the methods of a class.
+    #[must_use]
+    pub fn of(class: TypeId) -> Self {
+        let blocks = inventory::iter::<RegisteredMethods>.into_iter().filter(|block| (block.class)() == class);
+        let all: Vec<&RegisteredMethod> = blocks.flat_map(|block| block.methods).collect();
+        Self {
+            has_async_readers: all.iter().any(|method| method.info.is_async && !method.info.exclusive),
+            groups: all.iter().filter_map(|method| method.info.group).collect(),
+            by_name: all.into_iter().map(|method| (own_name(method.info), method)).collect(),
+        }
+    }
+}
+
+/// The name of a method without that of its class.
+pub(crate) fn own_name(method: &MethodInfo) -> &'static str {
+    method.name.rsplit('.').next().unwrap_or(method.name)
+}
+
+/// A method of [`RegisteredMethods`].
 pub struct RegisteredMethod {
     /// The id of the method.
     pub id: fn() -> FunctionId,
@@ -67,9 +107,13 @@ pub struct RegisteredMethod {
     pub import: CallImporter,
     /// Runs a logged call again.
     pub(crate) replay: super::replay::Replayer,
+    pub(crate) info: &'static MethodInfo,
+    /// `None` if its class is not one of entities.
+    pub(crate) entity: Option<EntityMethod>,
 }
 
 inventory::collect!(RegisteredClass);
+inventory::collect!(RegisteredMethods);
 
 /// The id of a class, by which a worker finds it.
 #[must_use]
@@ -82,8 +126,10 @@ pub(crate) fn classes() -> Classes {
     let mut classes = Classes::default();
     for class in inventory::iter::<RegisteredClass> {
         classes.actors.insert((class.id)(), class.import);
-        classes.methods.extend(class.methods.iter().map(|method| ((method.id)(), method.import)));
     }
+    let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
+    classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
+    classes.methods.insert(Stop::id(), stop::import);
     classes
 }
 
@@ -129,6 +175,7 @@ impl<A> NotSaved<A> for &Probe<A> {
 pub(super) fn create<A: ActorClass>(
     core: &Arc<CoreWorker>,
     thread: &ThreadState,
+    (parent, task): (TaskId, TaskId),
     args: A::Args,
     creation: &Creation<A>,
 ) -> Result<A::Handle> {
@@ -139,7 +186,6 @@ pub(super) fn create<A: ActorClass>(
     let mut options = creation.options.clone();
     options.namespace.get_or_insert_with(|| node.config.namespace.clone());
     let every = creation.checkpoints.as_ref().map(|fns| fns.every);
-    let (parent, task) = context::next_child(node);
     let id = ActorId::of_creation(task);
     // A child ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
@@ -278,7 +324,7 @@ fn wire_of<A>(spec: &spec::ActorSpec) -> WireActor {
 }
 
 /// A handle to an actor from the control store. `None` if it is ending.
-pub(super) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> Result<Option<A::Handle>> {
+pub(crate) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> Result<Option<A::Handle>> {
     let name = || info.spec.name.as_deref().unwrap_or_default().to_owned();
     if &*info.spec.class_name != A::NAME {
         return Err(Error::WrongClass { name: name(), class: A::NAME });
@@ -370,7 +416,8 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
         factory,
         dependencies,
         checkpoints,
-        has_async_readers: A::HAS_ASYNC_READERS,
+        has_async_readers: A::methods().has_async_readers,
+        extras: Extras::of(A::HOOKS, None),
     };
     context::with_thread(|thread| {
         let cell = ActorCell::new(&thread.node, parts);

@@ -5,7 +5,7 @@ use std::{any::Any, collections::BTreeMap, sync::LazyLock};
 use actinic_actors::{core_worker::ReceivedArgs, protocol::WireArg, runtime::actor::StateLock};
 use actinic_gcs::FunctionId;
 
-use super::remote::RegisteredClass;
+use super::remote::RegisteredMethods;
 use crate::{arg::ArgSet, method::Method};
 
 /// Runs one method on a [`StateLock`] of its class, and discards the result.
@@ -14,7 +14,7 @@ pub(crate) type Replayer = fn(&dyn Any, ReceivedArgs<'_>) -> Result<(), String>;
 /// Runs the method with this id.
 pub(super) fn replay<A: 'static>(state: &StateLock<A>, method: FunctionId, args: Vec<WireArg>) -> Result<(), String> {
     static METHODS: LazyLock<BTreeMap<FunctionId, Replayer>> = LazyLock::new(|| {
-        let methods = inventory::iter::<RegisteredClass>.into_iter().flat_map(|class| class.methods);
+        let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
         methods.map(|method| ((method.id)(), method.replay)).collect()
     });
     METHODS.get(&method).ok_or("this executable has no such method")?(state, ReceivedArgs::without_refs(args))

@@ -6,7 +6,7 @@
 //! Invariants:
 //! - Any panic of the actor (in handlers, response futures, timers, streams or `started`) ends its life.
 //! - No code of the actor runs after a crash, except drops.
-//! - The next life starts after the back-off, with a state from the factory. The mailbox remains.
+//! - The next life starts when the [proxy](super::proxy) has restarted, with a state from the factory. The mailbox remains.
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
@@ -15,25 +15,28 @@ use std::{
     pin::Pin,
     rc::Rc,
     sync::{
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
         Arc, Weak,
     },
-    task::{ready, Context as TaskContext, Poll, Wake, Waker},
-    time::Instant,
+    task::{Context as TaskContext, Poll, Wake, Waker},
 };
 
 use actinic_actors::{
+    error::TaskErrorKind,
     panics::{self, Panic},
-    runtime::context,
-    supervision::{ActorSpec, RestartCounter},
+    runtime::{context, engine::Engine},
 };
 use actix::{
     dev::{channel, AsyncContextParts, ContextFut, ContextParts, Mailbox},
     prelude::*,
 };
-use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::time::{sleep, Sleep};
+
+use super::lives::{Lives, Wanted};
+use crate::{error::Result, runtime::running};
+
+/// The default capacity of a mailbox in Actix.
+const MAILBOX_DEFAULT: usize = 16;
 
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
@@ -47,7 +50,9 @@ pub(super) struct Hosting<A> {
     answered: AtomicBool,
     /// The last life that crashed, and its panic.
     crash: Mutex<Option<(u32, Panic)>>,
-    host: AtomicWaker,
+    /// The number of messages that were taken and have no answer yet.
+    unanswered: AtomicUsize,
+    pub(super) lives: Arc<Lives>,
     /// The actor's own thread, while the actor or one of its response futures needs it.
     thread: Weak<OwnThread>,
 }
@@ -64,6 +69,17 @@ impl<A> Hosting<A> {
         self.restarts()
     }
 
+    /// A handler has returned, and its answer follows.
+    pub(super) fn on_answer_begun(&self) {
+        self.unanswered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn on_answer_ended(&self) {
+        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1 && self.lives.is_closing() {
+            self.lives.host.wake();
+        }
+    }
+
     /// The life with this number has answered a message.
     pub(super) fn on_answered(&self, life: u32) {
         if life == self.restarts() {
@@ -75,9 +91,13 @@ impl<A> Hosting<A> {
     pub(super) fn crash(&self, life: u32, panic: Panic) {
         let mut crash = self.crash.lock();
         if life == self.restarts() && !self.crashed.swap(true, Ordering::Relaxed) {
+            let reason = format!("`{}` panicked at {}: {}", self.lives.type_name, panic.location, panic.message);
             *crash = Some((life, panic));
             drop(crash);
-            self.host.wake();
+            // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
+            let has_served = self.answered.load(Ordering::Relaxed) || self.handled.load(Ordering::Relaxed) > 1;
+            self.lives.on_crash(life, reason, has_served);
+            self.lives.host.wake();
         }
     }
 
@@ -105,16 +125,26 @@ impl Drop for OwnThread {
     }
 }
 
-/// The arbiter of an actor, and the options of its lives.
+/// The arbiter of an actor, and the options of its host.
 pub(super) struct Place {
+    pub(super) node: Weak<Engine>,
     pub(super) arbiter: ArbiterHandle,
     /// Whether the arbiter belongs to this actor alone.
     pub(super) own: bool,
     pub(super) mailbox: usize,
-    pub(super) spec: ActorSpec,
+    /// Whether the host ends with the first crash.
+    pub(super) has_one_life: bool,
 }
 
-/// Starts the host of an actor.
+impl Place {
+    pub(super) fn new(node: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
+        let running = running(node).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
+        let (arbiter, mailbox) = (running.message_arbiter(own)?, mailbox.unwrap_or(MAILBOX_DEFAULT));
+        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, has_one_life: false })
+    }
+}
+
+/// Starts the host of an actor. Its first life waits for a permit.
 pub(super) fn start<A>(place: Place, factory: Box<dyn Fn() -> A + Send + Sync>) -> (Addr<A>, Arc<Hosting<A>>)
 where
     A: Actor<Context = Context<A>> + Supervised,
@@ -127,33 +157,41 @@ where
         handled: AtomicU32::new(0),
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
-        host: AtomicWaker::new(),
+        unanswered: AtomicUsize::new(0),
+        lives: Lives::new(std::any::type_name::<A>(), place.arbiter.clone(), place.node),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let (sender, receiver) = channel::channel(place.mailbox);
-    let (ours, spec) = (hosting.clone(), place.spec);
+    let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
+    let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
-        actix::spawn(Host {
-            hosting: ours,
-            mailbox: Rc::new(RefCell::new(Mailbox::new(receiver))),
-            life: None,
-            restart: None,
-            counter: RestartCounter::new(spec),
-            began: Instant::now(),
-            _thread: thread,
-        });
+        let mailbox = Rc::new(RefCell::new(Mailbox::new(receiver)));
+        actix::spawn(Host { hosting: ours, mailbox, life: None, next_life: 0, has_one_life, end, _thread: thread });
     });
     (Addr::new(sender), hosting)
+}
+
+/// Reports the end of a host, also if its arbiter is stopped.
+struct End {
+    lives: Arc<Lives>,
+    has_crashed: bool,
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.lives.on_ended(self.has_crashed);
+    }
 }
 
 struct Host<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     mailbox: Rc<RefCell<Mailbox<A>>>,
     life: Option<Life<A>>,
-    /// The wait before the next life.
-    restart: Option<Pin<Box<Sleep>>>,
-    counter: RestartCounter,
-    began: Instant,
+    /// The lowest number of a life that has not begun.
+    next_life: u32,
+    has_one_life: bool,
+    /// Dropped after the life and the mailbox.
+    end: End,
     _thread: Option<Arc<OwnThread>>,
 }
 
@@ -186,7 +224,11 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     fn take_messages(&self, life: &mut Life<A>) {
         let taking = Rc::new(());
         life.taking = Rc::downgrade(&taking);
-        life.context.ctx().spawn(TakeMessages { mailbox: self.mailbox.clone(), _taking: taking });
+        life.context.ctx().spawn(TakeMessages {
+            mailbox: self.mailbox.clone(),
+            lives: self.hosting.lives.clone(),
+            _taking: taking,
+        });
     }
 
     /// Polls the current life. A panic is a crash.
@@ -203,7 +245,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 return Poll::Ready(());
             }
             // The actor may have created an address of itself after the last one was dropped.
-            if life.taking.strong_count() > 0 || !self.mailbox.borrow().connected() {
+            if life.taking.strong_count() > 0 || !self.mailbox.borrow().connected() || self.hosting.lives.is_closing() {
                 return Poll::Pending;
             }
             self.take_messages(&mut life);
@@ -212,7 +254,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         polled
     }
 
-    /// Drops a crashed life and plans the next one. Returns `false` if there is none.
+    /// Drops a crashed life. Returns `false` if no other one is needed.
     fn on_crash(&mut self, panic: Option<Panic>) -> bool {
         let actor = std::any::type_name::<A>();
         if let Some(panic) = panic {
@@ -225,25 +267,40 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 tracing::warn!(actor, at = %panic.location, message = %panic.message, "the drop of an actor's state panicked");
             }
         }
-        let reason = self.hosting.crash_of(self.hosting.restarts()).unwrap_or_default();
-        let now = self.began.elapsed();
+        tracing::warn!(actor, reason = self.hosting.crash_of(self.hosting.restarts()), "an actor has crashed");
+        self.end.has_crashed = self.has_one_life;
         // Without an address, messages may still be waiting. Each life that handles one makes progress.
-        let handled = self.hosting.handled.swap(0, Ordering::Relaxed);
-        let is_needed = self.mailbox.borrow().connected() || handled > 0;
-        // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
-        if self.hosting.answered.swap(false, Ordering::Relaxed) || handled > 1 {
-            self.counter.on_served();
-        }
-        let Some(due) = self.counter.on_crash(now).filter(|_| is_needed) else {
-            tracing::error!(actor, %reason, "an actor crashed and has ended: it has exceeded its restart limit, or has no address");
-            return false;
-        };
-        tracing::warn!(actor, %reason, "an actor crashed and restarts");
+        !self.has_one_life && (self.mailbox.borrow().connected() || self.hosting.handled.load(Ordering::Relaxed) > 0)
+    }
+
+    /// Ends the current life, which has not crashed, with its hooks `stopping` and `stopped`.
+    fn stop_life(&mut self, cx: &mut TaskContext<'_>) {
+        let Some(mut life) = self.life.take() else { return };
+        panics::contain("the end of an actor", || {
+            life.context.ctx().stop();
+            // The hook `stopping` cannot keep the actor running.
+            if Pin::new(&mut life.context).poll(cx).is_pending() {
+                life.context.ctx().terminate();
+                let _ = Pin::new(&mut life.context).poll(cx);
+            }
+        });
+        life.context.ctx().terminate();
+        panics::contain_drop(life);
+    }
+
+    /// Whether the actor was closed, and has answered all its messages.
+    fn is_drained(&self) -> bool {
+        let has_taken_all = self.life.as_ref().is_some_and(|life| life.taking.strong_count() == 0);
+        self.hosting.lives.is_closing() && has_taken_all && self.hosting.unanswered.load(Ordering::Relaxed) == 0
+    }
+
+    fn prepare_life(&mut self, number: u32) {
         let _number_and_flag = self.hosting.crash.lock();
-        self.hosting.restarts.fetch_add(1, Ordering::Relaxed);
+        self.next_life = number + 1;
+        self.hosting.restarts.store(number, Ordering::Relaxed);
         self.hosting.crashed.store(false, Ordering::Relaxed);
-        self.restart = (due > now).then(|| Box::pin(sleep(due - now)));
-        true
+        self.hosting.handled.store(0, Ordering::Relaxed);
+        self.hosting.answered.store(false, Ordering::Relaxed);
     }
 }
 
@@ -252,16 +309,27 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = self.get_mut();
+        this.hosting.lives.host.register(cx.waker());
         loop {
-            if let Some(wait) = &mut this.restart {
-                ready!(wait.as_mut().poll(cx));
-                this.restart = None;
+            let wanted = this.hosting.lives.wanted();
+            let has_crashed = this.hosting.crashed.load(Ordering::Relaxed);
+            if wanted != Wanted::Life(this.hosting.restarts()) && !has_crashed {
+                this.stop_life(cx);
             }
-            this.hosting.host.register(cx.waker());
+            match wanted {
+                _ if this.life.is_some() => {}
+                Wanted::Life(number) if number >= this.next_life => this.prepare_life(number),
+                Wanted::Life(_) | Wanted::Wait => return Poll::Pending,
+                Wanted::End => return Poll::Ready(()),
+            }
             let crash = match this.poll_life(cx) {
                 Ok(Poll::Ready(())) => return Poll::Ready(()),
-                Ok(Poll::Pending) if !this.hosting.crashed.load(Ordering::Relaxed) => return Poll::Pending,
-                Ok(Poll::Pending) => None,
+                Ok(Poll::Pending) if this.hosting.crashed.load(Ordering::Relaxed) => None,
+                Ok(Poll::Pending) if this.is_drained() => {
+                    this.stop_life(cx);
+                    return Poll::Ready(());
+                }
+                Ok(Poll::Pending) => return Poll::Pending,
                 Err(panic) => Some(panic),
             };
             if !this.on_crash(crash) {
@@ -284,6 +352,7 @@ impl Wake for Woken {
 /// Takes messages from the mailbox of the host, within the context of a life.
 struct TakeMessages<A: Actor<Context = Context<A>>> {
     mailbox: Rc<RefCell<Mailbox<A>>>,
+    lives: Arc<Lives>,
     _taking: Rc<()>,
 }
 
@@ -294,7 +363,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         let mut mailbox = self.mailbox.borrow_mut();
         loop {
             // Read first, so that messages from before the last address was dropped are taken below.
-            if !mailbox.connected() {
+            if !mailbox.connected() || self.lives.is_closing() {
                 // A mailbox with many messages is not emptied at once. It wakes its task then.
                 let woken = Arc::new(Woken(AtomicBool::new(false), cx.waker().clone()));
                 mailbox.poll(state, ctx, &mut TaskContext::from_waker(&woken.clone().into()));

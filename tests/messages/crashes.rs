@@ -168,7 +168,7 @@ fn a_message_style_actor_over_its_restart_limit_drops_its_state_and_timers() {
     gate.wait_for_log(3);
     actor.do_send(Later::Once);
     assert_eq!(gate.wait_for_log(4), ["started", "dropped", "started", "dropped"]);
-    eventually("its mailbox is closed", || !actor.address().connected());
+    eventually("its mailbox is closed", || !actor.address().unwrap().connected());
     let error = in_system(actor.send(Ping)).unwrap_err();
     assert!(matches!(error, AskError::Gone { .. }) && error.is_safe_to_retry());
 }

@@ -160,7 +160,7 @@ fn a_shutdown_waits_for_a_handler_and_drops_its_state() {
         let (is_dropped, (started, has_started)) = (std::sync::Arc::default(), std::sync::mpsc::channel());
         let flag = std::sync::Arc::clone(&is_dropped);
         let actor = spawn_actor_with(options, move || Flushing(std::sync::Arc::clone(&flag))).unwrap();
-        actor.address().do_send(Work(started));
+        actor.address().unwrap().do_send(Work(started));
         has_started.recv().unwrap();
         rt.shutdown();
         assert!(is_dropped.load(std::sync::atomic::Ordering::SeqCst));
@@ -176,12 +176,12 @@ fn seven() -> u64 {
 fn a_handler_that_stops_its_system_ends_no_other_part() {
     let rt = Runtime::builder().num_cpus(2).init().unwrap();
     let stopping = spawn_actor(|| Flushing(std::sync::Arc::default())).unwrap();
-    stopping.address().do_send(StopSystem);
-    eventually("the actor has ended", || !stopping.address().connected());
+    stopping.address().unwrap().do_send(StopSystem);
+    eventually("the actor has ended", || !stopping.address().unwrap().connected());
     // The scheduler is an Actix actor, too.
     assert_eq!(rt.get_timeout(seven.options().num_cpus(2).remote(), Duration::from_secs(20)).unwrap(), 7);
     eventually("a new actor answers", || {
         let sum = spawn_actor(|| Sum { value: 0, restarted: 0 }).unwrap();
-        futures::executor::block_on(sum.address().send(Add(2))).is_ok()
+        futures::executor::block_on(sum.address().unwrap().send(Add(2))).is_ok()
     });
 }

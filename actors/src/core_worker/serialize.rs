@@ -20,7 +20,7 @@ use crate::{
     net::connection::SendError,
     protocol::{Fingerprint, Locator, ProcessId, WireActor, WireRef, WireValue, WorkerToWorker, VALUES_BYTES_MAX},
     runtime::{
-        references::{BorrowedRef, OwnedRef},
+        references::{BorrowedRef, LocalValue, OwnedRef},
         task::{Object, Task, TaskEncoder},
         RemoteObject, WireForm,
     },
@@ -52,6 +52,22 @@ type References = (Vec<WireRef>, Vec<(u32, WireActor)>);
 pub(super) fn not_sent(task: &str, error: SendError) -> TaskError {
     let message = format!("its arguments or results could not be sent to another process: {error}");
     TaskErrorKind::Failed { task: task.to_owned(), node: "this process".to_owned(), message, causes: Vec::new() }.into()
+}
+
+/// The error for a reference that has no meaning in another process.
+fn cannot_leave(reference: &(dyn Any + Send + Sync)) -> TaskError {
+    match reference.downcast_ref::<LocalValue>() {
+        Some(local) => {
+            let message = "a `Local` value cannot leave its process, and this call or result goes to another one; \
+                           create the actor with `options().in_process(true)`, or pass data instead";
+            TaskErrorKind::codec(local.type_name, message.to_owned())
+        }
+        None => {
+            let message =
+                "a stream, the handle of an in-process actor or a handle of another runtime cannot leave its process";
+            TaskErrorKind::codec("a handle", message.to_owned())
+        }
+    }
 }
 
 impl TaskEncoder for PeerEncoder<'_> {
@@ -95,11 +111,7 @@ impl PeerEncoder<'_> {
         let object = match (any.downcast_ref::<OwnedRef>(), any.downcast_ref::<BorrowedRef>()) {
             (Some(shared), _) => shared.object.clone(),
             (_, Some(borrowed)) => return Ok(self.send(borrowed.wire())),
-            _ => {
-                let message = "a stream, or a handle of another runtime, cannot leave its process";
-                let type_name = "a handle".to_owned();
-                return Err(TaskErrorKind::Codec { type_name, message: message.to_owned() }.into());
-            }
+            _ => return Err(cannot_leave(any)),
         };
         Ok(match object.borrowed() {
             Some(borrowed) => self.send(borrowed.wire()),

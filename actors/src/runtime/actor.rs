@@ -17,7 +17,9 @@ mod names;
 pub mod timer;
 pub mod user_actor;
 
-pub use cell::{is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Factory, MethodInfo, Ran, StateLock};
+pub use cell::{
+    is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Extras, Factory, Hooks, MethodInfo, Ran, StateLock,
+};
 pub use directory::Directory;
 pub use names::is_dropping_here;
 pub use timer::TimerHandle;

@@ -78,6 +78,8 @@ pub struct ThreadState {
     is_of_task: bool,
     /// Tasks of the shared queue that this thread has run while it waited for them, and has not reported.
     helped: Cell<usize>,
+    /// Whether the thread belongs to the program, and not to the engine or one of its tasks.
+    is_of_program: Cell<bool>,
 }
 
 /// The number of such tasks that a thread reports at once.
@@ -87,7 +89,15 @@ impl ThreadState {
     fn new(node: &Arc<Engine>, is_of_task: bool) -> Self {
         let caller = node.driver.id().child(NEXT_CALLER.fetch_sub(1, Ordering::Relaxed));
         let (lifo_slot, counters) = (node.run_queue.add_lifo_slot(), node.add_counters());
-        Self { node: node.clone(), lifo_slot, counters, caller, is_of_task, helped: Cell::new(0) }
+        Self {
+            node: node.clone(),
+            lifo_slot,
+            counters,
+            caller,
+            is_of_task,
+            helped: Cell::new(0),
+            is_of_program: Cell::new(false),
+        }
     }
 
     /// Counts a task that the shared queue still contains but need not run: this thread runs it while it waits for it, or has cancelled
@@ -98,6 +108,19 @@ impl ThreadState {
         if helped == HELPED_BATCH {
             self.node.run_queue.on_helped(helped);
         }
+    }
+
+    /// Whether a drain refuses a new task or call of `parent`. It accepts those that running work needs.
+    #[must_use]
+    #[inline]
+    pub fn is_refused_by_drain(&self, parent: TaskId) -> bool {
+        self.node.actors.port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id()
+    }
+
+    /// Marks the thread as one of the program, unless the engine or a task has started it.
+    fn check_origin(&self) {
+        let is_of_engine = std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"));
+        self.is_of_program.set(!is_of_engine && !Origin::current().is_task_of(self.node.tag));
     }
 
     /// The caller id of a call that `parent` makes. Outside of tasks, each thread is a caller of its own.
@@ -176,6 +199,7 @@ pub fn attach(node: &Arc<Engine>) {
 pub fn attach_driver(node: &Arc<Engine>) {
     if depth() == 0 {
         attach(node);
+        state().iter().for_each(|state| state.check_origin());
     }
 }
 
@@ -196,6 +220,7 @@ pub fn enter(node: &Arc<Engine>) -> Entered {
     let is_joined = former.as_ref().is_some_and(|former| Arc::ptr_eq(&former.node, node));
     if !is_joined {
         attach(node);
+        state().iter().for_each(|state| state.check_origin());
     }
     let cpu = if is_joined { None } else { Some(cpu::suspend()) };
     Entered { former, cpu }
@@ -284,6 +309,7 @@ fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
         return Err(TaskErrorKind::NoRuntime { hint }.into());
     };
     let state = Rc::new(ThreadState::new(node, of_task.is_some()));
+    state.check_origin();
     keep(state.clone());
     // The CPU that it held belonged to an engine that has ended.
     cpu::replace(if state.is_of_task { Cpu::Permit } else { Cpu::None });

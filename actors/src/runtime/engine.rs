@@ -24,7 +24,7 @@ use crate::{
         observer::Observer,
         resource_scheduler::{GrantedTurn, SchedulerPort},
         run_queue::{RunQueue, Work},
-        shutdown,
+        services, shutdown,
         supervisor::SupervisorPort,
         task::{Task, TaskHead, TaskKind},
         task_registry,
@@ -194,6 +194,9 @@ impl Engine {
         if self.is_down() {
             // `shut_down` fails all tasks in the registry, but may have read it before this task was entered.
             return task.fail(shutdown::not_run());
+        }
+        if thread.is_refused_by_drain(head.parent) {
+            return task.fail(services::refused_by_drain());
         }
         // Most tasks of an embedded runtime need none of the checks below.
         if head.dependencies.is_none() && head.options.is_none() && self.config.cluster.is_none() {

@@ -20,6 +20,12 @@ use super::{
 };
 use crate::{error::TaskError, protocol::WireRef, runtime::task::Object};
 
+/// A value within an encoded one that stays in this process.
+pub struct LocalValue {
+    pub type_name: &'static str,
+    pub value: Arc<dyn Any + Send + Sync>,
+}
+
 /// A reference to an object of this process, beside the encoded value that contains it.
 pub struct OwnedRef {
     pub object: Arc<dyn Object>,

@@ -131,7 +131,7 @@ pub(crate) fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
 }
 
 /// Returns false if `holds` is still false at the deadline.
-pub(crate) fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bool {
+pub fn wait_until(until: Option<Instant>, mut holds: impl FnMut() -> bool) -> bool {
     let mut wait = LOOK_FIRST;
     while !holds() {
         let left = until.map_or(LOOK_MAX, |until| until.saturating_duration_since(Instant::now()));

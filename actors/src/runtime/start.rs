@@ -165,9 +165,16 @@ impl RunningEngine {
         }
     }
 
-    /// Waits until all tasks have ended, but at most `timeout`, then shuts down. Returns whether they had ended.
+    /// Refuses new work of the program, waits for all tasks, stops actors in order, and then shuts down. Returns whether all of that
+    /// took less than `timeout`.
     pub fn drain(&self, timeout: Duration) -> bool {
-        let ended = self.node.is_down() || shutdown::let_all_end(&self.node, blocking::deadline_after(timeout));
+        let (until, port) = (blocking::deadline_after(timeout), &self.node.actors.port);
+        port.begin_drain();
+        let ended = self.node.is_down()
+            || (port.services.get().is_none_or(|services| services.on_drain(until))
+                && shutdown::let_all_end(&self.node, until)
+                && port.services.get().is_none_or(|services| services.stop_actors(until))
+                && shutdown::let_all_end(&self.node, until));
         self.shut_down();
         ended
     }
@@ -194,6 +201,9 @@ impl RunningEngine {
             self.node.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
             actor.clone().die("the runtime was shut down");
             actor.clear(true);
+        }
+        if let Some(services) = self.node.actors.port.services.get() {
+            services.shut_down(until.max(Instant::now() + THREADS_GRACE));
         }
         self.node.shut_down();
         let until = until.max(Instant::now() + THREADS_GRACE);

@@ -83,6 +83,7 @@ enum SupervisorEvent {
     /// Reply once the events before this one have taken effect.
     Sync(mpsc::SyncSender<()>),
     Supervised(mpsc::SyncSender<Vec<(ActorId, Vec<String>)>>),
+    StartOrder(mpsc::SyncSender<Vec<ActorId>>),
 }
 
 /// The port to the `NodeSupervisor`.
@@ -199,6 +200,14 @@ impl SupervisorPort {
     pub(super) fn supervised(&self) -> Vec<(ActorId, Vec<String>)> {
         let (reply, answer) = mpsc::sync_channel(1);
         self.events.push(SupervisorEvent::Supervised(reply));
+        answer.recv().unwrap_or_default()
+    }
+
+    /// The actors of this process and the children of its supervisors, in the order of the supervision tree.
+    #[must_use]
+    pub fn start_order(&self) -> Vec<ActorId> {
+        let (reply, answer) = mpsc::sync_channel(1);
+        self.events.push(SupervisorEvent::StartOrder(reply));
         answer.recv().unwrap_or_default()
     }
 
@@ -326,6 +335,10 @@ impl NodeSupervisor {
             }
             SupervisorEvent::StopSupervisor(supervisor, reply) => drop(reply.send(self.stop(supervisor))),
             SupervisorEvent::Sync(reply) => drop(reply.send(())),
+            SupervisorEvent::StartOrder(reply) => {
+                let child = |id| if self.proxies.contains(&id) { proxy_of(id) } else { id };
+                let _ = reply.send(self.core.start_order().into_iter().map(child).collect());
+            }
             SupervisorEvent::Supervised(reply) => {
                 let child = |id| if self.proxies.contains(&id) { proxy_of(id) } else { id };
                 let _ = reply.send(self.core.supervised().map(|(id, above)| (child(id), above)).collect());

@@ -24,7 +24,7 @@ use super::{
     links::Pairs,
     policy::{ActorSpec, Exit, Role, SupervisorSpec},
     stop::Graveyard,
-    tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
+    tree::{Child, Fate, Life, Phase, Tree, DEPTH_MAX},
 };
 
 /// The purpose of a timer.
@@ -78,6 +78,23 @@ impl SupervisionCore {
             above.reverse();
             (!above.is_empty()).then_some((*actor, above))
         })
+    }
+
+    /// All actors, depth first and in start order within each supervisor.
+    #[must_use]
+    pub fn start_order(&self) -> Vec<ActorId> {
+        let (mut order, mut open) = (Vec::new(), vec![Child::Supervisor(SupervisorId::ROOT)]);
+        while let Some(child) = open.pop() {
+            match child {
+                Child::Actor(actor) => order.push(actor),
+                Child::Supervisor(id) => {
+                    open.extend(
+                        self.tree.branches.get(&id).into_iter().flat_map(|branch| branch.children.values().rev()),
+                    );
+                }
+            }
+        }
+        order
     }
 
     /// The number of dead actors that are remembered. Older ones are unknown.

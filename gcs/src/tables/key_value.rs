@@ -30,6 +30,17 @@ pub enum KeyValueWrite {
         /// The new value.
         new: Option<Bytes>,
     },
+    /// Changes several values at once, if the value of `guard` equals `expected`. Returns [`Reply::Stored`].
+    ///
+    /// The namespace alone determines the shard, so its values can only be read by [`KeyValueRead::Scan`]. They are not watched.
+    Batch {
+        namespace: Arc<str>,
+        guard: Bytes,
+        expected: Option<Bytes>,
+        /// Ranges of keys without their end. They are deleted first.
+        deletes: Vec<(Bytes, Bytes)>,
+        puts: Vec<(Bytes, Bytes)>,
+    },
 }
 
 /// A read of users' values.
@@ -44,6 +55,9 @@ pub enum KeyValueRead {
         prefix: Bytes,
         page: PageRequest,
     },
+    /// The values of [`KeyValueWrite::Batch`] with keys from `from` to before `to`: [`Reply::Rows`]. A page that is not the last has
+    /// a `next`.
+    Scan { namespace: Arc<str>, from: Bytes, to: Bytes },
 }
 
 fn row_key(namespace: &str, key: &[u8]) -> Result<Bytes, ApplyError> {
@@ -60,13 +74,14 @@ impl KeyValueWrite {
         match self {
             Self::Put { namespace, key, .. }
             | Self::Delete { namespace, key }
-            | Self::CompareAndSwap { namespace, key, .. } => (namespace, key),
+            | Self::CompareAndSwap { namespace, key, .. }
+            | Self::Batch { namespace, guard: key, .. } => (namespace, key),
         }
     }
 
     pub(super) fn key_hash(&self) -> u64 {
         let (namespace, key) = self.address();
-        keys::hash_scoped(namespace, key)
+        keys::hash_scoped(namespace, if matches!(self, Self::Batch { .. }) { &[] } else { key })
     }
 
     pub(super) fn apply(&self, txn: &mut Txn<'_>) -> Applied {
@@ -101,8 +116,60 @@ impl KeyValueWrite {
                 }
                 Ok(Reply::Stored(stored))
             }
+            Self::Batch { expected, deletes, puts, .. } => {
+                if txn.get(Column::KeyValue, &row)? != *expected {
+                    return Ok(Reply::Stored(false));
+                }
+                for (from, to) in deletes {
+                    delete_range(txn, namespace, from, to)?;
+                }
+                for (key, value) in puts {
+                    Bound::ValueBytes.check(value.len(), limits::VALUE_BYTES_MAX)?;
+                    txn.put(Column::KeyValue, row_key(namespace, key)?, value.clone());
+                }
+                Ok(Reply::Stored(true))
+            }
         }
     }
+}
+
+/// The longest common prefix of the row keys from `from` to `to`. It keeps a scan from reading far beyond the range.
+fn common_prefix(from: &Bytes, to: &Bytes) -> Bytes {
+    from.slice(..from.iter().zip(to.iter()).take_while(|(one, other)| one == other).count())
+}
+
+fn delete_range(txn: &mut Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Result<(), ApplyError> {
+    const CHUNK_LEN: usize = 32;
+    let (mut from, to) = (row_key(namespace, from)?, keys::scoped(namespace, to));
+    if to.strip_prefix(&from[..]) == Some(&[0]) {
+        txn.delete(Column::KeyValue, from);
+        return Ok(());
+    }
+    let prefix = common_prefix(&from, &to);
+    loop {
+        let rows = txn.scan(Column::KeyValue, &prefix, &from, CHUNK_LEN)?;
+        let is_last = rows.len() < CHUNK_LEN;
+        for (key, _) in rows {
+            if key >= to {
+                return Ok(());
+            }
+            from = key.clone();
+            txn.delete(Column::KeyValue, key);
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+/// One page of [`KeyValueRead::Scan`].
+fn scan(txn: &Txn<'_>, namespace: &str, from: &[u8], to: &[u8]) -> Applied {
+    let before = keys::scoped(namespace, b"").len();
+    let (from, to) = (row_key(namespace, from)?, keys::scoped(namespace, to));
+    let (rows, next) = txn.page_from(Column::KeyValue, &common_prefix(&from, &to), from, limits::PAGE_LEN_MAX)?;
+    let within = rows.into_iter().take_while(|(key, _)| *key < to);
+    let items = within.map(|(key, value)| (key.slice(before..), value)).collect();
+    Ok(Reply::Rows(Page { items, next: next.filter(|key| *key < to).map(|key| key.slice(before..)) }))
 }
 
 impl KeyValueRead {
@@ -110,6 +177,7 @@ impl KeyValueRead {
         match self {
             Self::Get { namespace, key } => Route::Key(keys::hash_scoped(namespace, key)),
             Self::List { .. } => Route::Every,
+            Self::Scan { namespace, .. } => Route::Key(keys::hash_scoped(namespace, &[])),
         }
     }
 
@@ -123,6 +191,7 @@ impl KeyValueRead {
                 let items = rows.into_iter().map(|key| key.slice(before..)).collect();
                 Ok(Reply::Keys(Page { items, next }))
             }
+            Self::Scan { namespace, from, to } => scan(txn, namespace, from, to),
         }
     }
 }

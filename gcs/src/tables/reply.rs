@@ -76,4 +76,6 @@ pub enum Reply {
     DetachedActors(Page<super::DetachedActor>),
     /// Parts of a detached actor's record by number.
     Parts(Page<(u64, Bytes)>),
+    /// Keys with their values.
+    Rows(Page<(Bytes, Bytes)>),
 }

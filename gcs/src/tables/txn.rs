@@ -119,8 +119,19 @@ impl<'a> Txn<'a> {
 
     /// One page of the rows with `prefix`, limited in rows and bytes.
     pub(super) fn page(&self, column: Column, prefix: &[u8], page: &PageRequest) -> Result<Rows, StoreError> {
+        let (from, limit) = bounds(page);
+        self.page_from(column, prefix, from, limit)
+    }
+
+    /// As [`Txn::page`], from the key `from` on.
+    pub(super) fn page_from(
+        &self,
+        column: Column,
+        prefix: &[u8],
+        mut from: Bytes,
+        limit: usize,
+    ) -> Result<Rows, StoreError> {
         const CHUNK_MAX: usize = 64;
-        let (mut from, limit) = bounds(page);
         // Few at first, since each value may fill a quarter of the page.
         let mut chunk_len = 4;
         let mut rows: Vec<Row> = Vec::new();

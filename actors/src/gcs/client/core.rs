@@ -149,6 +149,9 @@ fn value_bytes(request: &Request) -> usize {
         Request::Write(Write::KeyValue(KeyValueWrite::CompareAndSwap { expected, new, .. })) => {
             len(expected) + len(new)
         }
+        Request::Write(Write::KeyValue(KeyValueWrite::Batch { deletes, puts, .. })) => {
+            deletes.iter().chain(puts).map(|(one, other)| one.len() + other.len()).sum()
+        }
         Request::Write(Write::History(HistoryWrite::Checkpoint { state: CheckpointState::Inline(state), .. })) => {
             state.len()
         }

@@ -7,6 +7,7 @@
 
 mod call_log;
 mod checkpoints;
+mod hooks;
 mod life;
 mod running;
 mod turn;
@@ -17,6 +18,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         Arc, OnceLock, Weak,
     },
+    time::Duration,
 };
 
 use actinic_gcs::{ActorId, FunctionId, TaskId};
@@ -24,7 +26,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 
-pub use self::call_log::is_replaying;
+pub use self::{
+    call_log::{is_replaying, replaying},
+    hooks::{Companion, Extras, Hooks, OnChildDeath},
+};
 use self::{
     checkpoints::Checkpoints,
     running::{RunningCalls, TurnSignals},
@@ -32,7 +37,7 @@ use self::{
 use super::{
     inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
-    timer::{TimerHandle, Timers},
+    timer::{Tick, TimerHandle, Timers},
 };
 use crate::{
     data::codec::Parts,
@@ -57,6 +62,9 @@ const TURN_BATCH: usize = 64;
 
 /// The maximum length of the text that is kept of a constructor's failure.
 const FAILURE_CHARS_MAX: usize = 1_024;
+
+/// The reason in the errors of calls to an actor that was stopped.
+const STOPPED: &str = "it was stopped";
 
 /// Properties of a method, from the macro.
 #[derive(Debug)]
@@ -144,6 +152,8 @@ pub trait AnyActor: Send + Sync {
     fn take_down(self: Arc<Self>) -> bool;
     /// Ends the current life like a crash, so that the actor restarts by its policy. No effect if there is no state.
     fn crash(&self, reason: String);
+    /// The current life has done work outside of calls, so the back-off of the next restart begins anew.
+    fn on_served(&self);
     /// Ends the actor: every waiting call gets `reason` as its error. [`AnyActor::clear`] drops the state.
     fn die(self: Arc<Self>, reason: &str);
     /// Drops the state of a dead actor once no call runs. This happens on a worker thread, or on this thread if `here` is set. It is set
@@ -151,6 +161,8 @@ pub trait AnyActor: Send + Sync {
     fn clear(self: Arc<Self>, here: bool);
     /// Calls `on_gone` once the state of a dead actor is dropped, or at once if a call still runs: that may take any time.
     fn when_gone(&self, on_gone: OnGone);
+    /// Calls `after_drop` once the actor is dead and its state is dropped, however long that takes. It must not run user code.
+    fn after_drop(&self, after_drop: OnGone);
     /// Whether a handle to the actor exists.
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
@@ -161,6 +173,14 @@ pub trait AnyActor: Send + Sync {
     fn kill(&self, reason: &str);
     /// A handle was dropped. After the last one the actor ends, once it has answered all waiting calls.
     fn handle_gone(self: Arc<Self>);
+    /// Refuses further calls. The actor ends once it has answered the waiting ones, whatever its handles and its restart policy.
+    fn stop(self: Arc<Self>);
+    /// The callback for the death of an actor that this one has created, if its class has that hook.
+    fn child_watcher(self: Arc<Self>) -> Option<OnChildDeath>;
+    /// The component that has created the actor for its own purposes.
+    fn companion(&self) -> Option<Arc<dyn Companion>>;
+    /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false` or the actor is dead.
+    fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle;
 }
 
 /// How the methods of an actor use its state, and in which order they run.
@@ -253,6 +273,9 @@ struct Inner<A> {
     constructor_failures: Option<Box<(u32, String)>>,
     /// Called when the state of the dead actor is dropped.
     on_gone: Option<OnGone>,
+    /// As `on_gone`, but never called while a call runs.
+    #[allow(clippy::box_collection)] // Few actors have any.
+    after_drop: Option<Box<Vec<OnGone>>>,
 }
 
 impl<A> Inner<A> {
@@ -281,6 +304,7 @@ pub struct ActorCell<A> {
     /// `None` if the state is not saved.
     checkpoints: Option<Box<Checkpoints<A>>>,
     timers: Arc<Timers>,
+    extras: Option<Box<Extras<A>>>,
     myself: OnceLock<Weak<Self>>,
 }
 
@@ -299,6 +323,7 @@ pub struct ActorParts<A> {
     pub checkpoints: Option<CheckpointFns<A>>,
     /// Whether the class has `async` methods on `&self`.
     pub has_async_readers: bool,
+    pub extras: Option<Box<Extras<A>>>,
 }
 
 /// The options of a new actor. They are large, so consecutive actors of a thread share equal ones.
@@ -316,7 +341,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Creates an actor without starting it.
     #[must_use]
     pub fn new(node: &Arc<Engine>, parts: ActorParts<A>) -> Arc<Self> {
-        let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async_readers } = parts;
+        let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async_readers, extras } =
+            parts;
         let limits = options.concurrency_limits(has_async_readers);
         let cell = Arc::new(Self {
             id,
@@ -329,6 +355,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 died_of: None,
                 constructor_failures: None,
                 on_gone: None,
+                after_drop: None,
             }),
             running: RunningCalls::default(),
             signals: TurnSignals::default(),
@@ -341,6 +368,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             },
             checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
             timers: Arc::default(),
+            extras,
             myself: OnceLock::new(),
             options: shared(options),
         });
@@ -433,7 +461,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
             Offer::Full(call) => return Some(call),
             Offer::Dead(call) => {
-                let reason = inner.died_of.clone().unwrap_or_else(|| "it ended".to_owned());
+                let reason = inner.died_of.clone().unwrap_or_else(|| STOPPED.to_owned());
                 drop(inner);
                 self.fail_dead(call.as_ref(), &reason);
             }
@@ -464,9 +492,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     fn has_room(&self, caller: TaskId, ready: bool) -> bool {
         let mut inner = self.inner.lock();
         let cancelled = self.make_room(&mut inner);
-        let has_room = inner.core.phase() == ActorPhase::Dead
-            || !inner.core.is_full()
-            || inner.core.may_exceed_limit(caller, ready);
+        let has_room =
+            inner.core.refuses_calls() || !inner.core.is_full() || inner.core.may_exceed_limit(caller, ready);
         drop(inner);
         drop(cancelled);
         has_room

@@ -15,6 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, user_actor::UserActor};
+use crate::runtime::services::ServicePort;
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
@@ -34,6 +35,8 @@ pub struct Directory {
     tables: Mutex<Tables>,
     /// Notified when an actor was added or removed.
     changed: Condvar,
+    /// The services that build on the actors.
+    pub port: ServicePort,
 }
 
 impl Directory {

@@ -160,6 +160,8 @@ struct Holders {
     ending: bool,
     /// Whether the actor was killed. Its supervisor ends it soon.
     killed: bool,
+    /// Whether the actor accepts no more calls, and ends after the waiting ones.
+    stopped: bool,
 }
 
 impl Holders {
@@ -176,7 +178,7 @@ impl Holders {
 
     /// Ends the actor if it has no holder. Returns `true` once.
     fn end_if_none(&mut self) -> bool {
-        let ends = !self.ending && self.count == 0;
+        let ends = !self.ending && (self.count == 0 || self.stopped);
         self.ending |= ends;
         ends
     }
@@ -242,7 +244,7 @@ impl<C> MailboxCore<C> {
             overflow,
             sequence: 0,
             turn: TurnState::default(),
-            holders: Holders { count: 1, ending: false, killed: false },
+            holders: Holders { count: 1, ending: false, killed: false, stopped: false },
         }
     }
 
@@ -301,7 +303,7 @@ impl<C> MailboxCore<C> {
 
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.
     pub fn offer(&mut self, call: C, caller: TaskId, group: usize, access: Access, ready: bool) -> Offer<C> {
-        if self.phase == ActorPhase::Dead {
+        if self.refuses_calls() {
             return Offer::Dead(call);
         }
         let mut displaced = None;
@@ -581,6 +583,11 @@ impl<C> MailboxCore<C> {
         self.life.has_served
     }
 
+    /// The current life has done work outside of calls.
+    pub fn on_served(&mut self) {
+        self.life.has_served = true;
+    }
+
     /// Ends the current life by a crash. Returns `false` if it was over already, so that nothing is reported.
     pub fn crashed(&mut self) -> bool {
         let was_alive = self.phase == ActorPhase::Alive;
@@ -630,7 +637,18 @@ impl<C> MailboxCore<C> {
     /// Whether the actor is dead or will end, whatever its holders and calls do.
     #[must_use]
     pub fn is_ending(&self) -> bool {
-        self.holders.ending || self.phase == ActorPhase::Dead
+        self.holders.ending || self.refuses_calls()
+    }
+
+    /// Refuses further calls. The actor ends once it has answered the waiting ones, even if it has holders.
+    pub fn close(&mut self) {
+        self.holders.stopped = true;
+    }
+
+    /// Whether the actor is dead or [closed](MailboxCore::close).
+    #[must_use]
+    pub fn refuses_calls(&self) -> bool {
+        self.phase == ActorPhase::Dead || self.holders.stopped
     }
 
     /// Removes a holder. After the last one the actor ends, once it has answered all waiting calls.
@@ -641,7 +659,7 @@ impl<C> MailboxCore<C> {
     /// Whether there is a holder.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.holders.count > 0
+        self.holders.count > 0 && !self.holders.stopped
     }
 
     /// Ends an actor without holders that has answered all calls. Returns `true` once.

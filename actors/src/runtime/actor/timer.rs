@@ -95,6 +95,12 @@ impl TimerHandle {
         Self(Weak::new())
     }
 
+    /// Whether the timer will not tick again.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.0.upgrade().is_none_or(|timer| timer.flags.ended.load(Ordering::Acquire))
+    }
+
     /// Ends the timer. A running callback is not interrupted.
     pub fn cancel(&self) {
         if let Some(timer) = self.0.upgrade() {
@@ -223,9 +229,12 @@ impl Turn for Timer {
         false
     }
 
-    fn run(self: Arc<Self>, _node: &Arc<Engine>) {
+    fn run(self: Arc<Self>, node: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
-            self.tick();
+            // A repeating timer would keep a drain from ending.
+            if !(self.repeat && node.actors.port.is_draining()) {
+                self.tick();
+            }
             self.flags.busy.store(false, Ordering::Release);
         }
         // The drop of the callback is user code.

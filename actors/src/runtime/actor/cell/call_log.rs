@@ -102,7 +102,7 @@ thread_local! {
 }
 
 /// Runs `replay`, which must not panic, in the frame of a constructor.
-pub(super) fn replaying<R>(constructor: TaskId, replay: impl FnOnce() -> R) -> R {
+pub fn replaying<R>(constructor: TaskId, replay: impl FnOnce() -> R) -> R {
     let outer = REPLAYING.replace(Some(constructor));
     let result = replay();
     REPLAYING.set(outer);

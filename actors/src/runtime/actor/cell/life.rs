@@ -8,7 +8,7 @@ use std::{
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{call_log, ActorCell, AnyActor, Call, Inner, OnGone};
+use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
 use crate::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
@@ -34,6 +34,9 @@ const RESTARTING: &str = "it is being restarted";
 /// Marks the attempt of a constructor while it replays calls.
 const REPLAY_ATTEMPTS: u32 = 1 << 30;
 
+/// Marks the attempt of a constructor while the hook `started` runs.
+const STARTED_ATTEMPTS: u32 = 1 << 29;
+
 /// The minimum time between two log lines about constructors that fail.
 const FAILURE_LINE_EVERY: Duration = Duration::from_secs(10);
 
@@ -57,8 +60,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
         let built = self.build();
         // Another attempt would load the same checkpoint, or replay the same calls.
-        let is_final = has_checkpoint || built.is_ok();
-        let failure = built.and_then(|()| self.replay()).err();
+        let mut is_final = has_checkpoint || built.is_ok();
+        let failure = built.and_then(|()| self.replay()).err().or_else(|| {
+            is_final = false;
+            self.run_started().err()
+        });
+        is_final |= self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
         self.head.finish();
         let counts = {
@@ -121,6 +128,23 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
+    /// Runs the hook `started`. If it panics, the state is dropped.
+    fn run_started(self: &Arc<Self>) -> Result<(), String> {
+        self.signals.has_crashed.store(false, Ordering::Relaxed);
+        let Some(started) = self.extras.as_ref().and_then(|extras| extras.hooks.started) else { return Ok(()) };
+        self.running.set_only(self.head.id);
+        // What the hook creates must not have the ids of what the constructor has created.
+        self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
+        let ran = self.framed(self.clone(), || panics::catch(|| self.state.write().iter_mut().for_each(started)));
+        self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
+        self.running.clear_only();
+        ran.map_err(|panic| {
+            self.signals.has_crashed.store(true, Ordering::Relaxed);
+            self.drop_state();
+            format!("its hook `started` panicked at {}: {}", panic.location, panic.message)
+        })
+    }
+
     /// Reports why the actor does not start. If it restarts without limit, no caller gets an error.
     fn report_constructor_failure(&self) {
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, FAILURE_LINE_EVERY));
@@ -140,14 +164,15 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Returns the resources of a dead actor, and drops what only restarts need, once no user code of it runs.
     fn return_resources(&self) {
-        let on_gone = {
+        let (on_gone, after_drop) = {
             let mut inner = self.inner.lock();
             if !inner.core.is_over() {
                 return;
             }
-            inner.on_gone.take()
+            (inner.on_gone.take(), inner.after_drop.take())
         };
         self.node.task_done(&self.head);
+        self.companion().into_iter().for_each(Companion::on_gone);
         let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
         if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
             self.node.call_back("the drop of a checkpoint", move |_| drop(saved));
@@ -156,15 +181,22 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if let Some(constructor) = self.constructor.take().map(Contained::new) {
             self.node.call_back("the drop of a constructor", move |_| drop(constructor));
         }
-        if let Some(on_gone) = on_gone {
-            on_gone();
+        for callback in on_gone.into_iter().chain(after_drop.into_iter().flat_map(|all| *all)) {
+            callback();
         }
     }
 
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
-        let state = self.state.write().take();
-        names::dropping(self.id, || panics::contain_drop(state));
+        let mut state = self.state.write().take();
+        let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
+        let stopping = stopping.filter(|_| !self.signals.has_crashed.load(Ordering::Relaxed));
+        names::dropping(self.id, || {
+            if let Some((stopping, state)) = stopping.zip(state.as_mut()) {
+                panics::contain("the hook `stopping`", || stopping(state));
+            }
+            panics::contain_drop(state);
+        });
     }
 
     pub(super) fn discard(&self) {
@@ -231,6 +263,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Ends the current life by a crash. Returns `false` if it was over already.
     fn end_life(&self, inner: &mut Inner<A>) -> bool {
         let was_alive = inner.core.crashed();
+        // Also if the actor is being ended: a call may have panicked meanwhile.
+        if was_alive || inner.core.is_serving() {
+            self.signals.has_crashed.store(true, Ordering::Relaxed);
+        }
         if was_alive {
             self.signals.set_taken_down(true);
         }
@@ -257,8 +293,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     pub(super) fn end_if_drained(self: &Arc<Self>) {
-        if !self.signals.is_held() && self.inner.lock().core.end_if_drained() {
-            self.node.supervisor.end_unheld(self.id, "no handle to it was left");
+        if self.signals.is_held() {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        let reason = if inner.core.refuses_calls() { STOPPED } else { "no handle to it was left" };
+        if inner.core.end_if_drained() {
+            drop(inner);
+            self.node.supervisor.end_unheld(self.id, reason);
         }
     }
 
@@ -274,15 +316,6 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
         self.signals.set_held(inner.core.is_held());
         held
-    }
-
-    /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false` or the actor is dead.
-    pub fn start_timer(self: &Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle {
-        let actor: Arc<dyn Timed> = self.clone();
-        if self.phase() == ActorPhase::Dead {
-            return TimerHandle::ended();
-        }
-        self.timers.start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
     }
 }
 
@@ -414,6 +447,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         }
     }
 
+    fn on_served(&self) {
+        self.inner.lock().core.on_served();
+    }
+
     fn die(self: Arc<Self>, reason: &str) {
         let calls = {
             let mut inner = self.inner.lock();
@@ -462,6 +499,15 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         on_gone();
     }
 
+    fn after_drop(&self, after_drop: OnGone) {
+        let mut inner = self.inner.lock();
+        if !inner.core.is_over() {
+            return inner.after_drop.get_or_insert_default().push(after_drop);
+        }
+        drop(inner);
+        after_drop();
+    }
+
     fn is_held(&self) -> bool {
         self.inner.lock().core.is_held()
     }
@@ -490,6 +536,32 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             self.signals.set_held(inner.core.is_held());
         }
         self.end_if_drained();
+    }
+
+    fn stop(self: Arc<Self>) {
+        {
+            let mut inner = self.inner.lock();
+            inner.core.close();
+            self.signals.set_held(false);
+        }
+        self.end_if_drained();
+    }
+
+    fn child_watcher(self: Arc<Self>) -> Option<OnChildDeath> {
+        let watcher = self.extras.as_ref()?.hooks.on_child_death?;
+        Some(watcher(self))
+    }
+
+    fn companion(&self) -> Option<Arc<dyn Companion>> {
+        self.extras.as_ref()?.companion.as_ref()?.upgrade()
+    }
+
+    fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle {
+        let actor: Arc<dyn Timed> = self.clone();
+        if self.phase() == ActorPhase::Dead {
+            return TimerHandle::ended();
+        }
+        self.timers.start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
     }
 }
 

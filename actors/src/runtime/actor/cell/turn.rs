@@ -18,7 +18,7 @@ use crate::{
     runtime::{
         actor::{
             inflight::{End, Inflight},
-            mailbox::{Access, BlockedBy, Start},
+            mailbox::{Access, ActorPhase, BlockedBy, Start},
         },
         blocking,
         context::{self, Cpu, Frame},
@@ -27,6 +27,11 @@ use crate::{
         task::{CallsBefore, Grant, Task, TaskHead, TaskState},
     },
 };
+
+/// Whether a caller that runs a turn for this call can stop. The answer may follow later.
+fn has_started(call: &TaskHead) -> bool {
+    !matches!(call.state(), TaskState::Waiting | TaskState::Queued)
+}
 
 impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
@@ -47,6 +52,23 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let drive = || context::with_io(&self.node, || self.drive_from(start, Some(call)));
         blocking::without_cpu(&self.node, || blocking::with_stack(drive));
         call.state() == TaskState::Done
+    }
+
+    /// Runs `call` on the calling thread if no other call waits or runs. The method must not block.
+    pub fn run_inline(self: &Arc<Self>, call: &TaskHead, thread: &context::ThreadState) {
+        if context::depth() >= 64 {
+            return;
+        }
+        let mut inner = self.inner.lock();
+        let is_alone = (inner.core.pending(), inner.core.running(), inner.core.phase()) == (1, 0, ActorPhase::Alive);
+        if !is_alone || call.state() != TaskState::Queued || !inner.core.begin_help() {
+            return;
+        }
+        thread.lifo_slot.reclaim_turn(Arc::as_ptr(self).cast());
+        inner.core.forget_queued_turn();
+        let start = self.start_next(&mut inner);
+        drop(inner);
+        context::with_io(&self.node, || self.drive_from(start, Some(call)));
     }
 
     /// The running calls for which `call` waits.
@@ -118,7 +140,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                     self.start_next(&mut inner)
                 }
             };
-            let enough = until.map_or(handled >= TURN_BUDGET, |call| call.state() == TaskState::Done);
+            let enough = until.map_or(handled >= TURN_BUDGET, has_started);
             if enough {
                 if let Some(start) = start {
                     self.give_back(start);
@@ -172,7 +194,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 crash = Some((call, panic));
                 break;
             }
-            if until.is_some_and(|call| call.state() == TaskState::Done) || self.signals.is_taken_down() {
+            if until.is_some_and(has_started) || self.signals.is_taken_down() {
                 break;
             }
             next = calls.pop_front();
@@ -318,6 +340,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             End::Completed | End::Panicked(_) => {}
             End::Abandoned(_) if again => {}
             End::Cancelled => call.fail(call.head().cancelled_error()),
+            // The drop of a cancelled call can restart its actor, as it does for a durable entity.
+            End::Abandoned(_) if call.head().is_cancelled() => call.fail(call.head().cancelled_error()),
             End::Abandoned(reason) => call.fail(
                 TaskErrorKind::ActorUnavailable {
                     actor: self.label.clone(),

@@ -37,6 +37,7 @@ fn start<A: Send + std::marker::Sync + 'static>(
     let (parent, task) = context::next_child(node);
     let id = ActorId::of_creation(task);
     let parts = ActorParts {
+        extras: None,
         id,
         class: "Counter",
         head: TaskHead::new(task, parent, "Counter", TaskKind::Creation(id), None, None),

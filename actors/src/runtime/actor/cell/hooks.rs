@@ -1,0 +1,52 @@
+//! Code that runs at the start and at the end of an actor's life.
+
+use std::{
+    any::Any,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::ActorId;
+
+use super::AnyActor;
+use crate::supervision::Exit;
+
+/// Reports the death of a child to its parent.
+pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
+
+/// The hooks of an actor class.
+pub struct Hooks<A> {
+    /// Runs when the state is built, before the first call of each life.
+    pub started: Option<fn(&mut A)>,
+    /// Runs before a state is dropped that has not crashed.
+    pub stopping: Option<fn(&mut A)>,
+    /// Creates the callback for a child of this actor.
+    pub on_child_death: Option<fn(Arc<dyn AnyActor>) -> OnChildDeath>,
+}
+
+impl<A> Hooks<A> {
+    /// A class without hooks.
+    pub const NONE: Self = Self { started: None, stopping: None, on_child_death: None };
+}
+
+/// The component that has created an actor for its own purposes, such as the activation of an entity.
+///
+/// A failure of the constructor ends such an actor, whatever its restart policy.
+pub trait Companion: Any + Send + Sync {
+    /// The actor is dead, and none of its code runs any more. This may be called several times.
+    fn on_gone(self: Arc<Self>);
+}
+
+/// What an actor has beside its constructor and methods. Few actors have any of it.
+pub struct Extras<A> {
+    pub hooks: Hooks<A>,
+    pub companion: Option<Weak<dyn Companion>>,
+}
+
+impl<A> Extras<A> {
+    /// `None` if there is nothing.
+    #[must_use]
+    pub fn of(hooks: Hooks<A>, companion: Option<Weak<dyn Companion>>) -> Option<Box<Self>> {
+        let has_hooks = hooks.started.is_some() || hooks.stopping.is_some() || hooks.on_child_death.is_some();
+        (has_hooks || companion.is_some()).then(|| Box::new(Self { hooks, companion }))
+    }
+}

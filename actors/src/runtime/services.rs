@@ -1,0 +1,48 @@
+//! The interface of the engine to the services that the public crate builds on it: entities, topics and the order of a drain.
+
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock,
+    },
+    time::Instant,
+};
+
+use crate::error::{TaskError, TaskErrorKind};
+
+/// The services of one engine. Deadlines of `None` mean no limit.
+pub trait Services: Any + Send + Sync {
+    /// A drain begins. Stops the sources of new work, and returns whether their requests have ended by `until`.
+    fn on_drain(&self, until: Option<Instant>) -> bool;
+    /// All tasks have ended. Stops actors in order, and returns whether they have ended by `until`.
+    fn stop_actors(&self, until: Option<Instant>) -> bool;
+    /// The engine ends, and its actors are gone. Ends all threads of the services.
+    fn shut_down(&self, until: Instant);
+}
+
+/// The services of an engine, and whether it is drained.
+#[derive(Default)]
+pub struct ServicePort {
+    pub services: OnceLock<Arc<dyn Services>>,
+    is_draining: AtomicBool,
+}
+
+impl ServicePort {
+    /// Whether a drain has begun.
+    #[must_use]
+    #[inline]
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn begin_drain(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
+    }
+}
+
+/// The error of a task or call that the program submits during a drain.
+#[must_use]
+pub fn refused_by_drain() -> TaskError {
+    TaskErrorKind::NoRuntime { hint: "it is being drained, and accepts no new tasks or calls".to_owned() }.into()
+}

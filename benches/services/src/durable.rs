@@ -1,0 +1,114 @@
+//! Durable calls and reminders.
+
+use std::{
+    io::Write,
+    sync::Mutex,
+    time::{Duration, Instant, SystemTime},
+};
+
+use actinic::prelude::*;
+use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
+
+use crate::{compare, percentiles, resident_bytes, Outcome, Scale};
+
+const ACCOUNTS: u64 = 10_000;
+
+/// How late each reminder has fired.
+static LATENESS: Mutex<Vec<Duration>> = Mutex::new(Vec::new());
+
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Account {
+    balance: u64,
+}
+
+#[remote]
+impl Account {
+    fn new(_number: u64) -> Self {
+        Self { balance: 0 }
+    }
+
+    fn deposit(&mut self, amount: u64) {
+        self.balance += amount;
+    }
+
+    fn transfer(&mut self, to: u64) {
+        self.balance = self.balance.wrapping_sub(1);
+        Account::of(to).tell().deposit(1);
+    }
+
+    fn ring(&self, due: SystemTime) {
+        LATENESS.lock().iter_mut().for_each(|all| all.push(due.elapsed().unwrap_or_default()));
+    }
+}
+
+/// Keeps `clients` calls in flight. Returns their rate and their latencies.
+fn load(count: u64, clients: usize, mut call: impl FnMut(u64) -> ObjectRef<()>) -> Outcome<(f64, Vec<Duration>)> {
+    let timed = |number| {
+        let (began, answer) = (Instant::now(), call(number));
+        async move { answer.await.map(|()| began.elapsed()) }
+    };
+    let began = Instant::now();
+    let latencies = block_on(stream::iter(0..count).map(timed).buffer_unordered(clients).try_collect())?;
+    Ok((count as f64 / began.elapsed().as_secs_f64(), latencies))
+}
+
+/// Records of 32 bytes per second in a file that is synced after each `batch` of them.
+fn synced_appends(folder: &std::path::Path, batch: usize, syncs: u64) -> Outcome<f64> {
+    let (mut file, began) = (std::fs::File::create(folder.join("floor"))?, Instant::now());
+    for _ in 0..syncs {
+        file.write_all(&vec![1; 32 * batch])?;
+        file.sync_data()?;
+    }
+    Ok((syncs * batch as u64) as f64 / began.elapsed().as_secs_f64())
+}
+
+pub(crate) fn calls(scale: Scale) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let own = [
+        ("folder", format!("folder:{}", folder.path().display())),
+        ("control store in memory", "control-store".to_owned()),
+    ];
+    for (name, url) in own.into_iter().chain(std::env::var("POSTGRES_URL").map(|url| ("PostgreSQL", url))) {
+        let _rt = Runtime::builder().storage(url).namespace("benchmark").init()?;
+        let accounts = scale.of(ACCOUNTS);
+        let any = || fastrand::u64(..accounts);
+        load(accounts, 256, |number| Account::of(number).deposit(1))?;
+        for clients in [1, 128, 256, 1_024] {
+            let floor = synced_appends(folder.path(), clients, scale.of(400))?;
+            let (rate, latencies) = load(scale.of(400 * clients as u64), clients, |_| Account::of(any()).deposit(1))?;
+            compare(&format!("durable calls, {name}, {clients} at a time"), rate, "synced appends", floor);
+            println!("  {}", percentiles(latencies));
+        }
+        let (rate, latencies) = load(scale.of(50_000), 256, |_| Account::of(any()).transfer(any()))?;
+        println!("{:<52} {rate:>10.0}/s   {}", format!("transfers, {name}, 256 at a time"), percentiles(latencies));
+    }
+    Ok(())
+}
+
+pub(crate) fn reminders(scale: Scale) -> Outcome {
+    let folder = tempfile::tempdir()?;
+    let builder = Runtime::builder().storage(format!("folder:{}", folder.path().display()));
+    let (rt, count, before) = (builder.clone().init()?, scale.of(1_000_000), resident_bytes());
+    let (rate, _) =
+        load(count, 4_096, |number| Account::of(number).remind("yearly", Duration::from_secs(31_536_000)).deposit(1))?;
+    let bytes = resident_bytes().saturating_sub(before) / count;
+    println!("{:<52} {rate:>10.0}/s   {bytes} bytes each", format!("set {count} reminders"));
+    drop(rt);
+    let began = Instant::now();
+    let _rt = builder.init()?;
+    println!("start with these reminders: {:.2?}", began.elapsed());
+    let count = scale.of(2_000);
+    let (_, latencies) = load(count, 1, |number| {
+        let due = SystemTime::now() + Duration::from_millis(fastrand::u64(100..1_000));
+        Account::of(number).remind_at("soon", due).ring(due)
+    })?;
+    println!("set one more reminder: {}", percentiles(latencies));
+    let fired = || LATENESS.lock().map(|all| all.clone()).unwrap_or_default();
+    while (fired().len() as u64) < count && began.elapsed() < Duration::from_secs(100) {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    println!("{} of {count} have fired, late by: {}", fired().len(), percentiles(fired()));
+    Ok(())
+}

@@ -1,0 +1,177 @@
+//! `#[remote]` on the type of an actor's state: its handle and its options, with the visibility of the type.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote, quote_spanned};
+use syn::{spanned::Spanned, Error, Generics, Ident, Item, Result, Visibility};
+
+use crate::arguments::{Arguments, OF_ACTIVATIONS, OF_ACTORS, OF_DURABLE, OF_ENTITIES};
+
+pub(crate) fn handle_name(class: &Ident) -> Ident {
+    format_ident!("{class}Handle")
+}
+
+pub(crate) fn options_name(class: &Ident) -> Ident {
+    format_ident!("__actinic_{class}_options")
+}
+
+pub(crate) fn sender_name(class: &Ident) -> Ident {
+    format_ident!("__actinic_{class}_sender")
+}
+
+pub(crate) fn state(
+    arguments: &Arguments,
+    state: &Item,
+    vis: &Visibility,
+    name: &Ident,
+    generics: &Generics,
+) -> Result<TokenStream> {
+    arguments.without_num_returns()?;
+    let is_durable = arguments.find("durable").is_some();
+    let is_entity = is_durable || arguments.find("entity").is_some();
+    if generics.type_params().count() != generics.params.len() || (is_entity && !generics.params.is_empty()) {
+        return Err(Error::new_spanned(
+            generics,
+            "an actor class can have only type parameters, and an entity class none",
+        ));
+    }
+    let (set, entity) = if is_entity {
+        let of_durable = if is_durable { OF_DURABLE } else { &[] };
+        arguments.calls(&[&["entity", "durable"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
+        (Some(arguments.calls_of(OF_ACTIVATIONS)), Some(entity(arguments, name, is_durable)?))
+    } else {
+        (arguments.calls(OF_ACTORS)?, None)
+    };
+    let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
+    let (_, types, _) = generics.split_for_impl();
+    let class = quote!(#name #types);
+    let mut generics = generics.clone();
+    if !generics.params.is_empty() {
+        generics.make_where_clause().predicates.push(syn::parse_quote!(#class: Send + Sync + 'static));
+    }
+    let (params, _, bounds) = generics.split_for_impl();
+    let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
+    let about_options = format!("Options of an actor of class [`{name}`].");
+    let traits = handle_traits(&handle, &generics);
+    Ok(quote! {
+        #state
+
+        #[doc = #about_handle]
+        #[allow(dead_code)]
+        #vis struct #handle #params (::actinic::__private::ActorHandle<#class>) #bounds;
+
+        #traits
+
+        impl #params #handle #types #bounds {
+            #[allow(dead_code)]
+            const __IS_ENTITY: bool = #is_entity;
+        }
+
+        #[doc = #about_options]
+        #[allow(non_camel_case_types, dead_code)]
+        #[must_use = "nothing is made before remote(..)"]
+        #vis struct #options #params #bounds {
+            creation: ::actinic::__private::Creation<#class>,
+        }
+
+        impl #params #options #types #bounds {
+            #[doc(hidden)]
+            #[allow(dead_code, clippy::should_implement_trait)]
+            fn __of_type() -> Self {
+                Self { creation: ::std::default::Default::default() } #set
+            }
+        }
+
+        ::actinic::__actor_options!([#params] #options #types, #class, [#bounds]);
+
+        #[doc(hidden)]
+        #[allow(non_camel_case_types, dead_code)]
+        #[must_use = "nothing is sent before a method of the class is called on it"]
+        #vis struct #sender #params (::actinic::__private::Sender, ::std::marker::PhantomData<#class>) #bounds;
+
+        #entity
+    })
+}
+
+/// `Clone`, `Debug`, `Eq` and `Hash`. A derive would require them of the type parameters.
+fn handle_traits(handle: &Ident, generics: &Generics) -> TokenStream {
+    let (params, types, bounds) = generics.split_for_impl();
+    let shown = handle.to_string();
+    quote! {
+        impl #params ::std::clone::Clone for #handle #types #bounds {
+            fn clone(&self) -> Self {
+                Self(::std::clone::Clone::clone(&self.0))
+            }
+        }
+
+        impl #params ::std::fmt::Debug for #handle #types #bounds {
+            fn fmt(&self, __f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                __f.debug_tuple(#shown).field(&self.0).finish()
+            }
+        }
+
+        impl #params ::std::cmp::PartialEq for #handle #types #bounds {
+            fn eq(&self, __other: &Self) -> bool {
+                self.0 == __other.0
+            }
+        }
+
+        impl #params ::std::cmp::Eq for #handle #types #bounds {}
+
+        impl #params ::std::hash::Hash for #handle #types #bounds {
+            fn hash<__H: ::std::hash::Hasher>(&self, __state: &mut __H) {
+                ::std::hash::Hash::hash(&self.0, __state);
+            }
+        }
+    }
+}
+
+/// `of(key)`, the traits of an entity class, and its registration.
+fn entity(arguments: &Arguments, name: &Ident, is_durable: bool) -> Result<TokenStream> {
+    let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
+    let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
+    let durable = is_durable.then(|| quote_spanned!(name.span()=> .durable::<#name>()));
+    let upcast = arguments.value("upcast").map(|upcast| {
+        quote_spanned!(upcast.span()=> .upcast::<#name>(|__stored| #upcast(__stored).map_err(::std::convert::Into::into)))
+    });
+    let upcast_event = arguments.value("upcast_event").map(|upcast| {
+        quote_spanned! {upcast.span()=>
+            .upcast_event::<#name>(|__state, __stored| #upcast(__state, __stored).map_err(::std::convert::Into::into))
+        }
+    });
+    let set = arguments.calls_of(&["idle_timeout", "version"]);
+    Ok(quote! {
+        #[allow(private_interfaces, dead_code, unreachable_pub)]
+        const _: () = {
+            impl ::actinic::__private::EntityClass for #name {
+                type Key = <<Self as ::actinic::__private::ActorClass>::Args as ::actinic::__private::EntityKey>::Key;
+                type Sender = #sender;
+
+                fn entity_type() -> &'static ::actinic::__private::EntityType {
+                    static __TYPE: ::actinic::__private::EntityType =
+                        ::actinic::__private::EntityType::of::<#name>(#stored_name, ::std::module_path!(), || {
+                            ::actinic::__private::EntitySettings::new(#options::__of_type().creation.options)
+                                #durable #set #upcast #upcast_event
+                        });
+                    &__TYPE
+                }
+
+                fn sender(__sender: ::actinic::__private::Sender) -> #sender {
+                    #sender(__sender, ::std::marker::PhantomData)
+                }
+            }
+
+            impl #name {
+                /// A handle to the entity with this key. Its first call activates the entity.
+                pub fn of(
+                    key_: impl ::actinic::__private::IntoArg<<Self as ::actinic::__private::EntityClass>::Key>,
+                ) -> #handle {
+                    ::actinic::__private::entity_of::<Self>(::actinic::__private::IntoArg::into_arg(key_))
+                }
+            }
+
+            ::actinic::__private::inventory::submit! {
+                ::actinic::__private::RegisteredEntity(<#name as ::actinic::__private::EntityClass>::entity_type)
+            }
+        };
+    })
+}

@@ -1,0 +1,51 @@
+//! The request to stop an actor in another process.
+//!
+//! It travels as a call, so it arrives after the earlier calls of its caller. It takes effect on arrival, and never enters the mailbox.
+
+use std::sync::Arc;
+
+use actinic_actors::{
+    core_worker::{ReceivedArgs, ReceivedTask},
+    error::{TaskError, TaskErrorKind},
+    protocol::RunTask,
+    runtime::actor::{AnyActor, MethodInfo, StateLock},
+};
+use futures::future::{self, BoxFuture};
+
+use crate::{
+    method::Method,
+    output::Single,
+    task_cell::{Body, Given},
+};
+
+pub(crate) struct Stop;
+
+impl Method for Stop {
+    type Actor = ();
+    type Args = ();
+    type Out = Single<()>;
+    const INFO: &'static MethodInfo = &MethodInfo { name: "stop", group: None, exclusive: true, is_async: false };
+
+    fn run((): &mut (), (): ()) -> Body<()> {
+        Body::Now(Ok(()))
+    }
+
+    fn run_shared((): &(), (): ()) -> Body<()> {
+        Body::Now(Ok(()))
+    }
+
+    fn start(_state: StateLock<()>, (): ()) -> BoxFuture<'static, Given<()>> {
+        Box::pin(future::ready(Ok(())))
+    }
+}
+
+/// Stops the actor. The answer is that of any call to a stopped actor.
+pub(super) fn import(
+    _args: ReceivedArgs<'_>,
+    cell: Arc<dyn AnyActor>,
+    _run: RunTask,
+) -> Result<ReceivedTask, TaskError> {
+    let (actor, method, reason) = (cell.label().to_owned(), "stop".to_owned(), "it was stopped".to_owned());
+    cell.stop();
+    Err(TaskErrorKind::ActorDied { actor, method, reason }.into())
+}

@@ -1,0 +1,67 @@
+//! `CancelOnDrop`: the future of a value that is needed only while the future exists.
+
+use std::{
+    future::{Future, IntoFuture},
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use actinic_actors::runtime::context;
+use tokio::time::{sleep, Sleep};
+
+use crate::{object_ref::GetFuture, Cancel, Data, ObjectRef, TaskError, TaskErrorKind};
+
+/// The future of [`ObjectRef::cancel_on_drop`] and [`ObjectRef::timeout`]. It works in any executor.
+#[must_use = "dropping it cancels the task"]
+pub struct CancelOnDrop<T: Data> {
+    value: GetFuture<T>,
+    timeout: Option<Duration>,
+    /// Started at the first poll without a value.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<T: Data> ObjectRef<T> {
+    /// A future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready. So the work for a
+    /// web request ends when its client leaves.
+    pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
+        CancelOnDrop { value: self.into_future(), timeout: None, timer: None }
+    }
+
+    /// As [`ObjectRef::cancel_on_drop`]. After `timeout` from its first poll, the future cancels the task and returns `TimedOut`. A task
+    /// that has started may still take effect.
+    pub fn timeout(self, timeout: Duration) -> CancelOnDrop<T> {
+        CancelOnDrop { value: self.into_future(), timeout: Some(timeout), timer: None }
+    }
+}
+
+impl<T: Data> Future for CancelOnDrop<T> {
+    type Output = Result<T, TaskError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        if let Poll::Ready(value) = Pin::new(&mut this.value).poll(cx) {
+            return Poll::Ready(value);
+        }
+        let Some(waited) = this.timeout else { return Poll::Pending };
+        let timer = match &mut this.timer {
+            Some(timer) => timer,
+            none => none.insert(context::with_thread(|thread| {
+                let _io = thread.node.io.enter();
+                Box::pin(sleep(waited))
+            })?),
+        };
+        timer.as_mut().poll(cx).map(|()| {
+            this.value.object().cancel();
+            Err(TaskErrorKind::TimedOut { waited }.into())
+        })
+    }
+}
+
+impl<T: Data> Drop for CancelOnDrop<T> {
+    fn drop(&mut self) {
+        if !self.value.object().has_come() {
+            self.value.object().cancel();
+        }
+    }
+}

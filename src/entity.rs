@@ -1,0 +1,330 @@
+//! Entities: actors that are addressed by class and key, start when they are called, and can be durable.
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[remote(durable)]
+//! #[derive(Serialize, Deserialize)]
+//! struct Account {
+//!     balance: u64,
+//! }
+//!
+//! #[remote]
+//! impl Account {
+//!     fn new(_name: String) -> Self {
+//!         Self { balance: 100 }
+//!     }
+//!
+//!     fn deposit(&mut self, amount: u64) {
+//!         self.balance += amount;
+//!     }
+//!
+//!     fn transfer(&mut self, to: String, amount: u64) -> Result<u64, String> {
+//!         self.balance = self.balance.checked_sub(amount).ok_or("insufficient funds")?;
+//!         Account::of(to).tell().deposit(amount); // stored with the new balance, and delivered exactly once
+//!         Ok(self.balance)
+//!     }
+//! }
+//!
+//! # let folder = tempfile::tempdir()?;
+//! # let url = format!("folder:{}", folder.path().display());
+//! let rt = Runtime::builder().storage(url).init()?;
+//! assert_eq!(rt.get(Account::of("ada").transfer("bob", 30))?, 70); // the answer follows the write
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! The constructor takes the key and nothing else. A key is any [`Data`] with a stable encoding of at most 512 bytes, such as a number, a
+//! text or a tuple of them.
+//!
+//! | option on the type | meaning |
+//! |---|---|
+//! | `entity` | the state is in memory only. It is lost when the entity is passivated, moves or panics |
+//! | `durable` | the state is in the [storage](crate::storage). The type needs `Serialize` and `Deserialize` |
+//! | `idle_timeout = DURATION` | passivates the entity after this time without calls. The default is two minutes if it is durable, otherwise never |
+//! | `entity_name = "…"` | the name in the storage. The default is the name of the type, without its module |
+//! | `version = N`, `upcast = f`, `upcast_event = g` | see [`Stored`] |
+//! | `max_pending_calls`, `max_concurrency`, `concurrency_group` | as for other actors |
+//!
+//! After each call on `&mut self`, the state of a durable entity is stored if it has changed. A method with `#[remote(event)]` stores only
+//! its arguments, and runs again when the entity is loaded. So it must be deterministic, and suits a large state. The runtime replaces the
+//! events by a snapshot when they have become larger than the last one.
+//!
+//! `docs/SERVICES.md` is the guide, and `docs/SEMANTICS.md` lists the guarantees.
+
+mod activation;
+pub(crate) mod address;
+pub(crate) mod call;
+pub(crate) mod class;
+mod client;
+mod clock;
+mod directory;
+mod host;
+mod journal;
+mod keeper;
+mod ledger;
+mod member;
+mod remote_call;
+pub(crate) mod rows;
+pub(crate) mod system;
+mod tenure;
+mod wire;
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    runtime::{context, slot::Stored as Value},
+};
+use serde::de::DeserializeOwned;
+
+#[cfg(feature = "web")]
+pub(crate) use self::tenure::warn;
+pub(crate) use self::{
+    activation::Activation,
+    wire::{from_stored, stored, Input},
+};
+use self::{
+    address::{Address, EntityRef},
+    class::EntityClass,
+    tenure::unix_ms,
+    wire::{Action, Message},
+};
+use crate::{
+    actor::{remote::own_name, ActorHandle, Handle, Place},
+    arg::{Arg, ArgSet},
+    method::Method,
+    object_ref::{ObjectCell, ObjectRef},
+};
+
+/// The maximum size of a reminder's name.
+const NAME_BYTES_MAX: usize = 255;
+
+/// The methods of a handle to an entity, besides those of its class and of [`Handle`].
+///
+/// [`tell`](Entity::tell) and the `remind` methods return a *sender*. It has the methods of the class, but they store the call as a
+/// message instead of waiting for its result. They return an `ObjectRef<()>` that is ready when the message is stored.
+///
+/// Within a method of a durable entity, the message is stored in one write with the new state, or not at all. The reference is then ready
+/// at once. The arguments of a message cannot contain object references, or handles other than those to entities.
+///
+/// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
+/// is logged. If it panics or cannot start, the message is sent again, for about ten minutes and after each restart. Messages from one
+/// entity to another keep their order, except for those that are sent again after such a failure.
+pub trait Entity: Handle<Actor: EntityClass> {
+    /// The key of the entity.
+    ///
+    /// # Errors
+    /// If the key could not be encoded or decoded.
+    fn key(&self) -> Result<<Self::Actor as EntityClass>::Key, TaskError> {
+        from_stored(&address_of(self)?.key())
+    }
+
+    /// A sender whose message is delivered as soon as it is stored.
+    fn tell(&self) -> <Self::Actor as EntityClass>::Sender {
+        Self::Actor::sender(Sender { to: address_of(self), reminder: None })
+    }
+
+    /// A sender whose message is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
+    /// with this name is replaced. A name has at most 255 bytes.
+    fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
+        Self::Actor::sender(Sender { to: address_of(self), reminder: Some((name.to_owned(), due_after(delay), 0)) })
+    }
+
+    /// As [`Entity::remind`], at a time of the system's clock.
+    fn remind_at(&self, name: &str, time: SystemTime) -> <Self::Actor as EntityClass>::Sender {
+        Self::Actor::sender(Sender {
+            to: address_of(self),
+            reminder: Some((name.to_owned(), unix_ms(time).saturating_add(1), 0)),
+        })
+    }
+
+    /// As [`Entity::remind`], after each `period` until it is cancelled. Ticks that were missed while no runtime ran become one.
+    fn remind_every(&self, name: &str, period: Duration) -> <Self::Actor as EntityClass>::Sender {
+        let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
+        Self::Actor::sender(Sender {
+            to: address_of(self),
+            reminder: Some((name.to_owned(), due_after(period), period_ms)),
+        })
+    }
+
+    /// Cancels the reminder with this name, if there is one. A message that it has already sent still arrives.
+    fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
+        let action = checked(name).map(|name| Action::CancelReminder { name });
+        address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
+    }
+}
+
+impl<H: Handle<Actor: EntityClass>> Entity for H {}
+
+fn address_of(handle: &impl Handle) -> Result<Address, TaskError> {
+    match handle.raw().place()? {
+        Place::Entity(entity) => Ok(entity.address.clone()),
+        _ => Err(TaskErrorKind::codec("a handle", "it refers to no entity".to_owned())),
+    }
+}
+
+/// Rounded up, so that a reminder never fires early.
+fn due_after(delay: Duration) -> u64 {
+    SystemTime::now().checked_add(delay).map_or(u64::MAX, unix_ms).saturating_add(1)
+}
+
+fn checked(name: &str) -> Result<String, TaskError> {
+    let what = || format!("the name of a reminder has {} bytes", name.len());
+    (name.len() <= NAME_BYTES_MAX)
+        .then(|| name.to_owned())
+        .ok_or_else(|| TaskErrorKind::LimitExceeded { what: what(), limit: NAME_BYTES_MAX }.into())
+}
+
+/// The receiver and the time of a message.
+#[doc(hidden)]
+pub struct Sender {
+    to: Result<Address, TaskError>,
+    /// The name, the due time and the period.
+    reminder: Option<(String, u64, u64)>,
+}
+
+impl Sender {
+    pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
+        let message = self.to.and_then(|to| {
+            let action =
+                Action::Call { method: own_name(M::INFO).to_owned(), input: Input::Stored(stored(&args.resolve()?)?) };
+            let message = stored(&Message { to: to.clone(), action })?;
+            let action = match self.reminder {
+                Some((name, due, period_ms)) => Action::Remind { name: checked(&name)?, due, period_ms, message },
+                None => Action::Post(message),
+            };
+            Ok(Message { to, action })
+        });
+        message.map_or_else(fail_message, post)
+    }
+
+    /// For classes that are not of entities, which have no sender.
+    pub(crate) fn refuse<A>(self, _args: A) -> ObjectRef<()> {
+        ObjectRef::failed(TaskErrorKind::codec("a handle", "it refers to no entity".to_owned()))
+    }
+}
+
+/// A message cannot be stored. A durable method must not take effect without it.
+pub(crate) fn fail_message(error: TaskError) -> ObjectRef<()> {
+    if let Some((activation, call)) = Activation::current() {
+        activation.with_effects(call, |effects| effects.failure = Some(error.clone()));
+    }
+    ObjectRef::failed(error)
+}
+
+/// Adds a message to the call of the durable entity that runs, or else stores it alone.
+fn post(message: Message) -> ObjectRef<()> {
+    let mut message = Some(message).filter(|_| !crate::is_replaying());
+    if let Some((activation, call)) = Activation::current() {
+        activation.with_effects(call, |effects| effects.messages.extend(message.take()));
+    }
+    match message {
+        Some(message) => system::request(message, "a message", ()),
+        None => context::with_thread(|thread| {
+            ObjectRef::of(ObjectCell::filled(context::next_put(&thread.node).1, Ok(Value::Live(()))))
+        })
+        .unwrap_or_else(ObjectRef::failed),
+    }
+}
+
+/// Whether a method of a durable entity runs on this thread, or is replayed.
+pub(crate) fn is_in_transaction() -> bool {
+    crate::is_replaying() || Activation::current().is_some_and(|(activation, _)| activation.class.is_durable())
+}
+
+/// Deletes the stored state of the durable entity whose method on `&mut self` runs, when that method returns. The next call finds the state
+/// of the constructor. The reminders of the entity remain.
+///
+/// Returns `false`, and has no effect, outside of the methods of durable entities.
+pub fn delete_state() -> bool {
+    let current = Activation::current();
+    current
+        .and_then(|(activation, call)| activation.with_effects(call, |effects| effects.deletes_state = true))
+        .is_some()
+}
+
+/// A snapshot or an event of an earlier version of a durable class.
+///
+/// Values are stored with the names of their fields. So a new field with `#[serde(default)]` and a removed field need no new version. For
+/// other changes, raise `version`, which is 1 by default, and give functions that read the earlier ones. An entity is converted when it is
+/// next loaded. A program refuses to load an entity that a later version has stored.
+///
+/// ```
+/// use actinic::{entity::Stored, prelude::*};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[remote(durable, version = 2, upcast = upcast, upcast_event = upcast_event)]
+/// #[derive(Serialize, Deserialize)]
+/// struct Wallet {
+///     cents: u64,
+/// }
+///
+/// #[remote]
+/// impl Wallet {
+///     fn new(_owner: u64) -> Self {
+///         Self { cents: 0 }
+///     }
+///
+///     #[remote(event)]
+///     fn add_cents(&mut self, cents: u64) {
+///         self.cents += cents;
+///     }
+/// }
+///
+/// fn upcast(snapshot: Stored<'_>) -> Result<Wallet, TaskError> {
+///     #[derive(Deserialize)]
+///     struct Version1 {
+///         euros: u64,
+///     }
+///     Ok(Wallet { cents: 100 * snapshot.decode::<Version1>()?.euros })
+/// }
+///
+/// /// Returns `false` to run the present method with the name of the event.
+/// fn upcast_event(wallet: &mut Wallet, event: Stored<'_>) -> Result<bool, TaskError> {
+///     if event.method() == "add_euros" {
+///         let (euros,): (u64,) = event.decode()?;
+///         wallet.add_cents(100 * euros);
+///     }
+///     Ok(event.method() == "add_euros")
+/// }
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Stored<'a> {
+    version: u32,
+    method: &'a str,
+    bytes: &'a [u8],
+}
+
+impl<'a> Stored<'a> {
+    /// The version of the class that has stored it.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// The name of the event's method. Empty for a snapshot.
+    #[must_use]
+    pub fn method(&self) -> &'a str {
+        self.method
+    }
+
+    /// Decodes the state of a snapshot, or the arguments of an event as a tuple.
+    ///
+    /// # Errors
+    /// `Codec` if the value does not fit `T`.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, TaskError> {
+        from_stored(self.bytes)
+    }
+}
+
+/// The handle to the entity of class `A` with this key. For generated code.
+#[doc(hidden)]
+pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
+    let entity: Result<Arc<EntityRef>, TaskError> =
+        key.resolve().and_then(|key| EntityRef::new(A::entity_type(), &stored(&key)?));
+    A::Handle::from_raw(ActorHandle::at(entity.map(Place::Entity)))
+}

@@ -1,0 +1,467 @@
+//! `Activation`: one stay of an entity in memory, as an actor of its class. `Attempt`: one call of it, as a transaction.
+//!
+//! Invariants:
+//! - An activation starts only when the earlier ones of its entity are gone, and their changes are decided.
+//! - The state of a durable entity is that of its rows after its queued changes. A call that cannot be stored restarts the actor,
+//!   which loads the rows again.
+//! - An answer leaves only when the changes that it may reveal are written.
+
+use std::{
+    any::Any,
+    sync::{
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc,
+    },
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    runtime::{
+        actor::{cell::Companion, ActorCell, AnyActor},
+        context::{self, ThreadState},
+        engine::Engine,
+        slot::Stored,
+        task::{Object, TaskKind},
+    },
+};
+use actinic_gcs::TaskId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{
+    address::Address,
+    class::{Durability, EntityType},
+    host::Host,
+    ledger::core::{Receipt, Seen},
+    rows::{self, Change, LOG, STATE},
+    tenure::{Tenure, Transaction},
+    wire::Message,
+};
+use crate::{
+    object_ref::ObjectCell,
+    storage::{each_row, Row, StorageError},
+};
+
+/// Set in `Activation::callers` once no further call is accepted.
+const CLOSED: usize = 1 << (usize::BITS - 1);
+/// Events are replaced by a snapshot when they are larger than the last one, and than this.
+const EVENT_BYTES_MIN: usize = 4 << 10;
+
+/// Runs when the changes before an answer are decided. The error tells why they may not be written.
+type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;
+
+/// What a running call has requested besides changes of the state.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(super) messages: Vec<Message>,
+    pub(crate) changes: Vec<Change>,
+    pub(super) deletes_state: bool,
+    /// Why a message of the call cannot be stored.
+    pub(super) failure: Option<TaskError>,
+}
+
+/// The rows of a durable entity, including those that are not written yet.
+#[derive(Default)]
+struct Saved {
+    tenure: Option<Arc<Tenure>>,
+    /// The ticket of the last change.
+    ticket: u64,
+    /// The size and the hash of the snapshot. `None` if there is none of the current version.
+    snapshot: Option<(usize, u128)>,
+    events: u64,
+    event_bytes: usize,
+    effects: Vec<(TaskId, Effects)>,
+    /// While a call changes the state: the deferred answers that were sent meanwhile.
+    held: Option<Vec<OnStored>>,
+}
+
+pub(crate) struct Activation {
+    pub(super) class: &'static EntityType,
+    pub(super) address: Address,
+    pub(super) host: Arc<Host>,
+    pub(super) cell: Arc<dyn AnyActor>,
+    typed_cell: Box<dyn Any + Send + Sync>,
+    /// The number of threads that are adding a call, and [`CLOSED`].
+    callers: AtomicUsize,
+    /// Whether a call has arrived since the last check for idleness.
+    pub(super) is_used: AtomicBool,
+    /// Ready when the actor is gone and its changes are decided.
+    pub(super) gone: Arc<ObjectCell<()>>,
+    /// The earlier activations that were not gone at the start of this one.
+    earlier: Mutex<Vec<Arc<Activation>>>,
+    saved: Mutex<Saved>,
+}
+
+/// While it exists, the activation accepts calls.
+pub(super) struct Entered<'a>(&'a Activation);
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
+            self.0.cell.clone().stop();
+        }
+    }
+}
+
+impl Activation {
+    /// Creates an activation after `former`. Its actor is not started.
+    pub(super) fn new(
+        thread: &ThreadState,
+        host: &Arc<Host>,
+        (class, address): (&'static EntityType, Address),
+        former: Option<&Arc<Self>>,
+    ) -> Arc<Self> {
+        let mut earlier = former.map(|former| former.earlier.lock().clone()).unwrap_or_default();
+        earlier.extend(former.cloned());
+        earlier.retain(|activation| !activation.gone.is_ready());
+        let awaited = earlier.iter().map(|activation| activation.gone.clone() as Arc<dyn Object>).collect();
+        Arc::new_cyclic(|myself| {
+            let (cell, typed_cell) = (class.create_cell)(thread, myself.clone(), awaited);
+            Self {
+                class,
+                address,
+                host: host.clone(),
+                cell,
+                typed_cell,
+                callers: AtomicUsize::new(0),
+                is_used: AtomicBool::new(true),
+                gone: ObjectCell::pending(context::next_put(&thread.node).1),
+                earlier: Mutex::new(earlier),
+                saved: Mutex::default(),
+            }
+        })
+    }
+
+    /// The activation of which a method runs on this thread, with the id of the call.
+    pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
+        let task = context::current_task()?;
+        let TaskKind::Method(actor) = task.head().kind else { return None };
+        let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
+        Some(((cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()?, task.head().id))
+    }
+
+    pub(super) fn actor<A: 'static>(&self) -> &Arc<ActorCell<A>> {
+        self.typed_cell.downcast_ref().expect("invariant: an activation is found by the name of its class")
+    }
+
+    /// `None` if the activation is closed.
+    #[inline]
+    pub(super) fn enter(&self) -> Option<Entered<'_>> {
+        let open = |callers: usize| (callers & CLOSED == 0).then_some(callers + 1);
+        self.callers.fetch_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
+        self.is_used.store(true, Ordering::Relaxed);
+        Some(Entered(self))
+    }
+
+    /// Passivates the entity after the accepted calls. Later calls go to the next activation.
+    pub(super) fn close(&self) {
+        if self.callers.fetch_or(CLOSED, Ordering::AcqRel) == 0 {
+            self.cell.clone().stop();
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.callers.load(Ordering::Acquire) & CLOSED != 0
+    }
+
+    /// Whether no call waits or runs, also in the earlier activations.
+    pub(super) fn is_idle(&self) -> bool {
+        self.cell.load() == (0, 0) && self.earlier.lock().iter().all(|earlier| earlier.cell.load() == (0, 0))
+    }
+
+    /// Builds the state for a new life of the actor. Runs user code.
+    pub(super) fn build(&self) -> Result<Box<dyn Any>, TaskError> {
+        /// A failure ends the actor, so later calls must not enter.
+        struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
+        impl Drop for CloseUnlessBuilt<'_> {
+            fn drop(&mut self) {
+                self.0.iter().for_each(|activation| activation.close());
+            }
+        }
+        let mut guard = CloseUnlessBuilt(Some(self));
+        self.earlier.lock().clear();
+        let state = match &self.class.settings().durability {
+            _ if !self.host.wait_for_lease() => Err(self.load_error("its host has left the cluster")),
+            Some(durability) => self.load(durability),
+            None => self.class.new_state(&self.address.key()),
+        }?;
+        guard.0 = None;
+        Ok(state)
+    }
+
+    fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
+        let (task, node) = (format!("the activation of {}", self.address), self.host.name());
+        TaskErrorKind::Failed { task, node, message: message.to_string(), causes: Vec::new() }.into()
+    }
+
+    fn load(&self, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
+        let ticket = self.saved.lock().ticket;
+        self.host.journal.wait_for(ticket);
+        let tenure = self.host.tenure(self.address.partition()).map_err(|error| self.load_error(error))?;
+        let mut rows = Vec::new();
+        let keys = rows::range(STATE, self.address.as_bytes(), 0..u64::MAX);
+        let storage = tenure.storage().map_err(|error| self.load_error(error))?;
+        let read = each_row(&*storage, tenure.partition, keys, |row| {
+            rows.push(row);
+            Ok::<(), StorageError>(())
+        });
+        read.map_err(|error| self.load_error(error))?;
+        let mut saved = Saved { tenure: Some(tenure), ..Saved::default() };
+        let Some(((_, snapshot), events)) = rows.split_first() else {
+            *self.saved.lock() = saved;
+            return self.class.new_state(&self.address.key());
+        };
+        let (mut state, is_current) =
+            self.class.load_snapshot(durability, snapshot).map_err(|why| self.load_error(why))?;
+        saved.snapshot = is_current.then(|| (snapshot.len(), xxh3_128(snapshot)));
+        for (key, event) in events {
+            self.class.replay(durability, &mut *state, event).map_err(|why| self.load_error(why))?;
+            saved.events = rows::number_of(key).unwrap_or_default();
+            saved.event_bytes += key.len() + event.len();
+        }
+        *self.saved.lock() = saved;
+        Ok(state)
+    }
+
+    /// Changes the effects of a running call. `None` if the entity is not durable.
+    pub(crate) fn with_effects<R>(&self, call: TaskId, change: impl FnOnce(&mut Effects) -> R) -> Option<R> {
+        if !self.class.is_durable() {
+            return None;
+        }
+        let effects = &mut self.saved.lock().effects;
+        let at = effects.iter().position(|(of, _)| *of == call).unwrap_or_else(|| {
+            effects.push((call, Effects::default()));
+            effects.len() - 1
+        });
+        Some(change(&mut effects[at].1))
+    }
+
+    /// The row of an event, without its arguments.
+    pub(super) fn event_header(&self, method: &str) -> Vec<u8> {
+        let version = self.class.settings().durability.as_ref().map_or(0, |durability| durability.version);
+        let mut header = Vec::with_capacity(64);
+        header.extend(version.to_be_bytes().into_iter().chain([method.len() as u8]).chain(method.bytes()));
+        header
+    }
+
+    /// The key of a row of the entity's log.
+    pub(crate) fn log_key(&self, offset: u64) -> Vec<u8> {
+        rows::numbered(LOG, self.address.as_bytes(), offset)
+    }
+
+    /// The first rows of the entity's log from `offset` on, after its queued changes.
+    pub(crate) fn read_log(&self, offset: u64, limit: usize) -> Result<Vec<Row>, StorageError> {
+        let ticket = self.saved.lock().ticket;
+        self.host.journal.wait_for(ticket);
+        let tenure = self.host.tenure(self.address.partition())?;
+        let keys = rows::range(LOG, self.address.as_bytes(), offset..u64::MAX);
+        Ok(tenure.storage()?.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?.rows)
+    }
+
+    /// Calls `then` when all changes of the entity so far are decided, including those of a call that still runs.
+    pub(super) fn when_stored(
+        &self,
+        node: &Arc<Engine>,
+        then: impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static,
+    ) {
+        let mut saved = self.saved.lock();
+        if let Some(held) = &mut saved.held {
+            return held.push(Box::new(then));
+        }
+        let written = saved.tenure.clone().map(|tenure| (tenure, saved.ticket));
+        drop(saved);
+        self.host.when_stored(node, written, then);
+    }
+
+    /// The actor must load its rows again.
+    pub(super) fn reload(&self, reason: &str) {
+        if self.class.is_durable() {
+            self.cell.crash(reason.to_owned());
+        }
+    }
+}
+
+impl Companion for Activation {
+    fn on_gone(self: Arc<Self>) {
+        self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
+        self.host.clone().journal.after(&node, ticket, move |_| {
+            self.gone.fill(Ok(Stored::Live(())));
+            self.host.remove(&self);
+        });
+    }
+}
+
+/// Why a call does not run.
+pub(super) enum Skipped {
+    /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
+    Repeated(Bytes, Arc<Tenure>, u64),
+    Failed(TaskError),
+}
+
+/// One run of a call. If it is dropped before [`Attempt::commit`] has succeeded, it has had no durable effect.
+pub(super) struct Attempt {
+    activation: Arc<Activation>,
+    call: TaskId,
+    /// Whether the method takes `&mut self`, and the entity is durable.
+    changes_state: bool,
+    /// `None` if the call writes nothing.
+    tenure: Option<Arc<Tenure>>,
+    receipt: Option<Receipt>,
+    is_committed: bool,
+}
+
+impl Attempt {
+    /// May block: while the host has no lease, or the storage is behind.
+    pub(super) fn begin(
+        activation: &Arc<Activation>,
+        (call, method): (TaskId, &str),
+        is_exclusive: bool,
+        receipt: Option<Receipt>,
+    ) -> Result<Self, Skipped> {
+        let (host, is_durable) = (&activation.host, activation.class.is_durable());
+        let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
+        if !host.wait_for_lease() {
+            return Err(failed(&"its host has left the cluster"));
+        }
+        host.wait_for_room();
+        // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
+        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
+        let tenure = match receipt {
+            _ if is_durable => activation.saved.lock().tenure.clone(),
+            Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
+            None => None,
+        };
+        if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
+            activation.reload("its rows could not be written");
+            return Err(failed(&"its rows could not be written, so it starts again"));
+        }
+        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt) {
+            match tenure.begin(receipt) {
+                Seen::Never => {}
+                Seen::Running => {
+                    return Err(Skipped::Failed(
+                        activation.address.unavailable(method, "an earlier attempt still runs"),
+                    ))
+                }
+                Seen::Done(answer) => return Err(Skipped::Repeated(answer, tenure.clone(), tenure.last_ticket())),
+            }
+        }
+        let changes_state = is_durable && is_exclusive;
+        if changes_state {
+            activation.saved.lock().held = Some(Vec::new());
+        }
+        Ok(Self { activation: activation.clone(), call, changes_state, tenure, receipt, is_committed: false })
+    }
+
+    fn take_effects(&self) -> Effects {
+        let effects = &mut self.activation.saved.lock().effects;
+        effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
+    }
+
+    /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
+    /// Returns the ticket after which the answer may leave.
+    pub(super) fn commit(
+        mut self,
+        state: Option<&mut dyn Any>,
+        event: Option<Vec<u8>>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+        let Some(tenure) = self.tenure.clone() else {
+            self.is_committed = true;
+            return Ok(None);
+        };
+        let Effects { messages, mut changes, deletes_state, failure } = self.take_effects();
+        failure.map_or(Ok(()), Err)?;
+        if let Some(state) = state.filter(|_| self.changes_state) {
+            self.save(state, event, deletes_state, &mut changes)?;
+        }
+        let is_read = !self.changes_state && changes.is_empty() && messages.is_empty();
+        // A repeated read does no harm.
+        let receipt = self.receipt.filter(|receipt| !is_read || receipt.is_of_outbox());
+        let receipt = receipt.map(|receipt| (receipt, if receipt.is_of_outbox() { Bytes::new() } else { answer() }));
+        let mut ticket = 0;
+        if receipt.is_some() || !changes.is_empty() || !messages.is_empty() {
+            let has_receipt = receipt.is_some();
+            ticket = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt })?;
+            self.receipt.take_if(|_| has_receipt);
+        }
+        self.is_committed = true;
+        if self.activation.class.is_durable() {
+            let mut saved = self.activation.saved.lock();
+            saved.ticket = saved.ticket.max(ticket);
+            ticket = saved.ticket;
+        }
+        Ok(Some((tenure, ticket)))
+    }
+
+    fn save(
+        &self,
+        state: &mut dyn Any,
+        event: Option<Vec<u8>>,
+        deletes: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), TaskError> {
+        let Activation { class, address, saved, .. } = &*self.activation;
+        let Some(durability) = &class.settings().durability else { return Ok(()) };
+        if deletes {
+            class.reset(state, &address.key())?;
+            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
+            let mut saved = saved.lock();
+            (saved.snapshot, saved.events, saved.event_bytes) = (None, 0, 0);
+            return Ok(());
+        }
+        if let Some(event) = event {
+            let mut saved = saved.lock();
+            // So the cost of snapshots stays proportional to that of the events.
+            if saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN)) {
+                saved.events += 1;
+                let key = rows::numbered(STATE, address.as_bytes(), saved.events);
+                saved.event_bytes += key.len() + event.len();
+                changes.push(Change::Put(key, event));
+                return Ok(());
+            }
+        }
+        let mut snapshot = Vec::with_capacity(128);
+        snapshot.extend(durability.version.to_be_bytes());
+        (durability.save)(state, &mut snapshot)?;
+        let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
+        if saved.events > 0 {
+            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
+        }
+        if saved.snapshot != summary {
+            changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
+        }
+        (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
+        Ok(())
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt) {
+            tenure.forget(receipt);
+        }
+        if !self.is_committed {
+            drop(self.take_effects());
+        }
+        if !self.changes_state {
+            return;
+        }
+        // After a panic the engine restarts the actor, with the text of the panic.
+        if !self.is_committed && !std::thread::panicking() {
+            self.activation.reload("a call has changed the state, and was not stored");
+        }
+        let held = self.activation.saved.lock().held.take().unwrap_or_default();
+        let Some(node) = held.first().and_then(|_| self.activation.host.engine()) else { return };
+        for then in held {
+            match self.is_committed {
+                true => self.activation.when_stored(&node, then),
+                false => node.call_back("the answer of an entity", |node| {
+                    then(node, Err("the call that has sent its answer was rolled back".to_owned()))
+                }),
+            }
+        }
+    }
+}

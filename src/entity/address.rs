@@ -1,0 +1,218 @@
+//! The address of an entity, and the reference that its handles contain.
+
+use std::{
+    any::{Any, TypeId},
+    fmt,
+    ops::RangeInclusive,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    panics::Panic,
+    runtime::{
+        actor::{
+            timer::{Tick, Timed, Timers},
+            AnyActor, TimerHandle,
+        },
+        context,
+    },
+    supervision::Exit,
+};
+use actinic_gcs::{ActorId, TaskId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
+
+use super::{
+    activation::Activation,
+    class::{self, EntityType},
+    rows::PARTITIONS,
+    system,
+    wire::{Action, Message},
+};
+use crate::object_ref::ObjectRef;
+
+/// The maximum size of an encoded key.
+const KEY_BYTES_MAX: usize = 512;
+
+/// The class and the key of an entity, as [stored](super::rows).
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Address(Bytes);
+
+impl Address {
+    /// `key` is encoded.
+    pub(crate) fn new(class: &EntityType, key: &[u8]) -> Result<Self, TaskError> {
+        if key.len() > KEY_BYTES_MAX {
+            let what = format!("the encoded key of a {} has {} bytes", class.name, key.len());
+            return Err(TaskErrorKind::LimitExceeded { what, limit: KEY_BYTES_MAX }.into());
+        }
+        let lengths = (class.name.len() as u8, (key.len() as u16).to_be_bytes());
+        Ok(Self([&[lengths.0], class.name.as_bytes(), &lengths.1, key].concat().into()))
+    }
+
+    fn class_end(&self) -> usize {
+        self.0.first().map_or(0, |len| 1 + usize::from(*len))
+    }
+
+    pub(crate) fn class_name(&self) -> &str {
+        self.0.get(1..self.class_end()).and_then(|name| std::str::from_utf8(name).ok()).unwrap_or_default()
+    }
+
+    /// The encoded key.
+    pub(crate) fn key(&self) -> Bytes {
+        self.0.slice((self.class_end() + 2).min(self.0.len())..)
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn partition(&self) -> u16 {
+        (xxh3_64(&self.0) % u64::from(PARTITIONS)) as u16
+    }
+
+    /// An id that all activations of the entity share.
+    pub(crate) fn id(&self) -> ActorId {
+        ActorId(xxh3_128(&self.0))
+    }
+
+    /// The error of a call that has certainly not run.
+    pub(crate) fn not_run(&self, method: &str, reason: impl fmt::Display) -> TaskError {
+        TaskErrorKind::ActorDied { actor: self.to_string(), method: method.to_owned(), reason: reason.to_string() }
+            .into()
+    }
+
+    /// The error of a call that may have taken effect.
+    pub(crate) fn unavailable(&self, method: &str, reason: impl fmt::Display) -> TaskError {
+        let (actor, method, reason) = (self.to_string(), method.to_owned(), reason.to_string());
+        TaskErrorKind::ActorUnavailable { actor, method, reason }.into()
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match rmp_serde::from_slice::<serde_json::Value>(&self.key()) {
+            Ok(key) => write!(f, "{}({key})", self.class_name()),
+            Err(_) => write!(f, "{}({:02x?})", self.class_name(), &self.key()[..]),
+        }
+    }
+}
+
+/// The content of a handle to an entity.
+pub(crate) struct EntityRef {
+    pub(crate) class: &'static EntityType,
+    pub(crate) address: Address,
+    /// The activation that the first call has found, in an embedded runtime. While it lives, a call needs no lookup.
+    pub(super) cached: OnceLock<Arc<Activation>>,
+    timers: TimerOwner,
+}
+
+/// What the timers of a handle end with.
+enum TimerOwner {
+    /// The activation in which the handle was made.
+    Activation(Weak<Activation>),
+    /// The last clone of the handle.
+    Handle(OnceLock<Arc<HandleTimers>>),
+}
+
+#[derive(Default)]
+struct HandleTimers(Arc<Timers>);
+
+impl Timed for HandleTimers {
+    fn is_dead(&self) -> bool {
+        false
+    }
+
+    fn latest_call(&self) -> u64 {
+        0
+    }
+
+    fn has_waiting(&self, _caller: TaskId, _places: &RangeInclusive<u64>) -> bool {
+        false
+    }
+
+    fn callback_panicked(self: Arc<Self>, panic: &Panic) {
+        tracing::warn!(at = %panic.location, message = %panic.message, "the callback of an entity's timer panicked");
+    }
+}
+
+impl Drop for HandleTimers {
+    fn drop(&mut self) {
+        actinic_actors::panics::contain_drop(self.0.end_all());
+    }
+}
+
+impl EntityRef {
+    pub(crate) fn new(class: &'static EntityType, key: &[u8]) -> Result<Arc<Self>, TaskError> {
+        let (address, timers) = (Address::new(class, key)?, TimerOwner::Handle(OnceLock::new()));
+        Ok(Arc::new(Self { class, address, cached: OnceLock::new(), timers }))
+    }
+
+    /// The reference in a decoded handle of class `A`.
+    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Arc<Self>, TaskError> {
+        let other = || TaskErrorKind::codec(std::any::type_name::<A>(), "it is no class of entities".to_owned());
+        Self::new(class::of_type(TypeId::of::<A>()).ok_or_else(other)?, key)
+    }
+
+    /// The entity of which `cell` is an activation.
+    pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
+        let activation = (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast::<Activation>().ok()?;
+        let timers = TimerOwner::Activation(Arc::downgrade(&activation));
+        Some(Arc::new(Self {
+            class: activation.class,
+            address: activation.address.clone(),
+            cached: OnceLock::new(),
+            timers,
+        }))
+    }
+
+    /// A reference that keeps no timer alive, for the callback of a timer.
+    pub(crate) fn without_timers(&self) -> Arc<Self> {
+        let timers = match &self.timers {
+            TimerOwner::Activation(activation) => TimerOwner::Activation(activation.clone()),
+            TimerOwner::Handle(_) => TimerOwner::Handle(OnceLock::new()),
+        };
+        Arc::new(Self { class: self.class, address: self.address.clone(), cached: OnceLock::new(), timers })
+    }
+
+    pub(crate) fn id(&self) -> ActorId {
+        self.address.id()
+    }
+
+    pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+        let started = match &self.timers {
+            TimerOwner::Activation(activation) => {
+                activation.upgrade().map(|activation| activation.cell.clone().start_timer(period, repeat, tick))
+            }
+            TimerOwner::Handle(timers) => {
+                let timers = timers.get_or_init(Arc::default);
+                let owner = Arc::downgrade(timers) as Weak<dyn Timed>;
+                context::with_thread(|thread| timers.0.start(&thread.node, owner, (period, repeat), tick)).ok()
+            }
+        };
+        started.unwrap_or_else(TimerHandle::ended)
+    }
+
+    /// The waiting and the running calls of the entity, if it is active in this process.
+    pub(crate) fn load(&self) -> (usize, usize) {
+        let found = context::with_thread(|thread| system::local_host(&thread.node)?.find(&self.address));
+        found.ok().flatten().map_or((0, 0), |activation| activation.cell.load())
+    }
+
+    pub(crate) fn passivate(&self) -> ObjectRef<Exit> {
+        system::request(Message { to: self.address.clone(), action: Action::Passivate }, "stop", Exit::Normal)
+    }
+
+    pub(crate) fn unsupported(&self, what: &str) -> TaskError {
+        self.address.not_run(what, "an entity never dies, and does not support this")
+    }
+}
+
+impl fmt::Display for EntityRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(f)
+    }
+}

@@ -1,0 +1,360 @@
+//! Calls to entities: from a handle to the mailbox of an activation, and from the end of the method to the answer.
+
+use std::{
+    any::Any,
+    marker::PhantomData,
+    sync::{Arc, Weak},
+};
+
+use actinic_actors::{
+    error::TaskError,
+    panics,
+    runtime::{
+        actor::{inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
+        context::{self, ThreadState},
+        engine::Engine,
+        task::{CallsBefore, Task, TaskKind, TaskState},
+    },
+};
+use actinic_gcs::TaskId;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use super::{
+    activation::{Activation, Attempt, Skipped},
+    address::EntityRef,
+    remote_call,
+    system::{self, Access},
+    wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
+};
+use crate::{
+    actor::{remote::own_name, ActorHandle, Place},
+    arg::ArgSet,
+    method::{call_on, offer, Method},
+    output::Output,
+    reply::DeferredCall,
+    task_cell::{Body, Given, Invoke, TaskCell},
+};
+
+/// Larger answers are not stored in receipts.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+type Params<M> = <<M as Method>::Args as ArgSet>::Params;
+type Value<M> = <<M as Method>::Out as Output>::Value;
+type Refs<M> = <<M as Method>::Out as Output>::Refs;
+
+/// Calls the method `M` of the entity behind `handle`.
+pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> Refs<M> {
+    let entity = match handle.place() {
+        Ok(Place::Entity(entity)) => entity,
+        _ => return crate::method::call::<M>(handle, args),
+    };
+    let called = context::with_thread(|thread| {
+        let cached = entity.cached.get().filter(|cached| Arc::ptr_eq(cached.actor::<M::Actor>().node(), &thread.node));
+        if let Some((activation, _entered)) = cached.and_then(|cached| Some((cached, cached.enter()?))) {
+            return Ok(call_activation::<M>(thread, activation, args));
+        }
+        call_uncached::<M>(thread, entity, args)
+    });
+    called.and_then(|called| called).unwrap_or_else(|error| M::Out::failed(error, None))
+}
+
+fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::Args) -> Result<Refs<M>, TaskError> {
+    match system::access(&thread.node)? {
+        Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
+        Access::Embedded(host) => host.with_activation(thread, entity.class, &entity.address, |activation| {
+            entity.cached.get_or_init(|| activation.clone());
+            call_activation::<M>(thread, activation, args)
+        }),
+    }
+}
+
+#[inline]
+fn call_activation<M: Method>(thread: &ThreadState, activation: &Arc<Activation>, args: M::Args) -> Refs<M> {
+    if !activation.class.is_durable() {
+        return call_on::<M>(thread, activation.actor(), args);
+    }
+    let cell = EntityCall::<M>::create(thread, activation, Some(args), None);
+    let refs = M::Out::refs(&cell);
+    offer(thread, activation.actor(), cell, false);
+    refs
+}
+
+/// Adds the call of a message to the mailbox of an activation.
+pub(super) fn deliver<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    input: Input,
+    delivery: Arc<Delivery>,
+) {
+    let message = Box::new(Received { input: Mutex::new(Some(input)), delivery: delivery.clone() });
+    let cell = EntityCall::<M>::create(thread, activation, None, Some(message));
+    let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);
+    offer(thread, activation.actor(), cell, false);
+}
+
+/// A call that has arrived as a message. Its outcome goes to the sender, and its own results stay empty.
+struct Received {
+    input: Mutex<Option<Input>>,
+    delivery: Arc<Delivery>,
+}
+
+/// [`Invoke`] for calls that run as an [`Attempt`].
+struct EntityCall<M: Method> {
+    activation: Arc<Activation>,
+    caller: TaskId,
+    received: Option<Box<Received>>,
+    method: PhantomData<fn() -> M>,
+}
+
+impl<M: Method> EntityCall<M> {
+    fn create(
+        thread: &ThreadState,
+        activation: &Arc<Activation>,
+        args: Option<M::Args>,
+        received: Option<Box<Received>>,
+    ) -> Arc<TaskCell<Self>> {
+        TaskCell::with(thread, M::INFO.name, TaskKind::Method(activation.cell.id()), args, None, |parent| Self {
+            activation: activation.clone(),
+            caller: thread.caller(parent),
+            received,
+            method: PhantomData,
+        })
+    }
+
+    fn actor(&self) -> &Arc<ActorCell<M::Actor>> {
+        self.activation.actor()
+    }
+}
+
+impl<M: Method> Invoke for EntityCall<M> {
+    type Args = M::Args;
+    type Out = M::Out;
+
+    fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
+        // A method runs in a turn of its actor, so this cell is never in a queue of tasks.
+    }
+
+    fn help(cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) -> bool {
+        cell.kind.actor().help_call(&cell.head)
+    }
+
+    fn arguments_ready(cell: &TaskCell<Self>) {
+        cell.kind.actor().call_ready(cell);
+    }
+
+    fn failed(cell: &TaskCell<Self>) {
+        if cell.head.is_cancelled() {
+            cell.kind.actor().on_cancelled_call(cell);
+        }
+        if cell.head.dependencies.is_some() && !cell.kind.actor().node().is_down() {
+            Self::arguments_ready(cell);
+        }
+    }
+
+    fn on_error(cell: &TaskCell<Self>, error: &TaskError) {
+        cell.kind.received.iter().for_each(|received| received.delivery.end(Outcome::Failed(error.clone())));
+    }
+
+    fn calls_before(cell: &TaskCell<Self>) -> CallsBefore {
+        cell.kind.actor().calls_before(cell)
+    }
+
+    fn may_retry(_cell: &TaskCell<Self>, _error: Option<&TaskError>) -> bool {
+        false
+    }
+}
+
+/// The result of a method, in the form in which its caller needs it.
+enum Ended<M: Method> {
+    Given(Given<Value<M>>),
+    Encoded(Answer),
+}
+
+/// An attempt that has begun, with the arguments and the row of its event.
+type Begun<M> = (Attempt, Params<M>, Option<Vec<u8>>);
+
+impl<M: Method> TaskCell<EntityCall<M>> {
+    /// Begins the attempt, or ends the call.
+    fn begin(self: &Arc<Self>, node: &Arc<Engine>) -> Option<Begun<M>> {
+        let EntityCall { activation, received, .. } = &self.kind;
+        // User code that fails here has not touched the state, so it is no crash.
+        let prepared = panics::catch(|| {
+            let params = match received.as_ref().and_then(|received| received.input.lock().take()) {
+                Some(input) => input.decode()?,
+                None => self.params().unwrap_or_else(|| Err(self.head.cancelled_error()))?,
+            };
+            let event = M::IS_EVENT.then(|| stored_event(activation, own_name(M::INFO), &params)).transpose()?;
+            Ok((params, event))
+        });
+        let receipt = received.as_ref().and_then(|received| received.delivery.receipt);
+        let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
+            |(params, event)| {
+                Ok((
+                    Attempt::begin(activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?,
+                    params,
+                    event,
+                ))
+            },
+        );
+        match begun {
+            Ok(begun) => return Some(begun),
+            Err(Skipped::Failed(error)) => self.end_without_retry(node, error),
+            Err(Skipped::Repeated(answer, tenure, ticket)) => {
+                let lost = || {
+                    Err(activation
+                        .address
+                        .unavailable(M::INFO.name, "the call has taken effect, but its answer was lost with the host"))
+                };
+                let answer = match receipt.is_some_and(|receipt| receipt.is_of_outbox()) {
+                    true => Ok(Vec::new()),
+                    false => from_stored(&answer).unwrap_or_else(|_| lost()),
+                };
+                activation.host.when_stored(node, Some((tenure, ticket)), self.answer_with(Ended::Encoded(answer)));
+            }
+        }
+        None
+    }
+
+    /// Encodes the result if the call is a message. Runs user code.
+    fn ended(&self, node: &Engine, given: Given<Value<M>>) -> Ended<M> {
+        let Some(received) = &self.kind.received else { return Ended::Given(given) };
+        let has_caller = received.delivery.receipt.is_none_or(|receipt| !receipt.is_of_outbox());
+        let encoded = panics::catch(|| match given {
+            Ok(value) if has_caller => M::Out::encode(&value),
+            Ok(_) => Ok(Vec::new()),
+            Err(error) => Err(self.failed(node, error)),
+        });
+        Ended::Encoded(encoded.unwrap_or_else(|panic| Err(self.panicked(panic))))
+    }
+
+    /// Ends the call once the changes before its answer are decided.
+    fn answer_with(
+        self: &Arc<Self>,
+        ended: Ended<M>,
+    ) -> impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static {
+        let cell = self.clone();
+        move |node, stored| match (stored, ended) {
+            _ if cell.head.state() == TaskState::Done => {}
+            (Err(reason), _) => {
+                cell.end_without_retry(node, cell.kind.activation.address.unavailable(M::INFO.name, reason))
+            }
+            (Ok(()), Ended::Given(given)) => cell.finish(node, given),
+            (Ok(()), Ended::Encoded(answer)) => {
+                let result = answer.as_ref().map(drop).map_err(Clone::clone);
+                cell.kind.received.iter().for_each(|received| received.delivery.end(Outcome::Done(answer.clone())));
+                cell.end(node, result);
+            }
+        }
+    }
+
+    /// The method has returned. Queues its effects, and plans its answer. Runs user code.
+    fn commit(
+        self: &Arc<Self>,
+        node: &Arc<Engine>,
+        (attempt, event): (Attempt, Option<Vec<u8>>),
+        state: Option<&mut M::Actor>,
+        body: Body<Value<M>>,
+    ) {
+        let state = state.map(|state| state as &mut dyn Any);
+        let committed = match body {
+            Body::Now(given) => {
+                let ended = self.ended(node, given);
+                let answer = || match &ended {
+                    Ended::Encoded(answer) => {
+                        stored(answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX).unwrap_or_default()
+                    }
+                    Ended::Given(_) => Bytes::new(),
+                };
+                attempt
+                    .commit(state, event, answer)
+                    .map(|written| self.kind.activation.host.when_stored(node, written, self.answer_with(ended)))
+            }
+            Body::Deferred(deferred) => attempt.commit(state, event, Bytes::new).map(|written| {
+                match self.kind.received.as_ref().and_then(|received| received.delivery.receipt) {
+                    // No caller waits for the reply.
+                    Some(receipt) if receipt.is_of_outbox() => {
+                        self.kind.activation.host.when_stored(
+                            node,
+                            written,
+                            self.answer_with(Ended::Encoded(Ok(Vec::new()))),
+                        );
+                    }
+                    _ => self.defer(deferred, Arc::new(Unanswered(self.clone(), node.clone()))),
+                }
+            }),
+            Body::Later(_) => Err(self.dropped_reply()),
+        };
+        if let Err(error) = committed {
+            self.end_without_retry(node, error);
+        }
+    }
+}
+
+fn stored_event(activation: &Activation, method: &str, params: &impl serde::Serialize) -> Result<Vec<u8>, TaskError> {
+    let mut event = activation.event_header(method);
+    to_stored(params, &mut event)?;
+    Ok(event)
+}
+
+/// A call that waits for its reply.
+struct Unanswered<M: Method>(Arc<TaskCell<EntityCall<M>>>, Arc<Engine>);
+
+impl<M: Method> DeferredCall<Value<M>> for Unanswered<M> {
+    fn answer(self: Arc<Self>, given: Option<Given<Value<M>>>) {
+        let Self(cell, node) = &*self;
+        match given {
+            _ if cell.head.state() == TaskState::Done => {}
+            Some(given) => cell.kind.activation.when_stored(node, cell.answer_with(cell.ended(node, given))),
+            None => cell.end_without_retry(node, cell.dropped_reply()),
+        }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.0.head.is_cancelled()
+    }
+}
+
+impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
+    fn method(&self) -> &'static MethodInfo {
+        M::INFO
+    }
+
+    fn caller(&self) -> TaskId {
+        self.kind.caller
+    }
+
+    fn run(self: Arc<Self>, state: &mut M::Actor) -> Ran {
+        let node = self.kind.actor().node();
+        let Some((attempt, params, event)) = self.begin(node) else { return Ran::Done };
+        let ran = panics::catch(|| {
+            let body = self.observed(|| M::run(state, params));
+            self.commit(node, (attempt, event), Some(state), body);
+        });
+        ran.map_or_else(Ran::Crashed, |()| Ran::Done)
+    }
+
+    fn run_shared(self: Arc<Self>, state: &M::Actor) -> Ran {
+        let node = self.kind.actor().node();
+        let Some((attempt, params, _)) = self.begin(node) else { return Ran::Done };
+        let ran =
+            panics::catch(|| self.commit(node, (attempt, None), None, self.observed(|| M::run_shared(state, params))));
+        ran.map_or_else(Ran::Crashed, |()| Ran::Done)
+    }
+
+    fn keep(&self, future: Arc<Inflight>) {
+        self.keep_future(future);
+    }
+
+    fn start(self: Arc<Self>, state: StateLock<M::Actor>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let node = self.kind.actor().node().clone();
+            let Some((attempt, params, _)) = self.begin(&node) else { return };
+            let given = self.observed_later(M::start(state.clone(), params)).await;
+            // The call still counts as running, so no other one has the lock.
+            let mut state = M::INFO.exclusive.then(|| state.write());
+            self.commit(&node, (attempt, None), state.as_mut().and_then(|state| state.as_mut()), Body::Now(given));
+        })
+    }
+}

@@ -1,0 +1,370 @@
+//! Classes of entities: their settings, their registry, and how a state is built from its rows.
+
+use std::{
+    any::{Any, TypeId},
+    collections::BTreeMap,
+    sync::{Arc, LazyLock, OnceLock, Weak},
+    time::Duration,
+};
+
+use actinic_actors::{
+    error::{sentence, TaskError, TaskErrorKind},
+    options::{ActorOptions, RestartOptions},
+    runtime::{
+        actor::{
+            cell::{replaying, ActorParts},
+            ActorCell, AnyActor, Extras,
+        },
+        context::{self, ThreadState},
+        task::{Object, TaskHead, TaskKind},
+    },
+    supervision::Backoff,
+};
+use actinic_gcs::ActorId;
+use serde::{de::DeserializeOwned, Serialize};
+
+use super::{
+    activation::Activation,
+    call,
+    wire::{from_stored, to_stored, Delivery, Input},
+    Sender, Stored,
+};
+use crate::{
+    actor::{remote::ClassMethods, ActorClass},
+    arg::{Arg, ArgSet},
+    data::Data,
+    error::Error,
+    method::Method,
+    task_cell::Given,
+};
+
+/// The default `idle_timeout` of a durable entity (as in Akka).
+const IDLE_TIMEOUT_DURABLE: Duration = Duration::from_secs(120);
+const NAME_BYTES_MAX: usize = 128;
+
+/// The arguments of an entity's constructor.
+#[diagnostic::on_unimplemented(
+    message = "the constructor of an entity takes its key and nothing else: `fn new(key: K) -> Self`"
+)]
+pub trait EntityKey: ArgSet {
+    /// The type of the key.
+    type Key: Data;
+}
+
+impl<K: Data> EntityKey for (Arg<K>,) {
+    type Key = K;
+}
+
+/// A class of entities. Implemented by `#[remote(entity)]` and `#[remote(durable)]`.
+pub trait EntityClass: ActorClass {
+    /// The type of the key.
+    type Key: Data;
+    /// The result of [`Entity::tell`](super::Entity::tell), with a method for each method of the class.
+    type Sender;
+    /// The description of the class.
+    fn entity_type() -> &'static EntityType;
+    /// Adds the methods of the class to `sender`.
+    fn sender(sender: Sender) -> Self::Sender;
+}
+
+/// A class of entities in this program, collected at link time.
+pub struct RegisteredEntity(pub fn() -> &'static EntityType);
+
+inventory::collect!(RegisteredEntity);
+
+type AnyState = Box<dyn Any>;
+type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
+
+/// How the state of a durable class is stored.
+pub(crate) struct Durability {
+    pub(super) version: u32,
+    pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
+    load: fn(&[u8]) -> Result<AnyState, TaskError>,
+    upcast: Option<Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>>,
+    upcast_event: Option<UpcastEvent>,
+}
+
+/// The options of an entity class.
+#[must_use]
+pub struct EntitySettings {
+    options: ActorOptions,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) durability: Option<Durability>,
+}
+
+const OWN_STATE: &str = "invariant: the functions of a class get only its own state";
+
+impl EntitySettings {
+    /// The settings of a class that is not durable. `options` are those of its activations.
+    pub fn new(options: ActorOptions) -> Self {
+        // A caller that sends bad input must not delay the calls of others.
+        let restarts = RestartOptions { max: None, backoff: Backoff::NONE, ..RestartOptions::default() };
+        Self { options: ActorOptions { restarts, ..options }, idle_timeout: None, durability: None }
+    }
+
+    /// Stores the state.
+    pub fn durable<A: Serialize + DeserializeOwned + 'static>(self) -> Self {
+        let durability = Durability {
+            version: 1,
+            save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
+            load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
+            upcast: None,
+            upcast_event: None,
+        };
+        Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), ..self }
+    }
+
+    /// The time without calls after which an entity is passivated.
+    pub fn idle_timeout(self, timeout: Duration) -> Self {
+        Self { idle_timeout: Some(timeout), ..self }
+    }
+
+    /// The version of the stored state and events.
+    pub fn version(mut self, version: u32) -> Self {
+        self.durability.iter_mut().for_each(|durability| durability.version = version);
+        self
+    }
+
+    /// Converts a snapshot of an earlier version.
+    pub fn upcast<A: 'static>(mut self, upcast: fn(Stored<'_>) -> Given<A>) -> Self {
+        if let Some(durability) = &mut self.durability {
+            durability.upcast = Some(Box::new(move |stored| Ok(Box::new(upcast(stored)?))));
+        }
+        self
+    }
+
+    /// Applies an event of an earlier version.
+    pub fn upcast_event<A: 'static>(mut self, upcast: fn(&mut A, Stored<'_>) -> Given<bool>) -> Self {
+        if let Some(durability) = &mut self.durability {
+            durability.upcast_event =
+                Some(Box::new(move |state, stored| upcast(state.downcast_mut().expect(OWN_STATE), stored)));
+        }
+        self
+    }
+}
+
+/// The actor of an activation, and the same `Arc` as a value of its own type.
+pub(super) type Cell = (Arc<dyn AnyActor>, Box<dyn Any + Send + Sync>);
+
+/// A class of entities, without its Rust type.
+pub struct EntityType {
+    /// The name in stores and messages.
+    pub(crate) name: &'static str,
+    module: &'static str,
+    type_id: fn() -> TypeId,
+    methods: fn() -> &'static ClassMethods,
+    settings_of: fn() -> EntitySettings,
+    settings: OnceLock<EntitySettings>,
+    /// Runs the constructor with an encoded key.
+    construct: fn(&[u8]) -> Result<AnyState, TaskError>,
+    /// Replaces a state.
+    assign: fn(&mut dyn Any, AnyState),
+    /// Creates the actor of an activation. It starts when the objects are ready.
+    pub(super) create_cell: fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell,
+}
+
+impl EntityType {
+    /// The description of class `A`.
+    ///
+    /// # Panics
+    /// At compile time, if the name is empty or too long.
+    #[must_use]
+    pub const fn of<A: EntityClass>(
+        name: &'static str,
+        module: &'static str,
+        settings: fn() -> EntitySettings,
+    ) -> Self {
+        assert!(!name.is_empty() && name.len() <= NAME_BYTES_MAX, "the name of an entity class has 1 to 128 bytes");
+        Self {
+            name,
+            module,
+            type_id: TypeId::of::<A>,
+            methods: A::methods,
+            settings_of: settings,
+            settings: OnceLock::new(),
+            construct: construct::<A>,
+            assign: |state, new| *state.downcast_mut::<A>().expect(OWN_STATE) = *new.downcast().expect(OWN_STATE),
+            create_cell: create_cell::<A>,
+        }
+    }
+
+    pub(super) fn settings(&self) -> &EntitySettings {
+        self.settings.get_or_init(self.settings_of)
+    }
+
+    pub(super) fn is_durable(&self) -> bool {
+        self.settings().durability.is_some()
+    }
+
+    pub(super) fn method(&self, name: &str) -> Option<&'static EntityMethod> {
+        (self.methods)().by_name.get(name)?.entity.as_ref()
+    }
+
+    pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
+        (self.construct)(key)
+    }
+
+    /// Replaces a state by a new one from the constructor.
+    pub(super) fn reset(&self, state: &mut dyn Any, key: &[u8]) -> Result<(), TaskError> {
+        (self.assign)(state, self.new_state(key)?);
+        Ok(())
+    }
+
+    /// Splits a stored value into its version and the rest.
+    fn versioned<'a>(&self, durability: &Durability, value: &'a [u8]) -> Result<(u32, &'a [u8]), String> {
+        let (version, rest) = value.split_first_chunk().ok_or("a row is damaged")?;
+        match (u32::from_be_bytes(*version), durability.version) {
+            (stored, own) if stored > own => Err(format!(
+                "it was stored by version {stored} of {}, and this is version {own}; run the newer program",
+                self.name
+            )),
+            (stored, _) => Ok((stored, rest)),
+        }
+    }
+
+    /// Decodes a snapshot. Also returns whether it has the current version.
+    pub(super) fn load_snapshot(&self, durability: &Durability, value: &[u8]) -> Result<(AnyState, bool), String> {
+        let (version, bytes) = self.versioned(durability, value)?;
+        let state = match durability.upcast.as_ref().filter(|_| version < durability.version) {
+            Some(upcast) => upcast(Stored { version, method: "", bytes })
+                .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error))),
+            None => (durability.load)(bytes)
+                .map_err(|error| format!("{error}; if the type has changed, raise `version` and give `upcast`")),
+        };
+        Ok((state?, version == durability.version))
+    }
+
+    /// Applies a stored event to a state. Runs within the constructor's task.
+    pub(super) fn replay(&self, durability: &Durability, state: &mut dyn Any, value: &[u8]) -> Result<(), String> {
+        let (version, rest) = self.versioned(durability, value)?;
+        let named = rest.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)));
+        let (method, bytes) = named
+            .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
+            .ok_or("an event is damaged")?;
+        let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
+        replaying(task, || {
+            if let Some(upcast) = durability.upcast_event.as_ref().filter(|_| version < durability.version) {
+                let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
+                    format!("`upcast_event` has failed for `{method}`: {}", sentence(&*error))
+                };
+                if upcast(state, Stored { version, method, bytes }).map_err(failed)? {
+                    return Ok(());
+                }
+            }
+            let replayed = match self.method(method) {
+                Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
+                None => Err("the class has no such method".to_owned()),
+            };
+            replayed.map_err(|why| {
+                format!("the event `{method}` of version {version}: {why}; raise `version` and give `upcast_event`")
+            })
+        })
+    }
+}
+
+fn construct<A: EntityClass>(key: &[u8]) -> Result<AnyState, TaskError> {
+    // The parameters are a tuple of one value, which MessagePack encodes as an array.
+    const ARRAY_OF_ONE: u8 = 0x91;
+    let params = from_stored(&[&[ARRAY_OF_ONE], key].concat())?;
+    let node = || context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
+    Ok(Box::new(A::build(params).map_err(|error| TaskError::failed(A::NAME, &node(), error))?))
+}
+
+fn create_cell<A: EntityClass>(
+    thread: &ThreadState,
+    activation: Weak<Activation>,
+    dependencies: Vec<Arc<dyn Object>>,
+) -> Cell {
+    let (parent, task) = context::next_child(&thread.node);
+    let (id, owner) = (ActorId::of_creation(task), activation.clone());
+    let edges = (!dependencies.is_empty()).then(|| dependencies.iter().map(|object| object.id()).collect());
+    let factory = Box::new(move || {
+        let ended = || TaskError::from(TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() });
+        Ok(*owner.upgrade().ok_or_else(ended)?.build()?.downcast::<A>().expect(OWN_STATE))
+    });
+    let parts = ActorParts {
+        id,
+        class: A::NAME,
+        head: TaskHead::new(task, parent, A::NAME, TaskKind::Creation(id), edges, None),
+        options: A::entity_type().settings().options.clone(),
+        factory,
+        dependencies,
+        checkpoints: None,
+        has_async_readers: A::methods().has_async_readers,
+        extras: Extras::of(A::HOOKS, Some(activation)),
+    };
+    let cell = ActorCell::new(&thread.node, parts);
+    (cell.clone(), Box::new(cell))
+}
+
+/// A method of an entity class, without its Rust types.
+#[derive(Clone, Copy)]
+pub(crate) struct EntityMethod {
+    /// Adds a call to the mailbox of an activation.
+    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, Input, Arc<Delivery>),
+    /// Runs the method with stored arguments, and discards the result.
+    replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
+    is_event: bool,
+}
+
+impl EntityMethod {
+    pub(crate) const fn of<M: Method>() -> Self {
+        let replay: fn(&mut dyn Any, &[u8]) -> _ = |state, args| {
+            drop(M::run(state.downcast_mut().expect(OWN_STATE), from_stored(args)?));
+            Ok(())
+        };
+        Self { deliver: call::deliver::<M>, replay, is_event: M::IS_EVENT }
+    }
+}
+
+/// All classes of this executable by their names.
+static CLASSES: LazyLock<BTreeMap<&'static str, &'static EntityType>> =
+    LazyLock::new(|| all().map(|class| (class.name, class)).collect());
+
+fn all() -> impl Iterator<Item = &'static EntityType> {
+    inventory::iter::<RegisteredEntity>.into_iter().map(|class| class.0())
+}
+
+/// The classes that the program defines.
+pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
+    all().filter(|class| !class.module.starts_with("actinic::"))
+}
+
+pub(super) fn named(name: &str) -> Option<&'static EntityType> {
+    CLASSES.get(name).copied()
+}
+
+pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
+    static BY_TYPE: LazyLock<BTreeMap<TypeId, &'static EntityType>> =
+        LazyLock::new(|| all().map(|class| ((class.type_id)(), class)).collect());
+    BY_TYPE.get(&id).copied()
+}
+
+/// Refuses classes with invalid options, and two with the same name.
+pub(super) fn check() -> Result<(), Error> {
+    for class in of_program() {
+        let invalid = |name, hint: &str| {
+            Err(Error::Setting {
+                name,
+                value: format!("that of {}::{}", class.module, class.name),
+                hint: hint.to_owned(),
+            })
+        };
+        let (options, methods) = (&class.settings().options, (class.methods)());
+        if named(class.name).is_some_and(|other| !std::ptr::eq(other, class)) {
+            return invalid(
+                "entity_name",
+                "another class has this name, so they would share their data; set `entity_name = \"..\"` on one",
+            );
+        }
+        if options.max_pending_calls == 0 {
+            return invalid("max_pending_calls", "the limit must be at least 1");
+        }
+        if !class.is_durable()
+            && methods.by_name.values().any(|method| method.entity.is_some_and(|method| method.is_event))
+        {
+            return invalid("event", "only a durable class has events; use `#[remote(durable)]`");
+        }
+    }
+    Ok(())
+}

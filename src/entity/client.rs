@@ -1,0 +1,287 @@
+//! `Client`: sends the requests of one process of a cluster to the hosts. The shell of one [`RouteCore`] for each partition.
+
+mod core;
+
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    hash::{BuildHasher, RandomState},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock, Weak,
+    },
+    thread::Thread,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    options::MAX_PENDING_CALLS_DEFAULT,
+    runtime::{
+        context::{self, Frame},
+        engine::Engine,
+        slot::{Dependent, Waiter},
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
+
+use self::core::{Abandoned, Attempted, RouteCore};
+use super::{
+    directory,
+    host::spawn,
+    ledger::core::Receipt,
+    member::{EntityHostHandle, Request},
+    remote_call::StalledCall,
+    rows::PARTITIONS,
+    wire::{Delivery, Message, OnOutcome, Outcome},
+};
+use crate::{object_ref::ObjectRef, services::Services};
+
+/// The time between two reads of the directory while requests wait.
+const TICK: Duration = Duration::from_millis(10);
+/// How long a worker waits for the driver to start hosts.
+const KEEPER_WAIT: Duration = Duration::from_secs(1);
+
+/// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
+type Outbound = Arc<(Message, Arc<Delivery>)>;
+type Route = (EntityHostHandle, u64);
+
+/// The requests to one partition.
+#[derive(Default)]
+struct Lane {
+    /// The context in which requests are sent, so that they have one caller. It is locked while they are, so that they keep their order.
+    sending: Mutex<Option<Frame>>,
+    core: Mutex<RouteCore<Outbound, Route>>,
+}
+
+pub(super) struct Client {
+    node: Weak<Engine>,
+    /// The id of this process in receipts.
+    session: u128,
+    lanes: Box<[Lane]>,
+    /// The calls that wait for their arguments or behind such calls, by caller and entity.
+    pub(super) stalled: Mutex<HashMap<(TaskId, ActorId), VecDeque<Arc<dyn StalledCall>>>>,
+    thread: OnceLock<Thread>,
+    is_closed: AtomicBool,
+}
+
+/// Waits for the outcome of one attempt.
+struct Sent {
+    client: Arc<Client>,
+    partition: u16,
+    number: u64,
+    outcome: Mutex<Option<ObjectRef<Outcome>>>,
+}
+
+impl Dependent for Sent {
+    fn dependency_ready(self: Arc<Self>) {
+        let Some(outcome) = self.outcome.lock().take() else { return };
+        let is_large = outcome.as_object().remote().is_some();
+        let node = self.client.node.upgrade();
+        let read = move |_: &Arc<Engine>| self.client.on_outcome(self.partition, self.number, outcome.get());
+        match node {
+            // This may be the thread that reads the connections, and a large value must be fetched.
+            Some(node) if is_large => node.call_back("the answer of an entity", read),
+            Some(node) => read(&node),
+            None => {}
+        }
+    }
+}
+
+impl Client {
+    pub(super) fn start(node: &Arc<Engine>) -> Result<Arc<Self>, TaskError> {
+        let random = u128::from(RandomState::new().hash_one(std::process::id()));
+        let client = Arc::new(Self {
+            node: Arc::downgrade(node),
+            session: (node.id.0 ^ random) | 1 << 127,
+            lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
+            stalled: Mutex::default(),
+            thread: OnceLock::new(),
+            is_closed: AtomicBool::new(false),
+        });
+        let own = client.clone();
+        let _ = client.thread.set(spawn(node, "routes", move |node| own.find_routes(node))?.thread().clone());
+        Ok(client)
+    }
+
+    /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
+    ///
+    /// `receipt` is that of an outbox. `may_repeat` tells whether the message is sent again after the loss of its host.
+    pub(super) fn submit(
+        self: &Arc<Self>,
+        message: Message,
+        receipt: Option<Receipt>,
+        may_repeat: bool,
+        on_outcome: OnOutcome,
+    ) -> u64 {
+        let partition = message.to.partition();
+        let (lane, call) =
+            (&self.lanes[usize::from(partition)], Arc::new((message, Delivery::new(receipt, on_outcome))));
+        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        if self.is_closed.load(Ordering::Acquire) || core.len() >= MAX_PENDING_CALLS_DEFAULT {
+            drop((core, frame));
+            let (actor, method, limit) = (call.0.to.to_string(), "a call".to_owned(), MAX_PENDING_CALLS_DEFAULT);
+            let is_closed = self.is_closed.load(Ordering::Acquire);
+            call.1.end(if is_closed {
+                Outcome::Rejected
+            } else {
+                Outcome::Failed(TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into())
+            });
+            return u64::MAX;
+        }
+        let ((number, route), floor) = (core.submit(call.clone(), may_repeat), core.floor());
+        drop(core);
+        let outcome = route.and_then(|route| self.in_frame(&mut frame, || self.send(&route, number, floor, &call)));
+        drop(frame);
+        match outcome {
+            Some(outcome) => self.watch(partition, number, outcome),
+            None => self.wake(),
+        }
+        number
+    }
+
+    /// `None` if the runtime has ended.
+    fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
+        let new = || {
+            let node = self.node.upgrade()?;
+            Some(Frame::of_callback(context::next_child(&node).1, "entities"))
+        };
+        context::push_frame(frame.take().or_else(new)?);
+        let sent = send();
+        *frame = context::pop_frame();
+        Some(sent)
+    }
+
+    fn send(&self, (host, generation): &Route, number: u64, floor: u64, call: &Outbound) -> ObjectRef<Outcome> {
+        let receipt = call.1.receipt.unwrap_or(Receipt { sender: self.session, number, floor });
+        host.call(Request { generation: *generation, id: (self.session, number), receipt, message: call.0.clone() })
+    }
+
+    fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {
+        let object = outcome.as_object();
+        let sent = Arc::new(Sent { client: self.clone(), partition, number, outcome: Mutex::new(Some(outcome)) });
+        if object.register(Waiter::Dependent(sent.clone())).is_none() {
+            sent.dependency_ready();
+        }
+    }
+
+    fn wake(&self) {
+        self.thread.get().iter().for_each(|thread| thread.unpark());
+    }
+
+    fn on_outcome(&self, partition: u16, number: u64, outcome: Result<Outcome, TaskError>) {
+        use TaskErrorKind as K;
+        let outcome = outcome.unwrap_or_else(|error| match error.kind() {
+            K::ActorDied { .. } => Outcome::Rejected,
+            K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
+                Outcome::Lost
+            }
+            _ => Outcome::Failed(error),
+        });
+        let attempted = match outcome {
+            Outcome::Done(_) | Outcome::Failed(_) => Attempted::Answered,
+            Outcome::Rejected => Attempted::Rejected,
+            Outcome::Lost => Attempted::Lost,
+        };
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        let (ended, needs_route) = (core.on_attempt(number, attempted), core.needs_route());
+        drop(core);
+        if needs_route {
+            self.wake();
+        }
+        match (ended, outcome) {
+            // An earlier attempt may have taken effect, although this one has not.
+            (Some(ended), Outcome::Failed(error)) if ended.may_have_run && error.is_safe_to_retry() => abandon(ended),
+            (Some(ended), outcome) if attempted == Attempted::Answered => ended.call.1.end(outcome),
+            (ended, _) => ended.into_iter().for_each(abandon),
+        }
+    }
+
+    /// Cancels a request, here or at its host.
+    pub(super) fn cancel(&self, partition: u16, number: u64) {
+        let lane = &self.lanes[usize::from(partition)];
+        let mut frame = lane.sending.lock();
+        let cancelled = lane.core.lock().cancel(number);
+        match cancelled {
+            Some(Err((host, _))) => drop(self.in_frame(&mut frame, || host.cancel(partition, (self.session, number)))),
+            Some(Ok(waiting)) => {
+                drop(frame);
+                abandon(waiting);
+            }
+            None => {}
+        }
+    }
+
+    /// The loop of the thread that finds the hosts for waiting requests.
+    fn find_routes(self: &Arc<Self>, node: &Arc<Engine>) {
+        let (began, mut hosts) = (Instant::now(), BTreeMap::new());
+        let (mut waits_since, mut expired_at) = (None, began);
+        while !self.is_closed.load(Ordering::Acquire) && !node.is_down() {
+            let waiting: Vec<u16> =
+                (0..PARTITIONS).filter(|at| self.lanes[usize::from(*at)].core.lock().needs_route()).collect();
+            if waiting.is_empty() {
+                waits_since = None;
+                std::thread::park();
+                continue;
+            }
+            if let Ok(directory) = directory::read(node) {
+                hosts.retain(|actor, host: &mut Option<EntityHostHandle>| {
+                    directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
+                });
+                for partition in &waiting {
+                    let Some(owner) =
+                        directory.owners.get(partition).filter(|owner| directory.member(owner.actor).is_some())
+                    else {
+                        continue;
+                    };
+                    if let Some(host) =
+                        hosts.entry(owner.actor).or_insert_with(|| directory::handle_of(node, owner.actor))
+                    {
+                        self.on_route(*partition, &(host.clone(), owner.generation));
+                    }
+                }
+                node.config.cluster.iter().for_each(|cluster| cluster.flush());
+                // Only a worker of this job uses entities, as with a topic that it has named itself.
+                if waits_since.get_or_insert_with(Instant::now).elapsed() > KEEPER_WAIT
+                    && !directory.kept_jobs.contains(&node.config.job.origin())
+                {
+                    let _ = Services::of(node).entities.keeper(node);
+                }
+            }
+            if expired_at.elapsed() > Duration::from_secs(1) {
+                expired_at = Instant::now();
+                for lane in &self.lanes {
+                    let expired = lane.core.lock().expire(began.elapsed().as_millis() as u64);
+                    expired.into_iter().for_each(abandon);
+                }
+            }
+            std::thread::sleep(TICK);
+        }
+    }
+
+    fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
+        let lane = &self.lanes[usize::from(partition)];
+        let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
+        let (calls, floor) = (core.on_route(route.clone()), core.floor());
+        drop(core);
+        let send = |(number, call): &(u64, Outbound)| (*number, self.send(route, *number, floor, call));
+        let sent: Vec<_> = self.in_frame(&mut frame, || calls.iter().map(send).collect()).unwrap_or_default();
+        drop(frame);
+        sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.wake();
+        for lane in &self.lanes {
+            let open = lane.core.lock().close();
+            open.into_iter().for_each(abandon);
+        }
+        let stalled = std::mem::take(&mut *self.stalled.lock());
+        actinic_actors::panics::contain_drop(stalled);
+    }
+}
+
+fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {
+    call.1.end(if may_have_run { Outcome::Lost } else { Outcome::Rejected });
+}

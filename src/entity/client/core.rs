@@ -1,0 +1,188 @@
+//! `RouteCore`: the requests of one process to one partition, and the host to which they go.
+//!
+//! Invariants:
+//! - Requests are sent in the order of their numbers.
+//! - After a request was rejected or lost, no other one is sent until all that were sent have an outcome. So a repetition never follows a
+//!   later request that still runs.
+
+use std::collections::BTreeMap;
+
+/// How often a request is repeated after the loss of its host. It may be the cause.
+const LOSSES_MAX: u32 = 5;
+/// The longest time for which a request waits for a host.
+pub(crate) const WAIT_MS_MAX: u64 = 120_000;
+
+/// The outcome of an attempt, as far as it matters for the route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempted {
+    Answered,
+    Rejected,
+    Lost,
+}
+
+/// A request that has ended without an answer.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Abandoned<C> {
+    pub(crate) call: C,
+    pub(crate) may_have_run: bool,
+}
+
+struct Entry<C> {
+    call: C,
+    may_repeat: bool,
+    is_sent: bool,
+    is_cancelled: bool,
+    losses: u32,
+    /// When it first had to wait for a host.
+    waits_since_ms: Option<u64>,
+}
+
+impl<C> Entry<C> {
+    fn abandoned(self) -> Abandoned<C> {
+        Abandoned { call: self.call, may_have_run: self.losses > 0 || self.is_sent }
+    }
+}
+
+/// `C` is a request, and `R` a host with its generation.
+pub(crate) struct RouteCore<C, R> {
+    route: Option<R>,
+    is_open: bool,
+    calls: BTreeMap<u64, Entry<C>>,
+    sent: usize,
+    next: u64,
+}
+
+impl<C, R> Default for RouteCore<C, R> {
+    fn default() -> Self {
+        Self { route: None, is_open: false, calls: BTreeMap::new(), sent: 0, next: 0 }
+    }
+}
+
+impl<C: Clone, R: Clone> RouteCore<C, R> {
+    pub(crate) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    /// The lowest number that may still be sent.
+    pub(crate) fn floor(&self) -> u64 {
+        self.calls.keys().next().copied().unwrap_or(self.next)
+    }
+
+    /// Adds a request. Returns its number, and the route if it must be sent now.
+    pub(crate) fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
+        let (number, route) = (self.next, self.route.clone().filter(|_| self.is_open));
+        let entry =
+            Entry { call, may_repeat, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
+        self.next += 1;
+        self.sent += usize::from(entry.is_sent);
+        self.calls.insert(number, entry);
+        (number, route)
+    }
+
+    /// An attempt has ended. Returns the request, unless it is sent again.
+    pub(crate) fn on_attempt(&mut self, number: u64, attempted: Attempted) -> Option<Abandoned<C>> {
+        let entry = self.calls.get_mut(&number).filter(|entry| entry.is_sent)?;
+        entry.is_sent = false;
+        entry.losses += u32::from(attempted == Attempted::Lost);
+        self.sent -= 1;
+        self.is_open &= attempted == Attempted::Answered;
+        let is_repeated = match attempted {
+            Attempted::Answered => false,
+            Attempted::Rejected => !entry.is_cancelled,
+            Attempted::Lost => !entry.is_cancelled && entry.may_repeat && entry.losses <= LOSSES_MAX,
+        };
+        if is_repeated {
+            None
+        } else {
+            self.calls.remove(&number).map(Entry::abandoned)
+        }
+    }
+
+    /// Whether requests wait for [`RouteCore::on_route`].
+    pub(crate) fn needs_route(&self) -> bool {
+        !self.is_open && self.sent == 0 && !self.calls.is_empty()
+    }
+
+    /// A host was found. Returns the requests to send, with their numbers.
+    pub(crate) fn on_route(&mut self, route: R) -> Vec<(u64, C)> {
+        if !self.needs_route() {
+            return Vec::new();
+        }
+        (self.route, self.is_open, self.sent) = (Some(route), true, self.calls.len());
+        self.calls.values_mut().for_each(|entry| entry.is_sent = true);
+        self.calls.iter().map(|(number, entry)| (*number, entry.call.clone())).collect()
+    }
+
+    /// Returns the requests that have waited too long for a host.
+    pub(crate) fn expire(&mut self, now_ms: u64) -> Vec<Abandoned<C>> {
+        if self.is_open {
+            return Vec::new();
+        }
+        let mut expired = Vec::new();
+        for (number, entry) in self.calls.iter_mut().filter(|(_, entry)| !entry.is_sent) {
+            expired.extend((now_ms - *entry.waits_since_ms.get_or_insert(now_ms) > WAIT_MS_MAX).then_some(*number));
+        }
+        expired.iter().filter_map(|number| self.calls.remove(number)).map(Entry::abandoned).collect()
+    }
+
+    /// Returns the request if it waits here, or else the route on which it was sent. `None` if it has ended.
+    pub(crate) fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
+        let entry = self.calls.get_mut(&number)?;
+        entry.is_cancelled = true;
+        if entry.is_sent {
+            self.route.clone().map(Err)
+        } else {
+            self.calls.remove(&number).map(Entry::abandoned).map(Ok)
+        }
+    }
+
+    /// Removes all requests and the route.
+    pub(crate) fn close(&mut self) -> Vec<Abandoned<C>> {
+        (self.route, self.is_open, self.sent) = (None, false, 0);
+        std::mem::take(&mut self.calls).into_values().map(Entry::abandoned).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_sent(calls: &[(char, bool)]) -> RouteCore<char, u8> {
+        let mut core = RouteCore::default();
+        calls.iter().for_each(|(call, may_repeat)| assert_eq!(core.submit(*call, *may_repeat).1, None));
+        assert_eq!(core.on_route(1).len(), calls.len());
+        core
+    }
+
+    #[test]
+    fn rejected_requests_are_repeated_in_order_before_new_ones() {
+        let mut core = with_sent(&[('a', true), ('b', true), ('c', true)]);
+        assert_eq!(core.on_attempt(2, Attempted::Rejected), None);
+        assert_eq!(core.submit('d', true), (3, None));
+        assert_eq!(core.on_attempt(1, Attempted::Rejected), None);
+        assert!(!core.needs_route());
+        assert!(core.on_attempt(0, Attempted::Answered).is_some());
+        assert_eq!((core.floor(), core.on_route(2)), (1, vec![(1, 'b'), (2, 'c'), (3, 'd')]));
+    }
+
+    #[test]
+    fn a_lost_request_is_repeated_only_if_it_may_be() {
+        let mut core = with_sent(&[('a', false), ('b', true)]);
+        assert_eq!(core.on_attempt(0, Attempted::Lost), Some(Abandoned { call: 'a', may_have_run: true }));
+        for _ in 0..LOSSES_MAX {
+            assert_eq!(core.on_attempt(1, Attempted::Lost), None);
+            assert_eq!(core.on_route(2), [(1, 'b')]);
+        }
+        assert!(core.on_attempt(1, Attempted::Lost).is_some());
+    }
+
+    #[test]
+    fn a_request_without_a_host_expires_or_is_cancelled() {
+        let mut core = RouteCore::<char, u8>::default();
+        core.submit('a', true);
+        core.submit('b', true);
+        assert_eq!(core.cancel(1), Some(Ok(Abandoned { call: 'b', may_have_run: false })));
+        assert!(core.expire(5).is_empty());
+        assert_eq!(core.expire(6 + WAIT_MS_MAX), [Abandoned { call: 'a', may_have_run: false }]);
+    }
+}

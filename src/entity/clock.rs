@@ -1,0 +1,117 @@
+//! `Clock`: the thread of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc, Weak,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::engine::Engine;
+use parking_lot::{Condvar, Mutex};
+
+use super::{
+    activation::Activation,
+    host::{Host, Partition},
+    ledger::core::UnixMs,
+    tenure::{now_ms, warn},
+};
+
+/// The longest sleep. It bounds the effect of a step of the system's clock.
+const SLEEP_MS_MAX: u64 = 1_000;
+/// The time until reminders are checked again while the host has no lease or no room.
+const PAUSE_MS: u64 = 20;
+/// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
+const IDLE_CHECKS: u32 = 4;
+
+/// An activation, with the number of its idle checks in a row.
+type Watched = (Weak<Activation>, u32);
+
+#[derive(Default)]
+pub(super) struct Clock {
+    /// The time of the next wake-up.
+    next: AtomicU64,
+    sleeping: Mutex<()>,
+    woken: Condvar,
+    /// By the time of the next check, and a number that makes the key unique.
+    idle_checks: Mutex<(BTreeMap<(Instant, u64), Watched>, u64)>,
+}
+
+impl Clock {
+    /// The thread wakes at this time, or earlier.
+    pub(super) fn wake_at(&self, time: UnixMs) {
+        if self.next.fetch_min(time, Ordering::SeqCst) > time {
+            let _sleeping = self.sleeping.lock();
+            self.woken.notify_one();
+        }
+    }
+
+    /// Passivates the activation once it is idle.
+    pub(super) fn watch(&self, activation: &Arc<Activation>) {
+        self.check_later(activation, 0);
+    }
+
+    fn check_later(&self, activation: &Arc<Activation>, idle_checks: u32) {
+        let Some(timeout) = activation.class.settings().idle_timeout else { return };
+        let period = (timeout / IDLE_CHECKS).max(Duration::from_millis(1));
+        let Some(at) = Instant::now().checked_add(period) else { return };
+        let (checks, number) = &mut *self.idle_checks.lock();
+        *number += 1;
+        checks.insert((at, *number), (Arc::downgrade(activation), idle_checks));
+        if period.as_millis() < SLEEP_MS_MAX.into() {
+            self.wake_at(now_ms() + period.as_millis() as u64);
+        }
+    }
+
+    /// Makes the due checks. Returns the time until the next one.
+    fn check_idle(&self) -> Option<Duration> {
+        let now = Instant::now();
+        let due = {
+            let checks = &mut self.idle_checks.lock().0;
+            let later = checks.split_off(&(now, u64::MAX));
+            std::mem::replace(checks, later)
+        };
+        for (activation, idle_checks) in due.into_values() {
+            let Some(activation) = activation.upgrade().filter(|activation| !activation.is_closed()) else { continue };
+            let is_busy = !activation.is_idle();
+            // A call that runs now counts as a use at the next check, since it ends later.
+            match activation.is_used.swap(is_busy, Ordering::Relaxed) || is_busy {
+                true => self.check_later(&activation, 0),
+                false if idle_checks + 1 < IDLE_CHECKS => self.check_later(&activation, idle_checks + 1),
+                false => activation.close(),
+            }
+        }
+        self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(Instant::now()))
+    }
+
+    /// The loop of the thread.
+    pub(super) fn run(&self, host: &Arc<Host>, node: &Arc<Engine>) {
+        loop {
+            self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);
+            if host.is_closed() {
+                return;
+            }
+            if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
+                warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
+                self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);
+            }
+            let now = now_ms();
+            let mut next = self
+                .check_idle()
+                .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
+            for tenure in host.partitions.iter().filter_map(Partition::tenure) {
+                tenure.resume(host);
+                let is_paused = !host.has_lease() || host.journal.is_full() || node.actors.port.is_draining();
+                next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+            }
+            host.flush(node);
+            self.next.fetch_min(next, Ordering::SeqCst);
+            let mut sleeping = self.sleeping.lock();
+            while let Some(wait_ms @ 1..=SLEEP_MS_MAX) = self.next.load(Ordering::SeqCst).checked_sub(now_ms()) {
+                self.woken.wait_for(&mut sleeping, Duration::from_millis(wait_ms));
+            }
+        }
+    }
+}

@@ -1,0 +1,462 @@
+//! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. On a cluster, each
+//! node has one in a worker, and its [member](super::member) decides which partitions it owns.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Weak,
+    },
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    panics,
+    runtime::{
+        blocking,
+        context::{self, ThreadState},
+        counters::Count,
+        engine::Engine,
+        shutdown::wait_until,
+        slot::{Dependent, Waiter},
+        task::Object,
+    },
+};
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+
+use super::{
+    activation::Activation,
+    address::Address,
+    class::{self, EntityType},
+    client::Client,
+    clock::Clock,
+    journal::Journal,
+    ledger::core::{Receipt, Seen},
+    rows::PARTITIONS,
+    tenure::{warn, Tenure, Transaction},
+    wire::{Action, Delivery, Message, OnOutcome, Outcome},
+};
+use crate::{
+    runtime::running,
+    storage::{Role, Storage, StorageError, StorageUrl},
+};
+
+/// The time for which a failure to open the storage is returned without a new attempt.
+const REOPEN_AFTER: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Partition {
+    /// The latest activation of each entity.
+    activations: RwLock<HashMap<Address, Arc<Activation>>>,
+    tenure: RwLock<Option<Arc<Tenure>>>,
+    pub(super) is_owned: AtomicBool,
+}
+
+impl Partition {
+    pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
+        self.activations.read().values().cloned().collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.activations.read().is_empty()
+    }
+
+    pub(super) fn tenure(&self) -> Option<Arc<Tenure>> {
+        self.tenure.read().clone()
+    }
+}
+
+/// The storage, which an embedded runtime opens at its first use.
+struct Store {
+    url: StorageUrl,
+    storage: Option<Arc<dyn Storage>>,
+    failure: Option<(Instant, StorageError)>,
+}
+
+/// The time until which a host of a cluster may run code of its entities.
+pub(super) struct Lease {
+    began: Instant,
+    until_ms: AtomicU64,
+}
+
+impl Lease {
+    pub(super) fn renew(&self, until: Instant) {
+        self.until_ms.store(until.saturating_duration_since(self.began).as_millis() as u64, Ordering::Release);
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        (self.began.elapsed().as_millis() as u64) < self.until_ms.load(Ordering::Acquire)
+    }
+}
+
+pub(crate) struct Host {
+    node: Weak<Engine>,
+    pub(super) partitions: Box<[Partition]>,
+    store: Mutex<Store>,
+    /// Whether the storage is open. Owned partitions then have a tenure, or get one again.
+    is_stored: AtomicBool,
+    pub(super) journal: Journal,
+    pub(super) clock: Clock,
+    /// On a cluster: the way to all hosts, and the lease.
+    pub(super) cluster: Option<(Arc<Client>, Lease)>,
+    is_closed: AtomicBool,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// Starts a thread that belongs to `node`.
+pub(super) fn spawn(
+    node: &Arc<Engine>,
+    name: &str,
+    run: impl FnOnce(&Arc<Engine>) + Send + 'static,
+) -> Result<JoinHandle<()>, TaskError> {
+    let node = node.clone();
+    let thread = std::thread::Builder::new().name(format!("actinic-{name}")).spawn(move || {
+        context::attach(&node);
+        run(&node);
+    });
+    thread.map_err(|error| TaskErrorKind::NoRuntime { hint: format!("a thread cannot be started: {error}") }.into())
+}
+
+/// Ends a delivery when an activation is gone.
+struct Passivation(Arc<Delivery>);
+
+impl Dependent for Passivation {
+    fn dependency_ready(self: Arc<Self>) {
+        self.0.end(Outcome::Done(Ok(Vec::new())));
+    }
+}
+
+impl Host {
+    /// Starts a host. With a `client`, it owns no partition and has no lease.
+    pub(super) fn start(
+        node: &Arc<Engine>,
+        url: StorageUrl,
+        client: Option<Arc<Client>>,
+    ) -> Result<Arc<Self>, TaskError> {
+        let partition = |_| Partition { is_owned: AtomicBool::new(client.is_none()), ..Partition::default() };
+        let host = Arc::new(Self {
+            node: Arc::downgrade(node),
+            partitions: (0..PARTITIONS).map(partition).collect(),
+            store: Mutex::new(Store { url, storage: None, failure: None }),
+            is_stored: AtomicBool::new(false),
+            journal: Journal::default(),
+            clock: Clock::default(),
+            cluster: client.map(|client| (client, Lease { began: Instant::now(), until_ms: AtomicU64::new(0) })),
+            is_closed: AtomicBool::new(false),
+            threads: Mutex::default(),
+        });
+        let own = host.clone();
+        host.threads.lock().push(spawn(node, "clock", move |node| own.clock.run(&own, node))?);
+        Ok(host)
+    }
+
+    pub(super) fn engine(&self) -> Option<Arc<Engine>> {
+        self.node.upgrade()
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.engine().map(|node| node.name.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn is_on_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn has_lease(&self) -> bool {
+        self.cluster.as_ref().is_none_or(|(_, lease)| lease.is_valid())
+    }
+
+    /// Blocks while another host may be about to take the partitions. Returns `false` if this one has ended.
+    #[inline]
+    pub(super) fn wait_for_lease(&self) -> bool {
+        if !self.has_lease() {
+            self.blocked(|| wait_until(None, || self.has_lease() || self.is_closed()));
+        }
+        !self.is_closed()
+    }
+
+    /// Blocks while the storage is too far behind.
+    #[inline]
+    pub(super) fn wait_for_room(&self) {
+        if self.journal.is_full() {
+            self.blocked(|| self.journal.wait_for_room());
+        }
+    }
+
+    fn blocked<R>(&self, wait: impl FnOnce() -> R) {
+        self.engine().map(|node| blocking::blocked(&node, wait));
+    }
+
+    /// Starts the calls that this thread has made. For threads that run no turns themselves.
+    pub(super) fn flush(&self, node: &Engine) {
+        node.rouse();
+        node.config.cluster.iter().for_each(|cluster| cluster.flush());
+    }
+
+    // --- activations -----------------------------------------------------------------------------------------------
+
+    pub(super) fn find(&self, address: &Address) -> Option<Arc<Activation>> {
+        self.partitions[usize::from(address.partition())].activations.read().get(address).cloned()
+    }
+
+    /// Calls `add_call` with an activation that accepts calls.
+    ///
+    /// # Errors
+    /// If the host has ended.
+    pub(super) fn with_activation<R>(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        class: &'static EntityType,
+        address: &Address,
+        add_call: impl FnOnce(&Arc<Activation>) -> R,
+    ) -> Result<R, TaskError> {
+        let activations = &self.partitions[usize::from(address.partition())].activations;
+        loop {
+            let found = activations.read().get(address).cloned();
+            if let Some((activation, _entered)) = found.as_ref().and_then(|found| Some((found, found.enter()?))) {
+                return Ok(add_call(activation));
+            }
+            let ended = || TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() };
+            let running = running(&thread.node).filter(|_| !self.is_closed()).ok_or_else(ended)?;
+            let mut all = activations.write();
+            let former = all.get(address);
+            if former.is_some_and(|former| !former.is_closed()) {
+                continue;
+            }
+            let activation = Activation::new(thread, self, (class, address.clone()), former);
+            // Entered first, so that the call reaches this activation even if its start fails at once.
+            let entered = activation.enter();
+            let former = all.insert(address.clone(), activation.clone());
+            drop((all, former));
+            thread.counters.add(Count::ActorsCreated, 1);
+            let added = add_call(&activation);
+            running.start_actor(activation.cell.clone(), thread);
+            drop(entered);
+            self.clock.watch(&activation);
+            return Ok(added);
+        }
+    }
+
+    /// An activation is gone.
+    pub(super) fn remove(&self, activation: &Arc<Activation>) {
+        let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
+        let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(latest, activation));
+        let removed = is_latest.then(|| all.remove(&activation.address));
+        drop((all, removed));
+    }
+
+    // --- messages --------------------------------------------------------------------------------------------------
+
+    /// Sends a message of an outbox to the owner of its partition.
+    pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, on_outcome: OnOutcome) {
+        match &self.cluster {
+            Some((client, _)) => drop(client.submit(message, Some(receipt), true, on_outcome)),
+            None => self.accept(message, Delivery::new(Some(receipt), on_outcome)),
+        }
+    }
+
+    /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage.
+    pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
+        let accepted = context::with_thread(|thread| match message.action {
+            Action::Call { method, input } => {
+                let unknown = |what| message.to.not_run(&method, format!("the program of its host has no such {what}"));
+                let class = class::named(message.to.class_name()).ok_or_else(|| unknown("class"))?;
+                let deliver = class.method(&method).ok_or_else(|| unknown("method"))?.deliver;
+                self.with_activation(thread, class, &message.to, |activation| {
+                    deliver(thread, activation, input, delivery.clone())
+                })
+            }
+            Action::Passivate => {
+                let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
+                activation.iter().for_each(|activation| activation.close());
+                if activation
+                    .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
+                    .is_none()
+                {
+                    waiter.dependency_ready();
+                }
+                Ok(())
+            }
+            Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {
+                self.store_message(&thread.node, message, delivery.clone())
+            }
+        });
+        if let Err(error) = accepted.and_then(|accepted| accepted) {
+            delivery.end(Outcome::Failed(error));
+        }
+    }
+
+    /// Carries out a message that changes only the ledger.
+    fn store_message(
+        self: &Arc<Self>,
+        node: &Arc<Engine>,
+        message: Message,
+        delivery: Arc<Delivery>,
+    ) -> Result<(), TaskError> {
+        let to = message.to.clone();
+        let tenure = self.tenure(to.partition()).map_err(|error| to.not_run("a message", error))?;
+        let ticket = if delivery.receipt.is_some_and(|receipt| tenure.begin(receipt) != Seen::Never) {
+            tenure.last_ticket()
+        } else {
+            let receipt = delivery.receipt.map(|receipt| (receipt, Bytes::new()));
+            let committed = tenure.commit(self, Transaction { changes: Vec::new(), messages: vec![message], receipt });
+            committed.inspect_err(|_| delivery.receipt.into_iter().for_each(|receipt| tenure.forget(receipt)))?
+        };
+        self.when_stored(node, Some((tenure, ticket)), move |_, stored| {
+            delivery.end(stored.map_or_else(
+                |why| Outcome::Failed(to.unavailable("a message", why)),
+                |()| Outcome::Done(Ok(Vec::new())),
+            ));
+        });
+        Ok(())
+    }
+
+    /// Calls `then` once the changes of a tenure up to a ticket are decided. Its error tells why they may not be written.
+    pub(super) fn when_stored(
+        &self,
+        node: &Arc<Engine>,
+        written: Option<(Arc<Tenure>, u64)>,
+        then: impl FnOnce(&Arc<Engine>, Result<(), String>) + Send + 'static,
+    ) {
+        match written {
+            Some((tenure, ticket)) => self
+                .journal
+                .after(node, ticket, move |node| then(node, tenure.check_stored(ticket).map_err(str::to_owned))),
+            None => then(node, Ok(())),
+        }
+    }
+
+    // --- tenures ---------------------------------------------------------------------------------------------------
+
+    /// The tenure of an owned partition. Blocks to open it, if there is none.
+    pub(super) fn tenure(self: &Arc<Self>, partition: u16) -> Result<Arc<Tenure>, StorageError> {
+        let partition = &self.partitions[usize::from(partition)];
+        if let Some(tenure) = partition.tenure() {
+            return Ok(tenure);
+        }
+        self.open()?;
+        partition
+            .tenure()
+            .ok_or_else(|| StorageError::new(&self.store.lock().url, "this process does not own the partition"))
+    }
+
+    /// Opens the storage, and claims and loads the owned partitions without a tenure.
+    pub(super) fn open(self: &Arc<Self>) -> Result<(), StorageError> {
+        let mut store = self.store.lock();
+        if let Some((_, error)) = store.failure.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_AFTER) {
+            return Err(error.clone());
+        }
+        let opened = panics::catch(|| self.open_tenures(&mut store));
+        let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
+        store.failure = opened.as_ref().err().map(|error| (Instant::now(), error.clone()));
+        drop(store);
+        // The clock sends the loaded messages.
+        self.clock.wake_at(0);
+        opened
+    }
+
+    fn open_tenures(self: &Arc<Self>, store: &mut Store) -> Result<(), StorageError> {
+        let ended = || StorageError::new(&store.url, "the runtime was shut down");
+        let node = self.engine().filter(|_| !self.is_closed()).ok_or_else(ended)?;
+        let storage = match &store.storage {
+            Some(storage) => storage.clone(),
+            None => {
+                let storage: Arc<dyn Storage> =
+                    store.url.open(&node, if self.is_on_cluster() { Role::Host } else { Role::Embedded })?.into();
+                let (host, own) = (self.clone(), storage.clone());
+                let thread = spawn(&node, "journal", move |node| host.journal.run(&host, node, &*own));
+                self.threads.lock().push(thread.map_err(|error| StorageError::new(&store.url, error))?);
+                self.is_stored.store(true, Ordering::Release);
+                store.storage.insert(storage).clone()
+            }
+        };
+        let missing = self.without_tenure();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if !self.has_lease() {
+            return Err(StorageError::new(&store.url, "its host cannot reach the control store"));
+        }
+        for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
+            let tenure = Tenure::load(&storage, *partition, epoch)?;
+            *self.partitions[usize::from(*partition)].tenure.write() = Some(tenure);
+        }
+        Ok(())
+    }
+
+    fn without_tenure(&self) -> Vec<u16> {
+        let lacks =
+            |partition: &Partition| partition.is_owned.load(Ordering::Acquire) && partition.tenure.read().is_none();
+        (0..PARTITIONS).filter(|at| lacks(&self.partitions[usize::from(*at)])).collect()
+    }
+
+    /// Whether a tenure was lost, or could not be opened.
+    pub(super) fn needs_open(&self) -> bool {
+        self.is_stored.load(Ordering::Acquire) && !self.without_tenure().is_empty()
+    }
+
+    /// The changes of a tenure could not be written. Its entities load their rows again, in a new one.
+    pub(super) fn lose(&self, tenure: &Arc<Tenure>, reason: &str) {
+        if !tenure.end(reason) {
+            return;
+        }
+        if !self.is_closed() {
+            warn(self.is_on_cluster(), || format!("changes of entities may be lost, and their calls fail: {reason}"));
+        }
+        let partition = &self.partitions[usize::from(tenure.partition)];
+        partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
+        partition.activations().iter().for_each(|activation| activation.reload(reason));
+    }
+
+    /// Gives up a partition without activations. Its queued changes that are not written are only of its ledger.
+    pub(super) fn disown(&self, partition: u16) {
+        let _no_open = self.store.lock();
+        let partition = &self.partitions[usize::from(partition)];
+        partition.is_owned.store(false, Ordering::Release);
+        partition.tenure.write().take().map(|tenure| tenure.end("its partition has moved"));
+    }
+
+    // --- the end ---------------------------------------------------------------------------------------------------
+
+    /// Waits for the messages in the outboxes, and passivates all entities. Returns whether that is done by `until`.
+    pub(super) fn drain(&self, until: Option<Instant>) -> bool {
+        let is_sending = |partition: &Partition| partition.tenure().is_some_and(|tenure| tenure.is_sending());
+        wait_until(until, || {
+            if self.partitions.iter().any(is_sending) || !self.journal.is_idle() {
+                return false;
+            }
+            self.partitions.iter().flat_map(Partition::activations).for_each(|activation| activation.close());
+            self.partitions.iter().all(Partition::is_empty) && self.journal.is_idle()
+        })
+    }
+
+    /// Ends all activations now, and the threads after the queued changes. Waits for the threads, but not after `until`.
+    pub(super) fn close(&self, reason: &str, until: Instant) {
+        self.is_closed.store(true, Ordering::Release);
+        self.clock.wake_at(0);
+        self.journal.close();
+        for partition in &self.partitions {
+            let activations = std::mem::take(&mut *partition.activations.write());
+            for activation in activations.values() {
+                activation.close();
+                activation.cell.kill(reason);
+            }
+        }
+        let threads = std::mem::take(&mut *self.threads.lock());
+        let is_over =
+            |thread: &JoinHandle<()>| thread.is_finished() || thread.thread().id() == std::thread::current().id();
+        wait_until(Some(until), || threads.iter().all(is_over));
+        for partition in &self.partitions {
+            partition.tenure.write().take().map(|tenure| tenure.end(reason));
+        }
+        let storage = self.store.try_lock_until(until).and_then(|mut store| store.storage.take());
+        panics::contain_drop(storage);
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests of the ledger, alone and as several partitions with crashes and a network that loses, repeats and reorders.
+
+use super::*;
+
+type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// A partition with a disk. Its state is the list of the messages that have taken effect.
+struct Node {
+    core: LedgerCore,
+    epoch: u64,
+    disk: Rows,
+    effects: Vec<Bytes>,
+    /// Writes that are not on the disk: changes, the end of the outbox, an effect, and the receipt to acknowledge.
+    unwritten: Vec<(Vec<Change>, u64, Option<Bytes>, Option<Receipt>)>,
+}
+
+fn apply(disk: &mut Rows, changes: Vec<Change>) {
+    for change in changes {
+        match change {
+            Change::Put(key, value) => drop(disk.insert(key, value)),
+            Change::Delete(keys) => disk.retain(|key, _| !keys.contains(key)),
+        }
+    }
+}
+
+fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
+    let mut core = LedgerCore::new(partition, epoch, 0);
+    disk.iter().for_each(|(key, value)| core.load(key, value, 0).unwrap());
+    core
+}
+
+#[derive(Default)]
+struct World {
+    nodes: Vec<Node>,
+    network: Vec<Outgoing>,
+    /// The messages that are in a stored outbox, or have been.
+    stored: BTreeSet<Bytes>,
+    now: UnixMs,
+}
+
+impl World {
+    fn append(&mut self, at: usize, changes: Vec<Change>, effect: Option<Bytes>, receipt: Option<Receipt>) {
+        let node = &mut self.nodes[at];
+        node.unwritten.push((changes, node.core.outbox_end(), effect, receipt));
+    }
+
+    fn write(&mut self, at: usize, loses_answers: bool) {
+        for (changes, end, effect, receipt) in std::mem::take(&mut self.nodes[at].unwritten) {
+            for change in &changes {
+                if let Change::Put(key, value) = change {
+                    self.stored.extend(key.starts_with(OUTBOX).then(|| Bytes::copy_from_slice(&value[2..])));
+                }
+            }
+            let node = &mut self.nodes[at];
+            apply(&mut node.disk, changes);
+            node.effects.extend(effect);
+            self.network.extend(node.core.release(end));
+            let Some(receipt) = receipt else { continue };
+            let (sender, mut changes) = (receipt.sender as usize, Vec::new());
+            match loses_answers {
+                true => drop(self.nodes[sender].core.on_failed(receipt.number, self.now)),
+                false => self.nodes[sender].core.on_delivered(receipt.number, &mut changes),
+            }
+            self.append(sender, changes, None, None);
+        }
+    }
+
+    fn deliver(&mut self, Outgoing { receipt, message }: Outgoing) {
+        let (at, mut changes) = (usize::from(message[0]), Vec::new());
+        let is_new = self.nodes[at].core.begin(receipt, self.now) == Seen::Never;
+        if is_new {
+            self.nodes[at].core.record(receipt, Bytes::new(), &mut changes);
+        }
+        self.append(at, changes, is_new.then_some(message), Some(receipt));
+    }
+
+    fn crash(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        node.epoch += 1;
+        (node.core, node.unwritten) = (loaded(at as u16, node.epoch, &node.disk), Vec::new());
+        self.network.extend(node.core.release(node.core.outbox_end()));
+    }
+
+    fn step(&mut self, random: &mut fastrand::Rng, step: u32) {
+        let (at, mut changes) = (random.usize(..self.nodes.len()), Vec::new());
+        self.now += random.u64(..100);
+        match random.u8(..20) {
+            0..5 => {
+                let to = random.u8(..self.nodes.len() as u8);
+                self.nodes[at].core.post(to.into(), [&[to][..], &step.to_be_bytes()].concat().into(), &mut changes);
+                self.append(at, changes, None, None);
+            }
+            5..10 => self.write(at, random.u8(..5) == 0),
+            10..17 if !self.network.is_empty() => {
+                let chosen = random.usize(..self.network.len());
+                let message =
+                    if random.u8(..3) == 0 { self.network[chosen].clone() } else { self.network.swap_remove(chosen) };
+                self.deliver(message);
+            }
+            17 => self.crash(at),
+            _ => {
+                let again = self.nodes[at].core.on_time(self.now, &mut changes);
+                self.network.extend(again);
+                self.append(at, changes, None, None);
+            }
+        }
+    }
+}
+
+#[test]
+fn each_stored_message_takes_effect_once_despite_crashes() {
+    for seed in 0..300 {
+        let node = |at| Node {
+            core: loaded(at, 1, &Rows::new()),
+            epoch: 1,
+            disk: Rows::new(),
+            effects: Vec::new(),
+            unwritten: Vec::new(),
+        };
+        let (mut world, mut random) =
+            (World { nodes: (0..3).map(node).collect(), ..World::default() }, fastrand::Rng::with_seed(seed));
+        (0..400).for_each(|step| world.step(&mut random, step));
+        (0..3).for_each(|at| world.crash(at));
+        for _ in 0..3 {
+            std::mem::take(&mut world.network).into_iter().for_each(|message| world.deliver(message));
+            (0..3).for_each(|at| world.write(at, false));
+        }
+        let mut effects: Vec<&Bytes> = world.nodes.iter().flat_map(|node| &node.effects).collect();
+        effects.sort();
+        assert_eq!(effects, world.stored.iter().collect::<Vec<_>>(), "seed {seed}");
+        assert!(world.nodes.iter().all(|node| node.disk.keys().all(|key| key.starts_with(RECEIPT))), "seed {seed}");
+    }
+}
+
+#[test]
+fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
+    let (mut core, mut disk, caller) = (LedgerCore::new(0, 1, 0), Rows::new(), u128::MAX);
+    for number in 0..100 {
+        let (receipt, mut changes) = (Receipt { sender: caller, number, floor: number.saturating_sub(1) }, Vec::new());
+        assert_eq!(core.begin(receipt, 0), Seen::Never);
+        assert_eq!(core.begin(receipt, 0), Seen::Running);
+        core.record(receipt, vec![number as u8].into(), &mut changes);
+        apply(&mut disk, changes);
+    }
+    assert_eq!(disk.len(), 2);
+    let mut core = loaded(0, 2, &disk);
+    assert_eq!(core.begin(Receipt { sender: caller, number: 99, floor: 0 }, 0), Seen::Done(vec![99].into()));
+    assert_eq!(core.begin(Receipt { sender: caller, number: 5, floor: 0 }, 0), Seen::Done(Bytes::new()));
+    let mut changes = Vec::new();
+    core.on_time(SESSION_MS, &mut changes);
+    apply(&mut disk, changes);
+    assert!(disk.is_empty());
+}
+
+#[test]
+fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
+    let (mut core, mut changes) = (LedgerCore::new(0, 1, 0), Vec::new());
+    core.remind("a".into(), 50, 0, "early".into(), &mut changes);
+    core.remind("a".into(), 100, 30, "tick".into(), &mut changes);
+    assert_eq!(core.next_due(0), 100);
+    core.on_time(200, &mut changes);
+    assert_eq!(core.release(core.outbox_end()).len(), 1);
+    assert_eq!(core.next_due(200), 220);
+    let mut disk = Rows::new();
+    apply(&mut disk, changes);
+    assert_eq!(loaded(0, 2, &disk).next_due(200), 220);
+}
+
+#[test]
+fn a_failing_message_is_retried_a_bounded_number_of_times() {
+    let mut core = LedgerCore::new(0, 1, 0);
+    core.post(1, "poison".into(), &mut Vec::new());
+    let (number, mut now, mut attempts) = (core.release(core.outbox_end())[0].receipt.number, 0, 1);
+    while core.on_failed(number, now) {
+        now += RETRY_MS.1;
+        attempts += core.on_time(now, &mut Vec::new()).len();
+    }
+    assert_eq!((attempts, core.outbox_len(), core.is_sending()), (ATTEMPTS_MAX as usize, 1, false));
+}

@@ -1,0 +1,343 @@
+//! `EntityHost`: the actor through which a [host](super::host) takes part in a cluster. It admits requests, renews the lease, and moves
+//! partitions.
+//!
+//! The move of a partition:
+//!
+//! 1. The owner *parks* new requests. If the running calls do not end in time, it runs the parked ones and tries again later, since a
+//!    running call may wait for one of them.
+//! 2. It passivates the entities, and waits for their writes.
+//! 3. It releases the partition in the directory, and rejects the parked requests. Their senders look for the next owner.
+//! 4. The next owner takes the partition in the directory, and claims it in the storage.
+//!
+//! A host runs code of its entities only within [`LEASE`] after the start of a read that shows it as a member. Others take the partitions
+//! of a removed member only later than that (Gray and Cheriton, *Leases*, 1989). The epoch in the storage covers a process that is paused
+//! within a call.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{atomic::Ordering, Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::{cancel, context, engine::Engine, task::TaskKind};
+use actinic_gcs::ActorId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    directory::{self, core::Directory},
+    host::{spawn, Host},
+    keeper::class_names,
+    ledger::core::Receipt,
+    rows::PARTITIONS,
+    system::{self, Access},
+    tenure::warn,
+    wire::{Delivery, Message, Outcome},
+};
+use crate::{
+    error::{Error, Result},
+    remote,
+    services::Services,
+    storage::StorageUrl,
+    Reply,
+};
+
+const LEASE: Duration = Duration::from_secs(1);
+/// Added to a lease by those that wait for its end: for clocks with different rates, and for the time between a check and the call.
+const LEASE_MARGIN: Duration = Duration::from_millis(200);
+/// The time between two reads of the directory.
+const TICK: Duration = Duration::from_millis(100);
+/// The time between two steps while partitions move.
+const MOVE_TICK: Duration = Duration::from_millis(5);
+/// The first and the longest time for which requests are parked.
+const PARKING: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
+/// The longest wait of a new host for the others that start with it. Without it, the first one would take all partitions.
+const PEERS_WAIT: Duration = Duration::from_secs(5);
+
+/// A message for the owner of a partition.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// The generation of the owner that the sender has found.
+    pub(super) generation: u64,
+    /// The sending process, and its number for the request within the partition.
+    pub(super) id: (u128, u64),
+    pub(super) receipt: Receipt,
+    pub(super) message: Message,
+}
+
+/// Decides about the requests for one partition.
+#[derive(Default)]
+struct Gate {
+    /// `None` if the host does not own the partition.
+    generation: Option<u64>,
+    parked: Option<Vec<(Request, Arc<Delivery>)>>,
+}
+
+/// The attempt to release a partition.
+struct Move {
+    /// Until then requests are parked, or run again before the next attempt.
+    until: Instant,
+    is_parking: bool,
+    patience: Duration,
+}
+
+struct Member {
+    actor: ActorId,
+    host: Arc<Host>,
+    gates: Box<[Mutex<Gate>]>,
+    /// The requests without an outcome, by partition.
+    open: Box<[Mutex<HashMap<(u128, u64), Weak<Delivery>>>]>,
+    /// The directory as last read.
+    latest: Mutex<Directory>,
+}
+
+#[remote]
+pub(crate) struct EntityHost {
+    member: Arc<Member>,
+}
+
+#[remote]
+impl EntityHost {
+    /// `peers` is the number of hosts that the job starts.
+    fn new(url: StorageUrl, peers: usize) -> Result<Self> {
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        let (Some(TaskKind::Creation(actor)), Access::Cluster(client), Some(cluster)) =
+            (context::current_task().map(|task| task.head().kind), system::access(&node)?, &node.config.cluster)
+        else {
+            return Err(Error::Unsupported("a host of entities needs a cluster".to_owned()));
+        };
+        let (job, storage) = (node.config.job, url.to_string());
+        let entry = directory::core::Member {
+            actor,
+            node: cluster.me().node,
+            job,
+            classes: class_names(),
+            storage,
+            is_leaving: false,
+        };
+        let member = Arc::new(Member {
+            actor,
+            host: Host::start(&node, url, Some(client.clone()))?,
+            gates: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
+            open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
+            latest: Mutex::default(),
+        });
+        // Its drop closes the host if the start fails.
+        let state = Self { member: member.clone() };
+        member.host.open()?;
+        let join = |directory: &mut Directory| {
+            directory.remove(actor);
+            directory.members.push(entry.clone());
+        };
+        *member.latest.lock() = directory::update(&node, join)?;
+        *Services::of(&node).entities.hosted.lock() = Some(member.host.clone());
+        let mover = member.clone();
+        spawn(&node, "lease", move |node| member.keep_lease(node))?;
+        spawn(&node, "mover", move |node| mover.move_partitions(node, peers))?;
+        Ok(state)
+    }
+
+    fn call(&mut self, request: Request, reply: Reply<Outcome>) {
+        let (member, id, partition) = (self.member.clone(), request.id, usize::from(request.message.to.partition()));
+        self.member.host.wait_for_room();
+        let delivery = Delivery::new(Some(request.receipt), move |outcome| {
+            member.open[partition].lock().remove(&id);
+            // The calls that the end of the host fails go to the next owner.
+            reply.send(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
+                Outcome::Lost
+            } else {
+                outcome
+            });
+        });
+        self.member.open[partition].lock().insert(id, Arc::downgrade(&delivery));
+        self.member.admit(&mut self.member.gates[partition].lock(), request, delivery);
+    }
+
+    fn cancel(&mut self, partition: u16, id: (u128, u64)) {
+        let Some(open) = self.member.open.get(usize::from(partition)) else { return };
+        let Some(delivery) = open.lock().get(&id).cloned().as_ref().and_then(Weak::upgrade) else { return };
+        if let Some(parked) = &mut self.member.gates[usize::from(partition)].lock().parked {
+            // The sender ends a cancelled call that has no outcome.
+            parked
+                .extract_if(.., |(request, _)| request.id == id)
+                .for_each(|(_, delivery)| delivery.end(Outcome::Rejected));
+        }
+        delivery.task.get().and_then(Weak::upgrade).map(|task| cancel::cancel(&task));
+    }
+}
+
+impl Drop for EntityHost {
+    fn drop(&mut self) {
+        self.member.host.close("its host has ended", Instant::now() + LEASE);
+        for partition in 0..PARTITIONS {
+            self.member.set_generation(partition, None);
+        }
+    }
+}
+
+impl Member {
+    fn admit(&self, gate: &mut Gate, request: Request, delivery: Arc<Delivery>) {
+        match &mut gate.parked {
+            Some(parked) => parked.push((request, delivery)),
+            None if gate.generation == Some(request.generation) && !self.host.is_closed() => {
+                self.host.accept(request.message, delivery)
+            }
+            None => delivery.end(Outcome::Rejected),
+        }
+    }
+
+    fn gate(&self, partition: u16) -> parking_lot::MutexGuard<'_, Gate> {
+        self.gates[usize::from(partition)].lock()
+    }
+
+    fn park(&self, partition: u16) {
+        self.gate(partition).parked.get_or_insert_default();
+    }
+
+    /// Ends the parking. The parked requests run or are rejected, in their order.
+    fn set_generation(&self, partition: u16, generation: Option<u64>) {
+        let mut gate = self.gate(partition);
+        gate.generation = generation;
+        for (request, delivery) in gate.parked.take().unwrap_or_default() {
+            self.admit(&mut gate, request, delivery);
+        }
+        if generation.is_none() {
+            // Deferred answers that were kept outside of the state. Their senders wait for them before they go on.
+            let open = std::mem::take(&mut *self.open[usize::from(partition)].lock());
+            open.values().filter_map(Weak::upgrade).for_each(|delivery| delivery.end(Outcome::Lost));
+        }
+    }
+
+    /// The loop of the thread that renews the lease, and removes the next member when it is dead.
+    fn keep_lease(&self, node: &Arc<Engine>) {
+        while !self.host.is_closed() && !node.is_down() {
+            let began = Instant::now();
+            let Ok(directory) = directory::read(node) else {
+                std::thread::sleep(TICK);
+                continue;
+            };
+            if directory.member(self.actor).is_none() {
+                self.host.close("its host has left the cluster", began);
+                return node.actors.get(self.actor).into_iter().for_each(|cell| cell.stop());
+            }
+            self.host.cluster.iter().for_each(|(_, lease)| lease.renew(began + LEASE));
+            let next = directory
+                .successor(self.actor)
+                .filter(|next| directory::is_dead(node, next).unwrap_or(false))
+                .map(|next| next.actor);
+            *self.latest.lock() = directory;
+            match next {
+                Some(dead) => drop(directory::update(node, |directory| directory.remove(dead))),
+                None => std::thread::sleep(TICK),
+            }
+        }
+    }
+
+    /// The loop of the thread that takes and releases partitions.
+    fn move_partitions(&self, node: &Arc<Engine>, peers: usize) {
+        let (began, mut removed_at, mut moves) = (Instant::now(), BTreeMap::new(), BTreeMap::new());
+        let mut has_peers = false;
+        while !self.host.is_closed() && !node.is_down() {
+            let (directory, now) = (self.latest.lock().clone(), Instant::now());
+            let removed = directory.removed_owners();
+            removed_at.retain(|actor, _| removed.contains(actor));
+            removed.iter().for_each(|actor| _ = removed_at.entry(*actor).or_insert(now));
+            let expired = removed_at
+                .iter()
+                .filter(|(_, at)| now - **at > LEASE + LEASE_MARGIN)
+                .map(|(actor, _)| *actor)
+                .collect();
+            has_peers |= began.elapsed() > PEERS_WAIT
+                || directory.members.iter().filter(|member| member.job == node.config.job).count() >= peers;
+            let released = self.step_moves(&directory, &mut moves);
+            let mut taken =
+                if has_peers && self.host.has_lease() { directory.free_for(self.actor, &expired) } else { Vec::new() };
+            // The directory may be older than the last change of this thread.
+            taken.retain(|partition| self.gate(*partition).generation.is_none());
+            let is_leaving = directory.member(self.actor).is_some_and(|member| member.is_leaving);
+            if !released.is_empty() || !taken.is_empty() || (is_leaving && moves.is_empty()) {
+                self.publish(node, &released, &taken, &expired);
+            }
+            self.host.flush(node);
+            std::thread::sleep(if moves.values().any(|attempt| attempt.is_parking) { MOVE_TICK } else { TICK / 2 });
+        }
+    }
+
+    /// Advances the release of the partitions that are meant for other hosts. Returns those that the host has given up.
+    fn step_moves(&self, directory: &Directory, moves: &mut BTreeMap<u16, Move>) -> Vec<u16> {
+        let (assignment, now, mut released) = (directory.assignment(), Instant::now(), Vec::new());
+        for partition in 0..PARTITIONS {
+            let Some(generation) = self.gate(partition).generation else { continue };
+            if assignment[usize::from(partition)] == Some(self.actor) {
+                moves.remove(&partition).into_iter().for_each(|_| self.set_generation(partition, Some(generation)));
+                continue;
+            }
+            let attempt = moves.entry(partition).or_insert(Move { until: now, is_parking: false, patience: PARKING.0 });
+            if !attempt.is_parking && now >= attempt.until {
+                self.park(partition);
+                (attempt.is_parking, attempt.until) = (true, now + attempt.patience);
+            }
+            if attempt.is_parking && self.passivate(partition) {
+                self.host.disown(partition);
+                moves.remove(&partition);
+                released.push(partition);
+            } else if attempt.is_parking && now >= attempt.until {
+                self.set_generation(partition, Some(generation));
+                *attempt = Move {
+                    until: now + attempt.patience,
+                    is_parking: false,
+                    patience: (2 * attempt.patience).min(PARKING.1),
+                };
+            }
+        }
+        released
+    }
+
+    /// Passivates the entities of a partition if none has a call. Returns whether all are gone, and all their answers are decided.
+    fn passivate(&self, partition: u16) -> bool {
+        let partition = &self.host.partitions[usize::from(partition)];
+        let activations = partition.activations();
+        if activations.iter().all(|activation| activation.is_idle()) {
+            activations.iter().for_each(|activation| activation.close());
+        }
+        activations.is_empty()
+            && partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()))
+    }
+
+    /// Writes the changes of ownership to the directory, and then opens and closes the gates.
+    fn publish(&self, node: &Arc<Engine>, released: &[u16], taken: &[u16], expired: &BTreeSet<ActorId>) {
+        // A sender may read the new owner before this thread does.
+        taken.iter().for_each(|partition| self.park(*partition));
+        let change = |directory: &mut Directory| {
+            released.iter().for_each(|partition| directory.release(self.actor, *partition));
+            for partition in
+                directory.free_for(self.actor, expired).into_iter().filter(|partition| taken.contains(partition))
+            {
+                directory.take(self.actor, partition);
+            }
+            let is_leaving = directory.member(self.actor).is_some_and(|member| member.is_leaving);
+            if is_leaving && directory.owners.values().all(|owner| owner.actor != self.actor) {
+                directory.remove(self.actor);
+            }
+        };
+        // After a failure the outcome is unknown, so the gates cannot open before a success.
+        let directory = loop {
+            match directory::update(node, change) {
+                Ok(directory) => break directory,
+                Err(_) if self.host.is_closed() || node.is_down() => return,
+                Err(_) => std::thread::sleep(TICK),
+            }
+        };
+        for partition in taken.iter().filter(|partition| directory.generation_of(self.actor, **partition).is_some()) {
+            self.host.partitions[usize::from(*partition)].is_owned.store(true, Ordering::Release);
+        }
+        released.iter().for_each(|partition| self.set_generation(*partition, None));
+        if let Some(Err(error)) = (!taken.is_empty()).then(|| self.host.open()) {
+            warn(true, || format!("a host cannot load its partitions, and tries again: {error}"));
+        }
+        taken
+            .iter()
+            .for_each(|partition| self.set_generation(*partition, directory.generation_of(self.actor, *partition)));
+        *self.latest.lock() = directory;
+    }
+}

@@ -1,0 +1,123 @@
+//! The keys of a partition's rows, and changes of them. These formats are stored, so they never change.
+//!
+//! | key | value |
+//! |---|---|
+//! | `0` address offset | a message of a durable topic |
+//! | `1` address `0` | version, snapshot |
+//! | `1` address position | version, name of the method, arguments: an event after the snapshot |
+//! | `2 1` sender number | floor, answer: a receipt |
+//! | `2 2` number | partition, message: an entry of the outbox |
+//! | `2 3` address name | due time, period, message: a reminder |
+//!
+//! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use crate::storage::{successor, Batch};
+
+/// The number of partitions. It decides where rows are stored.
+pub(crate) const PARTITIONS: u16 = 128;
+
+pub(crate) const LOG: &[u8] = &[0];
+pub(crate) const STATE: &[u8] = &[1];
+pub(crate) const RECEIPT: &[u8] = &[2, 1];
+pub(crate) const OUTBOX: &[u8] = &[2, 2];
+pub(crate) const REMINDER: &[u8] = &[2, 3];
+
+/// The keys of receipts, outbox and reminders.
+pub(crate) fn ledger() -> Range<Vec<u8>> {
+    vec![2]..vec![3]
+}
+
+/// The key of a row that belongs to `owner` and has a number.
+pub(crate) fn numbered(table: &[u8], owner: &[u8], number: u64) -> Vec<u8> {
+    [table, owner, &number.to_be_bytes()].concat()
+}
+
+/// The keys of the rows of `owner` with these numbers.
+pub(crate) fn range(table: &[u8], owner: &[u8], numbers: Range<u64>) -> Range<Vec<u8>> {
+    numbered(table, owner, numbers.start)..numbered(table, owner, numbers.end)
+}
+
+/// The number at the end of a key.
+pub(crate) fn number_of(key: &[u8]) -> Option<u64> {
+    key.last_chunk().copied().map(u64::from_be_bytes)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Put(Vec<u8>, Vec<u8>),
+    Delete(Range<Vec<u8>>),
+}
+
+impl Change {
+    pub(crate) fn delete(key: Vec<u8>) -> Self {
+        let end = successor(&key);
+        Self::Delete(key..end)
+    }
+
+    pub(crate) fn size_bytes(&self) -> usize {
+        let (Self::Put(one, other) | Self::Delete(Range { start: one, end: other })) = self;
+        one.len() + other.len()
+    }
+}
+
+/// The batch with the same effect as `changes` in their order. Of several puts to a key, only the last one remains.
+pub(crate) fn batch_of(partition: u16, epoch: u64, changes: Vec<Change>) -> Batch {
+    let (mut deletes, mut puts) = (Vec::<Range<Vec<u8>>>::new(), BTreeMap::new());
+    for change in changes {
+        match change {
+            Change::Put(key, value) => drop(puts.insert(key, value)),
+            Change::Delete(keys) => {
+                let covered: Vec<Vec<u8>> = puts.range(keys.clone()).map(|(key, _)| Vec::clone(key)).collect();
+                covered.iter().for_each(|key| drop(puts.remove(key)));
+                deletes.push(keys);
+            }
+        }
+    }
+    deletes.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    deletes.dedup_by(|later, earlier| {
+        let overlaps = later.start <= earlier.end;
+        if overlaps && later.end > earlier.end {
+            earlier.end = std::mem::take(&mut later.end);
+        }
+        overlaps
+    });
+    Batch { partition, epoch, deletes, puts: puts.into_iter().collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_the_effect_of_its_changes_in_order() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..2_000 {
+            let change = |_| {
+                let key = random.u8(..12);
+                match random.bool() {
+                    true => Change::Put(vec![key], vec![random.u8(..)]),
+                    false => Change::Delete(vec![key]..vec![key + random.u8(1..4)]),
+                }
+            };
+            let changes: Vec<Change> = (0..8).map(change).collect();
+            let apply = |changes: Vec<Change>| {
+                let mut rows: BTreeMap<_, _> = (0..16).map(|key| (vec![key], vec![])).collect();
+                for change in changes {
+                    match change {
+                        Change::Put(key, value) => drop(rows.insert(key, value)),
+                        Change::Delete(keys) => rows.retain(|key, _| !keys.contains(key)),
+                    }
+                }
+                rows
+            };
+            let Batch { deletes, puts, .. } = batch_of(0, 1, changes.clone());
+            let merged = deletes
+                .into_iter()
+                .map(Change::Delete)
+                .chain(puts.into_iter().map(|(key, value)| Change::Put(key, value)));
+            assert_eq!(apply(merged.collect()), apply(changes));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! `EntitySystem`: the parts for entities that one process has, each started when it is first needed.
+
+use std::{
+    path::Path,
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
+
+use actinic_actors::{
+    error::TaskError,
+    runtime::{context, engine::Engine, services::refused_by_drain, slot::Stored},
+};
+use parking_lot::Mutex;
+
+use super::{
+    class,
+    client::Client,
+    host::Host,
+    keeper::Keeper,
+    wire::{Delivery, Message, Outcome},
+};
+use crate::{
+    data::Data,
+    error::Result,
+    object_ref::{ObjectCell, ObjectRef},
+    services::Services,
+    storage::{StorageUrl, DEFAULT_FOLDER},
+};
+
+/// How this process reaches entities.
+pub(super) enum Access {
+    Embedded(Arc<Host>),
+    Cluster(Arc<Client>),
+}
+
+#[derive(Default)]
+pub(crate) struct EntitySystem {
+    url: OnceLock<StorageUrl>,
+    access: OnceLock<Result<Access, TaskError>>,
+    /// On a cluster: keeps a host of this job on each node.
+    keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
+    /// On a cluster: the host in this worker.
+    pub(super) hosted: Mutex<Option<Arc<Host>>>,
+}
+
+#[inline]
+pub(super) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
+    let system = &Services::of(node).entities;
+    let start = || match &node.config.cluster {
+        None => Host::start(node, system.url(node), None).map(Access::Embedded),
+        Some(cluster) => {
+            if cluster.is_driver() {
+                system.keeper(node)?;
+            }
+            Client::start(node).map(Access::Cluster)
+        }
+    };
+    system.access.get_or_init(start).as_ref().map_err(Clone::clone)
+}
+
+/// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
+pub(crate) fn prepare() {
+    let _ = context::with_thread(|thread| thread.node.config.cluster.is_some().then(|| access(&thread.node).is_ok()));
+}
+
+/// The host in this process, if there is one.
+pub(super) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
+    let system = &Services::of(node).entities;
+    match system.access.get() {
+        Some(Ok(Access::Embedded(host))) => Some(host.clone()),
+        _ => system.hosted.lock().clone(),
+    }
+}
+
+/// Sends a message without results. The object gets `value` when the message has taken effect.
+pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -> ObjectRef<T> {
+    let requested = context::with_thread(|thread| {
+        let (parent, id) = context::next_put(&thread.node);
+        if thread.is_refused_by_drain(parent) {
+            return Err(refused_by_drain());
+        }
+        let (object, to) = (ObjectCell::pending(id), message.to.clone());
+        let filled = object.clone();
+        let on_outcome =
+            move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(|_| Stored::Live(value)));
+        match access(&thread.node)? {
+            Access::Embedded(host) => {
+                host.wait_for_room();
+                host.accept(message, Delivery::new(None, on_outcome));
+            }
+            Access::Cluster(client) => drop(client.submit(message, None, true, Box::new(on_outcome))),
+        }
+        Ok(ObjectRef::of(object))
+    });
+    requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
+}
+
+impl EntitySystem {
+    fn url(&self, node: &Engine) -> StorageUrl {
+        self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
+    }
+
+    /// Starts what must run before the first call, so that stored reminders fire and a bad setting shows at once.
+    pub(crate) fn start(&self, node: &Arc<Engine>, url: Option<StorageUrl>) -> Result<()> {
+        class::check()?;
+        let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
+        let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
+        if node.config.cluster.is_some() {
+            if is_set || has_classes {
+                Keeper::check(node, url)?;
+                self.keeper(node)?;
+            }
+        } else if is_set
+            || class::of_program().any(|class| class.is_durable())
+            || (has_classes && Path::new(DEFAULT_FOLDER).is_dir())
+        {
+            if let Access::Embedded(host) = access(node)? {
+                host.open()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the keeper of this process, if it has none.
+    pub(super) fn keeper(&self, node: &Arc<Engine>) -> Result<(), TaskError> {
+        self.keeper.get_or_init(|| Keeper::start(node, self.url(node))).as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    /// Passivates the entities of this runtime. Returns whether that is done by `until`.
+    pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        match (self.access.get(), self.keeper.get()) {
+            (Some(Ok(Access::Embedded(host))), _) => host.drain(until),
+            (_, Some(Ok(keeper))) => keeper.drain(node, until),
+            _ => true,
+        }
+    }
+
+    pub(crate) fn shut_down(&self, until: Instant) {
+        if let Some(Ok(keeper)) = self.keeper.get() {
+            keeper.close();
+        }
+        match self.access.get() {
+            Some(Ok(Access::Embedded(host))) => host.close("the runtime was shut down", until),
+            Some(Ok(Access::Cluster(client))) => client.close(),
+            _ => {}
+        }
+    }
+}

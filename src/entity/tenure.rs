@@ -1,0 +1,309 @@
+//! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](super::ledger).
+
+use std::{
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, LazyLock, OnceLock, Weak,
+    },
+    time::{Duration, Instant, SystemTime},
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    log_rate::LogRateLimit,
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{
+    host::Host,
+    ledger::core::{LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    rows::{self, Change},
+    wire::{from_stored, stored, Action, Message, Outcome},
+};
+use crate::storage::{each_row, Storage, StorageError};
+
+/// The maximum number of undelivered messages of a partition.
+const OUTBOX_LEN_MAX: usize = 1_000_000;
+
+pub(super) fn unix_ms(time: SystemTime) -> UnixMs {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+pub(super) fn now_ms() -> UnixMs {
+    unix_ms(SystemTime::now())
+}
+
+/// Reports a problem that no caller learns of, at most ten times in ten seconds.
+pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
+    static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
+    let Some(omitted) = LINES.on_event(Instant::now()) else { return };
+    let text = text();
+    tracing::warn!(omitted, "{text}");
+    // The events of a worker have no subscriber, but its error output appears at the driver.
+    if is_on_cluster || !tracing::dispatcher::has_been_set() {
+        eprintln!("actinic: {text}");
+    }
+}
+
+/// The effects of one call, which are written together.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub(super) changes: Vec<Change>,
+    pub(super) messages: Vec<Message>,
+    /// The receipt of the call, with its stored answer.
+    pub(super) receipt: Option<(Receipt, Bytes)>,
+}
+
+pub(super) struct Tenure {
+    pub(super) partition: u16,
+    pub(super) epoch: u64,
+    /// Results of calls can keep a tenure, and must not keep the storage open.
+    storage: Weak<dyn Storage>,
+    write_bytes_max: usize,
+    ledger: Mutex<LedgerCore>,
+    /// Held while stored messages are sent, so that they keep their order.
+    sending: Mutex<()>,
+    /// The end of the outbox after the load.
+    loaded_end: u64,
+    is_resumed: AtomicBool,
+    /// The ticket of the last change.
+    appended: AtomicU64,
+    /// The ticket of the last change that is certainly written.
+    stored: AtomicU64,
+    /// Why the tenure has ended.
+    lost: OnceLock<String>,
+}
+
+impl Tenure {
+    /// Loads the ledger of a partition that was just claimed.
+    pub(super) fn load(storage: &Arc<dyn Storage>, partition: u16, epoch: u64) -> Result<Arc<Self>, StorageError> {
+        let now = now_ms();
+        let mut ledger = LedgerCore::new(partition, epoch, now);
+        each_row(&**storage, partition, rows::ledger(), |(key, value)| {
+            let damaged = || {
+                StorageError::new(
+                    format!("partition {partition}"),
+                    format!("the row {key:02x?} is damaged; restore it from a backup"),
+                )
+            };
+            ledger.load(&key, &value, now).ok_or_else(damaged)
+        })?;
+        let (appended, stored) = (AtomicU64::new(0), AtomicU64::new(0));
+        Ok(Arc::new(Self {
+            partition,
+            epoch,
+            storage: Arc::downgrade(storage),
+            write_bytes_max: storage.write_bytes_max(),
+            loaded_end: ledger.outbox_end(),
+            ledger: Mutex::new(ledger),
+            sending: Mutex::new(()),
+            is_resumed: AtomicBool::new(false),
+            appended,
+            stored,
+            lost: OnceLock::new(),
+        }))
+    }
+
+    pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, StorageError> {
+        self.storage.upgrade().ok_or_else(|| StorageError::new("of this runtime", "it was closed"))
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.lost.get().is_some()
+    }
+
+    /// Ends the tenure. Returns `false` if it had ended.
+    pub(super) fn end(&self, reason: &str) -> bool {
+        self.lost.set(reason.to_owned()).is_ok()
+    }
+
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.appended.load(Ordering::Acquire)
+    }
+
+    pub(super) fn on_stored(&self, ticket: u64) {
+        self.stored.store(ticket, Ordering::Release);
+    }
+
+    /// Whether the changes up to a decided ticket are certainly written.
+    pub(super) fn check_stored(&self, ticket: u64) -> Result<(), &str> {
+        match ticket <= self.stored.load(Ordering::Acquire) {
+            true => Ok(()),
+            false => Err(self.lost.get().map_or("the runtime was shut down", String::as_str)),
+        }
+    }
+
+    pub(super) fn is_sending(&self) -> bool {
+        self.ledger.lock().is_sending()
+    }
+
+    /// See [`LedgerCore::begin`].
+    pub(super) fn begin(&self, receipt: Receipt) -> Seen {
+        self.ledger.lock().begin(receipt, now_ms())
+    }
+
+    pub(super) fn forget(&self, receipt: Receipt) {
+        self.ledger.lock().forget(receipt);
+    }
+
+    /// Changes the ledger, and queues the changes of its rows in the same order. Returns the ticket of the last change.
+    fn change(self: &Arc<Self>, host: &Host, change: impl FnOnce(&mut LedgerCore, &mut Vec<Change>)) -> u64 {
+        let (mut ledger, mut changes) = (self.ledger.lock(), Vec::new());
+        change(&mut ledger, &mut changes);
+        if !changes.is_empty() {
+            self.appended.store(host.journal.append(self.clone(), changes, ledger.outbox_end()), Ordering::Release);
+        }
+        self.last_ticket()
+    }
+
+    /// Queues the effects of a call. Returns their ticket.
+    ///
+    /// # Errors
+    /// If they exceed a limit. Nothing is queued then.
+    pub(super) fn commit(self: &Arc<Self>, host: &Host, transaction: Transaction) -> Result<u64, TaskError> {
+        let Transaction { changes: own, messages, receipt } = transaction;
+        let exceeds = |what: String, limit| {
+            Err(TaskErrorKind::LimitExceeded { what: format!("{what}; the call has had no effect"), limit }.into())
+        };
+        let steps: Vec<Step> =
+            messages.into_iter().map(|message| Step::of(self.partition, message)).collect::<Result<_, _>>()?;
+        let bytes = own.iter().map(Change::size_bytes).chain(steps.iter().map(Step::size_bytes)).sum::<usize>();
+        if bytes > self.write_bytes_max {
+            return exceeds(
+                format!("state and messages of one call have {bytes} bytes, too many for this storage"),
+                self.write_bytes_max,
+            );
+        }
+        if !steps.is_empty() && self.ledger.lock().outbox_len() + steps.len() > OUTBOX_LEN_MAX {
+            return exceeds("too many messages wait for their delivery".to_owned(), OUTBOX_LEN_MAX);
+        }
+        let due =
+            steps.iter().filter_map(|step| if let Step::Remind { due, .. } = step { Some(*due) } else { None }).min();
+        let ticket = self.change(host, |ledger, changes| {
+            *changes = own;
+            for step in steps {
+                match step {
+                    Step::Post(partition, message) => ledger.post(partition, message, changes),
+                    Step::Remind { name, due, period_ms, message } => {
+                        ledger.remind(name, due, period_ms, message, changes)
+                    }
+                    Step::Cancel(name) => ledger.cancel_reminder(&name, changes),
+                }
+            }
+            if let Some((receipt, answer)) = receipt {
+                ledger.record(receipt, answer, changes);
+            }
+        });
+        due.into_iter().for_each(|due| host.clock.wake_at(due));
+        Ok(ticket)
+    }
+
+    /// Sends the messages before `outbox_end` that were not sent.
+    pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
+        if !self.is_lost() {
+            let _in_order = self.sending.lock();
+            let stored = self.ledger.lock().release(outbox_end);
+            self.send(host, stored);
+        }
+    }
+
+    /// Sends the messages that were loaded, unless they were sent.
+    pub(super) fn resume(self: &Arc<Self>, host: &Arc<Host>) {
+        if !self.is_resumed.swap(true, Ordering::Relaxed) {
+            self.send_stored(host, self.loaded_end);
+        }
+    }
+
+    /// Fires due reminders, and repeats failed messages. Returns the time of the next call.
+    pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
+        let (mut again, mut next) = (Vec::new(), 0);
+        self.change(host, |ledger, changes| {
+            if ledger.next_due(now) <= now {
+                again = ledger.on_time(now, changes);
+            }
+            next = ledger.next_due(now);
+        });
+        self.send(host, again);
+        next
+    }
+
+    fn send(self: &Arc<Self>, host: &Arc<Host>, messages: Vec<Outgoing>) {
+        for Outgoing { receipt, message } in messages {
+            let (tenure, own_host, bytes) = (self.clone(), host.clone(), message.clone());
+            let on_outcome = move |outcome| tenure.on_outcome(&own_host, receipt.number, &bytes, outcome);
+            match from_stored(&message) {
+                Ok(message) => host.send(message, receipt, Box::new(on_outcome)),
+                Err(error) => on_outcome(Outcome::Failed(error)),
+            }
+        }
+    }
+
+    fn on_outcome(self: &Arc<Self>, host: &Host, number: u64, message: &[u8], outcome: Outcome) {
+        if self.is_lost() {
+            return;
+        }
+        let to = || {
+            from_stored::<Message>(message).map_or_else(|_| "an entity".to_owned(), |message| message.to.to_string())
+        };
+        if let Outcome::Done(answer) = outcome {
+            self.change(host, |ledger, changes| ledger.on_delivered(number, changes));
+            if let Err(error) = answer {
+                warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", to()));
+            }
+            return;
+        }
+        let (now, mut ledger) = (now_ms(), self.ledger.lock());
+        let (is_repeated, next) = (ledger.on_failed(number, now), ledger.next_due(now));
+        drop(ledger);
+        host.clock.wake_at(next);
+        let then = if is_repeated {
+            "it is sent again"
+        } else {
+            "it stays in the storage, and is sent again after the next start or move"
+        };
+        match outcome {
+            _ if host.is_closed() => {}
+            Outcome::Failed(error) => {
+                warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
+            }
+            _ if !is_repeated => {
+                warn(host.is_on_cluster(), || format!("a message to {} cannot be delivered; {then}", to()))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// What a ledger does for a message.
+enum Step {
+    Post(u16, Bytes),
+    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes },
+    Cancel(Bytes),
+}
+
+impl Step {
+    fn of(own_partition: u16, message: Message) -> Result<Self, TaskError> {
+        let (partition, name_of) =
+            (message.to.partition(), |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat()));
+        Ok(match &message.action {
+            Action::Post(inner) => Self::Post(partition, inner.clone()),
+            Action::Remind { name, due, period_ms, message } if partition == own_partition => {
+                Self::Remind { name: name_of(name), due: *due, period_ms: *period_ms, message: message.clone() }
+            }
+            Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
+            _ => Self::Post(partition, stored(&message)?),
+        })
+    }
+
+    fn size_bytes(&self) -> usize {
+        /// The key and the numbers of a row.
+        const ROW_BYTES: usize = 24;
+        ROW_BYTES
+            + match self {
+                Self::Post(_, message) => message.len(),
+                Self::Remind { name, message, .. } => name.len() + message.len(),
+                Self::Cancel(name) => 2 * name.len(),
+            }
+    }
+}

@@ -1,0 +1,140 @@
+//! Requests to entities and their outcomes. Stored messages use the same types, so their names never change.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    runtime::task::Task,
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
+
+use super::{
+    address::Address,
+    ledger::core::{Receipt, UnixMs},
+};
+use crate::opaque::Opaque;
+
+/// The arguments of a call.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Input {
+    /// From a caller that waits. They can contain references and handles.
+    Live(Opaque),
+    /// From [`to_stored`].
+    Stored(Bytes),
+}
+
+impl Input {
+    /// Runs user code.
+    pub(crate) fn decode<T: DeserializeOwned + 'static>(&self) -> Result<T, TaskError> {
+        match self {
+            Self::Live(value) => value.decode(),
+            Self::Stored(value) => from_stored(value),
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Action {
+    Call {
+        method: String,
+        input: Input,
+    },
+    /// Add this encoded [`Message`] to the outbox of the entity's partition.
+    Post(Bytes),
+    /// Post this encoded [`Message`] at a time, and then repeatedly if the period is not zero.
+    Remind {
+        name: String,
+        due: UnixMs,
+        period_ms: u64,
+        message: Bytes,
+    },
+    CancelReminder {
+        name: String,
+    },
+    Passivate,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) to: Address,
+    pub(crate) action: Action,
+}
+
+/// The results of a call, or the error that its method has returned.
+pub(crate) type Answer = Result<Vec<Opaque>, TaskError>;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    /// The message has taken effect.
+    Done(Answer),
+    /// It may have had no effect.
+    Failed(TaskError),
+    /// The host does not own the partition. The message has not run.
+    Rejected,
+    /// The host has lost the partition. The message may have run.
+    Lost,
+}
+
+impl Outcome {
+    /// The answer for a caller, which gets no further attempt.
+    pub(crate) fn into_answer(self, to: &Address, method: &str) -> Answer {
+        match self {
+            Self::Done(answer) => answer,
+            Self::Failed(error) => Err(error),
+            Self::Rejected => Err(to.not_run(method, "no host owns it; check that the cluster has a running node")),
+            Self::Lost => Err(to.unavailable(method, "its host was lost")),
+        }
+    }
+}
+
+/// Receives the outcome of one message. It must not block, and must not run user code.
+pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
+
+/// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
+pub(crate) struct Delivery {
+    pub(crate) receipt: Option<Receipt>,
+    on_outcome: Mutex<Option<OnOutcome>>,
+    /// The call that runs the message.
+    pub(crate) task: OnceLock<Weak<dyn Task>>,
+}
+
+impl Delivery {
+    pub(crate) fn new(receipt: Option<Receipt>, on_outcome: impl FnOnce(Outcome) + Send + 'static) -> Arc<Self> {
+        Arc::new(Self { receipt, on_outcome: Mutex::new(Some(Box::new(on_outcome))), task: OnceLock::new() })
+    }
+
+    /// Only the first outcome counts.
+    pub(crate) fn end(&self, outcome: Outcome) {
+        let on_outcome = self.on_outcome.lock().take();
+        if let Some(on_outcome) = on_outcome {
+            on_outcome(outcome);
+        }
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        self.end(Outcome::Lost);
+    }
+}
+
+/// Encodes a value for a store: MessagePack with the names of fields, so that a later version of the type can read it.
+pub(crate) fn to_stored<T: Serialize + ?Sized>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
+    rmp_serde::encode::write_named(into, value)
+        .map_err(|error| TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}")))
+}
+
+/// As [`to_stored`], into a new buffer.
+pub(crate) fn stored<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, TaskError> {
+    let mut bytes = Vec::new();
+    to_stored(value, &mut bytes)?;
+    Ok(bytes.into_boxed_slice().into())
+}
+
+pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {
+    rmp_serde::from_slice(bytes).map_err(|error| {
+        TaskErrorKind::codec(std::any::type_name::<T>(), format!("the stored value does not fit: {error}"))
+    })
+}

@@ -1,0 +1,248 @@
+//! `ActixActor`: the class actor that stands for a plain Actix actor. So the plain one has a name, a supervisor, watches and links, is
+//! listed like any other, and can be placed on any node.
+//!
+//! | the plain actor | its mailbox | its lives |
+//! |---|---|---|
+//! | from a factory | belongs to its [host](super::host); messages do not pass the proxy | each life of the proxy permits one |
+//! | from a value | is that of the proxy, which passes on one message at a time | each life of the proxy starts a host for one |
+
+use std::{
+    any::{type_name, Any},
+    collections::HashMap,
+    marker::PhantomData,
+    sync::{mpsc, Arc, LazyLock},
+    time::Duration,
+};
+
+use actinic_actors::{
+    error::{TaskError, TaskErrorKind},
+    panics,
+    runtime::{blocking, context, shutdown::wait_until, task::TaskKind},
+};
+use actix::prelude::*;
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
+
+use super::{
+    host::{self, Hosting, Place},
+    lives::Lives,
+    AskError, Guarded,
+};
+use crate::{opaque::Opaque, remote, Local, Reply};
+
+/// The longest wait for the hooks `stopping` and `stopped` of a plain actor, when its proxy ends.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Why a message to an actor in another process has no answer.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Unanswered {
+    Panicked { text: String, location: String },
+    Lost(String),
+    Gone,
+}
+
+/// The answer to a message to an actor in another process.
+pub(super) type Answer = Result<Opaque, Unanswered>;
+
+/// Where the plain actor comes from.
+#[derive(Clone, Serialize, Deserialize)]
+#[allow(unreachable_pub, missing_docs)]
+pub enum Source {
+    /// Its host runs in this process.
+    Here(Local<Lives>),
+    /// Each life begins with this state.
+    Value { actor: String, state: Opaque, own_thread: bool },
+}
+
+/// The address and the host of a plain actor from a value.
+type Started = (Box<dyn Any + Send + Sync>, Arc<Lives>);
+
+/// An actor and a message from `#[remote_message]`, collected at link time.
+pub struct RegisteredMessage {
+    /// The type of the actor.
+    pub actor: fn() -> &'static str,
+    /// The type of the message.
+    pub message: fn() -> &'static str,
+    /// `None` if the state of the actor cannot be encoded.
+    pub start: fn() -> Option<ActorCodec>,
+    /// `None` if the message or its result cannot be encoded.
+    pub codec: fn() -> Option<MessageCodec>,
+}
+
+inventory::collect!(RegisteredMessage);
+
+/// Starts a plain actor from its encoded state.
+#[derive(Clone, Copy)]
+pub struct ActorCodec(fn(&Opaque, Place) -> Result<Started, TaskError>);
+
+/// Encodes a message, passes it to its actor, and decodes its result.
+#[derive(Clone, Copy)]
+pub struct MessageCodec {
+    pub(super) encode: fn(&dyn Any) -> Result<Opaque, TaskError>,
+    pub(super) decode_result: fn(&Opaque) -> Result<Box<dyn Any + Send>, TaskError>,
+    deliver: fn(&dyn Any, &Opaque, Handled, Reply<Answer>),
+}
+
+/// Dropped when the handler of a message has returned.
+pub(super) type Handled = mpsc::Sender<()>;
+
+pub(super) fn codec_of(actor: &str, message: &str) -> Option<MessageCodec> {
+    static CODECS: LazyLock<HashMap<&str, HashMap<&str, MessageCodec>>> = LazyLock::new(|| {
+        let mut codecs = HashMap::<_, HashMap<_, _>>::new();
+        for entry in inventory::iter::<RegisteredMessage> {
+            codecs.entry((entry.actor)()).or_default().extend((entry.codec)().map(|codec| ((entry.message)(), codec)));
+        }
+        codecs
+    });
+    CODECS.get(actor)?.get(message).copied()
+}
+
+/// Detects at compile time whether types can be encoded: the macro selects [`Portable`] if possible, otherwise [`NotPortable`].
+pub struct MessageProbe<T>(PhantomData<fn() -> T>);
+
+impl<T> MessageProbe<T> {
+    /// Creates a probe.
+    #[must_use]
+    #[allow(clippy::new_without_default)]
+    pub fn new() -> Self {
+        Self(PhantomData)
+    }
+}
+
+/// Types that can be encoded.
+pub trait Portable<Codec> {
+    /// Their functions.
+    fn codec(&self) -> Option<Codec>;
+}
+
+/// Types that cannot be encoded.
+pub trait NotPortable<Codec> {
+    /// Always `None`.
+    fn codec(&self) -> Option<Codec> {
+        None
+    }
+}
+
+impl<A> NotPortable<ActorCodec> for &MessageProbe<(A,)> {}
+impl<A, M> NotPortable<MessageCodec> for &MessageProbe<(A, M)> {}
+
+impl<A: Actor<Context = Context<A>> + Supervised + DeserializeOwned> Portable<ActorCodec> for MessageProbe<(A,)> {
+    fn codec(&self) -> Option<ActorCodec> {
+        Some(ActorCodec(|state, place| {
+            // A state that cannot be decoded fails the constructor, and not the first life.
+            drop(state.decode::<A>()?);
+            let state = state.clone();
+            let factory = move || state.decode::<A>().expect("invariant: the state was decoded before");
+            let (address, hosting) = host::start(place, Box::new(factory));
+            let lives = hosting.lives.clone();
+            Ok((Box::new((address, hosting)), lives))
+        }))
+    }
+}
+
+impl<A, M> Portable<MessageCodec> for MessageProbe<(A, M)>
+where
+    A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
+    M: Message<Result: Serialize + DeserializeOwned + Send> + Serialize + DeserializeOwned + Send + 'static,
+{
+    fn codec(&self) -> Option<MessageCodec> {
+        Some(MessageCodec {
+            encode: |message| Opaque::of(message.downcast_ref::<M>().expect("invariant: a codec is found by its type")),
+            decode_result: |result| Ok(Box::new(result.decode::<M::Result>()?)),
+            deliver: deliver::<A, M>,
+        })
+    }
+}
+
+fn deliver<A, M>(actor: &dyn Any, message: &Opaque, handled: Handled, reply: Reply<Answer>)
+where
+    A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
+    M: Message<Result: Serialize + Send> + DeserializeOwned + Send + 'static,
+{
+    let (address, hosting): &(Addr<A>, Arc<Hosting<A>>) =
+        actor.downcast_ref().expect("invariant: a codec is found by its type");
+    let message = match message.decode::<M>() {
+        Ok(message) => message,
+        Err(error) => return reply.fail(error),
+    };
+    let answer = address.send(Guarded { message, hosting: hosting.clone(), handled: Some(handled) });
+    hosting.lives.arbiter.spawn(async move {
+        let encode = |result| {
+            panics::catch(|| Opaque::of(&result))
+                .unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name::<M::Result>(), panic.message)))
+        };
+        match answer.await {
+            Ok(Ok(result)) => match encode(result) {
+                Ok(result) => reply.send(Ok(result)),
+                Err(error) => reply.fail(error),
+            },
+            Ok(Err(AskError::Panicked { text, location, .. })) => {
+                reply.send(Err(Unanswered::Panicked { text, location }))
+            }
+            Ok(Err(AskError::Lost { reason, .. })) => reply.send(Err(Unanswered::Lost(reason))),
+            Ok(Err(_)) | Err(_) => reply.send(Err(Unanswered::Gone)),
+        }
+    });
+}
+
+/// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).
+#[remote]
+pub struct ActixActor {
+    lives: Arc<Lives>,
+    /// For a plain actor from a value: its type, and its address with its host.
+    own: Option<(String, Box<dyn Any + Send + Sync>)>,
+}
+
+#[remote]
+impl ActixActor {
+    fn new(source: Source) -> crate::Result<Self> {
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        let kind = context::current_task().map(|task| task.head().kind);
+        let cell = if let Some(TaskKind::Creation(id)) = kind { node.actors.get(id) } else { None };
+        let (lives, own) = match source {
+            Source::Here(lives) => (lives.into_arc(), None),
+            Source::Value { actor, state, own_thread } => {
+                let mut entries =
+                    inventory::iter::<RegisteredMessage>.into_iter().filter(|entry| (entry.actor)() == actor);
+                let unknown = || TaskErrorKind::codec(&actor, "it has no handler with #[remote_message]".to_owned());
+                let start = entries.find_map(|entry| (entry.start)()).ok_or_else(unknown)?;
+                let (address, lives) =
+                    start.0(&state, Place { has_one_life: true, ..Place::new(&node, own_thread, None)? })?;
+                (lives, Some((actor, address)))
+            }
+        };
+        lives.permit(cell.as_ref());
+        Ok(Self { lives, own })
+    }
+
+    /// Internal: the type of the plain actor, and its link if it is from a factory.
+    #[doc(hidden)]
+    #[remote(num_returns = 1)]
+    fn __describe(&self) -> (String, Option<Local<Lives>>) {
+        (self.lives.type_name.to_owned(), self.own.is_none().then(|| self.lives.clone().into()))
+    }
+
+    /// Internal: passes an encoded message on.
+    #[doc(hidden)]
+    fn __deliver(&mut self, type_name: String, message: Opaque, reply: Reply<Answer>) {
+        let Some((codec, address)) =
+            self.own.as_ref().and_then(|(actor, address)| Some((codec_of(actor, &type_name)?, address)))
+        else {
+            return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
+        };
+        let (handled, is_handled) = mpsc::channel();
+        (codec.deliver)(&**address, &message, handled, reply);
+        // The other messages stay in the mailbox of the proxy, which a crash of the plain actor does not affect.
+        crate::block_in_place(|| is_handled.recv().ok());
+        self.lives.report_crash();
+    }
+}
+
+impl Drop for ActixActor {
+    fn drop(&mut self) {
+        if self.own.is_none() {
+            return self.lives.revoke();
+        }
+        self.lives.end();
+        crate::block_in_place(|| wait_until(blocking::deadline_after(STOP_WAIT_MAX), || self.lives.has_ended()));
+    }
+}

@@ -1,0 +1,309 @@
+//! `ActorRef`: the reference to a plain Actix actor, in this process or another one.
+
+use std::{
+    any::type_name,
+    fmt,
+    future::{self, Future},
+    hash::{Hash, Hasher},
+    pin::Pin,
+    sync::Arc,
+};
+
+use actinic_actors::{runtime::context, supervision::Exit};
+use actix::{
+    dev::{MessageResponse, OneshotSender, SendError},
+    prelude::*,
+};
+use futures::future::Either;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{
+    host::{Hosting, Place},
+    lives::Lives,
+    proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
+    AskError, Guarded,
+};
+use crate::{actor::Place as ActorPlace, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
+
+/// The mailbox and the host of an actor from a factory.
+pub(super) struct Hosted<A: Actor> {
+    pub(super) address: Addr<A>,
+    pub(super) hosting: Arc<Hosting<A>>,
+}
+
+impl<A: Actor> Hosted<A> {
+    fn guarded<M>(&self, message: M) -> Guarded<A, M> {
+        Guarded { message, hosting: self.hosting.clone(), handled: None }
+    }
+
+    fn is_open(&self) -> bool {
+        !self.hosting.lives.is_closing()
+    }
+}
+
+/// A reference to a plain Actix actor, with the methods of Actix. It can be an argument or a result of a call.
+pub struct ActorRef<A: Actor<Context = Context<A>>> {
+    pub(super) proxy: ActixActorHandle,
+    /// `None` for an actor from a value.
+    pub(super) hosted: Option<Hosted<A>>,
+}
+
+/// Stops an actor from a factory after its accepted messages.
+pub(super) fn close(lives: &Lives, proxy: &ActorHandle<ActixActor>) -> ObjectRef<Exit> {
+    let exit = match proxy.place() {
+        Ok(ActorPlace::Here(cell)) => proxy.exit_after_drop(cell),
+        _ => proxy.watch(),
+    };
+    lives.close();
+    exit
+}
+
+fn gone<A, M>() -> AskError {
+    AskError::Gone { actor: type_name::<A>(), message: type_name::<M>() }
+}
+
+/// The error of a message that its proxy has not answered.
+fn ask_error<A, M>(error: TaskError) -> AskError {
+    let (actor, message) = (type_name::<A>(), type_name::<M>());
+    match error.kind() {
+        TaskErrorKind::ActorDied { .. } => gone::<A, M>(),
+        TaskErrorKind::PendingCallsLimitExceeded { .. } => AskError::Full { actor, message },
+        TaskErrorKind::ActorUnavailable { reason, .. } => AskError::Lost { actor, message, reason: reason.clone() },
+        _ => AskError::Task(error),
+    }
+}
+
+fn result_of<A, M: Message<Result: 'static>>(
+    codec: MessageCodec,
+    answer: Result<Answer, TaskError>,
+) -> Result<M::Result, AskError> {
+    let (actor, message) = (type_name::<A>(), type_name::<M>());
+    let result = answer.map_err(ask_error::<A, M>)?.map_err(|unanswered| match unanswered {
+        Unanswered::Panicked { text, location } => AskError::Panicked { actor, message, text, location },
+        Unanswered::Lost(reason) => AskError::Lost { actor, message, reason },
+        Unanswered::Gone => gone::<A, M>(),
+    })?;
+    Ok(*(codec.decode_result)(&result)
+        .map_err(AskError::Task)?
+        .downcast()
+        .expect("invariant: a codec is found by its type"))
+}
+
+impl<A: Actor<Context = Context<A>>> ActorRef<A> {
+    /// Encodes a message for an actor from a value, and calls its proxy.
+    fn deliver<M: 'static>(&self, message: &M) -> Result<(MessageCodec, ObjectRef<Answer>), AskError> {
+        let needs = "a message to an actor from `spawn_remote_actor` and its result need `Serialize` and `Deserialize`";
+        let codec = codec_of(type_name::<A>(), type_name::<M>());
+        let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), needs.to_owned())))?;
+        Ok((codec, self.proxy.__deliver(type_name::<M>(), (codec.encode)(message).map_err(AskError::Task)?)))
+    }
+
+    /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
+    /// message is sent when the future is polled and there is room.
+    ///
+    /// As in Actix, a message is skipped if its future is dropped before the actor handles it, for example because the client of a
+    /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
+    ///
+    /// # Errors
+    /// If the handler panicked, or the actor has ended.
+    pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Handler<M> + Handler<Guarded<A, M>>,
+    {
+        let sent = match &self.hosted {
+            Some(hosted) if hosted.is_open() => Ok(Either::Left(hosted.address.send(hosted.guarded(message)))),
+            Some(_) => Err(gone::<A, M>()),
+            None => {
+                self.deliver(&message).map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
+            }
+        };
+        async move {
+            match sent? {
+                Either::Left(sent) => sent.await.unwrap_or_else(|_| Err(gone::<A, M>())),
+                Either::Right(mut sent) => {
+                    result_of::<A, M>(sent.0, future::poll_fn(|cx| Pin::new(&mut sent.1).poll(cx)).await)
+                }
+            }
+        }
+    }
+
+    /// Sends a message without awaiting an answer. Fails if the mailbox is full or the actor has ended, as far as this process knows.
+    ///
+    /// # Errors
+    /// Contains the message, so that it can be sent again.
+    pub fn try_send<M>(&self, message: M) -> Result<(), (AskError, M)>
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Handler<M> + Handler<Guarded<A, M>>,
+    {
+        match &self.hosted {
+            Some(hosted) if hosted.is_open() => {
+                hosted.address.try_send(hosted.guarded(message)).map_err(|error| match error {
+                    SendError::Full(back) => {
+                        (AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, back.message)
+                    }
+                    SendError::Closed(back) => (gone::<A, M>(), back.message),
+                })
+            }
+            Some(_) => Err((gone::<A, M>(), message)),
+            None => {
+                let refusal = |(_, answer): (_, ObjectRef<Answer>)| {
+                    answer.as_object().error().filter(TaskError::is_safe_to_retry).map(ask_error::<A, M>)
+                };
+                self.deliver(&message).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
+            }
+        }
+    }
+
+    /// Sends a message, even if the mailbox is full. If the actor has ended, the log records a dead letter.
+    pub fn do_send<M>(&self, message: M)
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Handler<M> + Handler<Guarded<A, M>>,
+    {
+        let error = match &self.hosted {
+            Some(hosted) if hosted.is_open() && hosted.address.connected() => {
+                return hosted.address.do_send(hosted.guarded(message))
+            }
+            Some(_) => Some(gone::<A, M>()),
+            None => self.try_send(message).err().map(|(error, _)| error),
+        };
+        error.iter().for_each(|error| tracing::warn!(%error, "dead letter"));
+    }
+
+    /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets
+    /// `MailboxError::Closed`.
+    ///
+    /// # Errors
+    /// For an actor from a value: if no runtime is running.
+    pub fn recipient<M>(&self) -> crate::Result<Recipient<M>>
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Handler<M> + Handler<Guarded<A, M>>,
+    {
+        if let Some(hosted) = &self.hosted {
+            return Ok(hosted.address.clone().recipient());
+        }
+        let (place, forwarder) =
+            (context::with_thread(|thread| Place::new(&thread.node, false, None))??, Forwarder(self.clone()));
+        Ok(Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder).recipient())
+    }
+
+    /// Ends the actor in order: it refuses further messages of its references, answers the accepted ones, and runs `stopping` and `stopped`.
+    /// The result is ready after that.
+    ///
+    /// An actor from a value does not wait for the futures that its handlers have returned.
+    pub fn stop(&self) -> ObjectRef<Exit> {
+        self.hosted.as_ref().map_or_else(|| self.proxy.stop(), |hosted| close(&hosted.hosting.lives, &self.proxy))
+    }
+
+    /// The handle of the class actor that stands for this one, for `watch`, `link`, `kill`, `restart` and `id`.
+    #[must_use]
+    pub fn handle(&self) -> &ActorHandle<ActixActor> {
+        &self.proxy
+    }
+
+    /// The number of restarts of an actor from a factory. Zero for an actor from a value; the [state API](crate::state) has its restarts.
+    #[must_use]
+    pub fn restarts(&self) -> u32 {
+        self.hosted.as_ref().map_or(0, |hosted| hosted.hosting.restarts())
+    }
+
+    /// The address of the actor in Actix, for functions that exist only there. `None` for an actor from a value.
+    ///
+    /// If a handler panics on a message that was sent to this address, the caller gets `MailboxError::Closed`; the actor restarts as usual.
+    #[must_use]
+    pub fn address(&self) -> Option<&Addr<A>> {
+        self.hosted.as_ref().map(|hosted| &hosted.address)
+    }
+}
+
+/// Passes the messages of a `Recipient` on to an actor from a value.
+struct Forwarder<A: Actor<Context = Context<A>>>(ActorRef<A>);
+
+impl<A: Actor<Context = Context<A>>> Actor for Forwarder<A> {
+    type Context = Context<Self>;
+}
+
+struct Forwarded<M: Message>(Pin<Box<dyn Future<Output = Result<M::Result, AskError>>>>);
+
+impl<A, M> Handler<M> for Forwarder<A>
+where
+    M: Message<Result: Send> + Send + 'static,
+    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
+{
+    type Result = Forwarded<M>;
+
+    fn handle(&mut self, message: M, _ctx: &mut Context<Self>) -> Forwarded<M> {
+        Forwarded(Box::pin(self.0.send(message)))
+    }
+}
+
+impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
+    fn handle(self, _ctx: &mut A::Context, sender: Option<OneshotSender<M::Result>>) {
+        actix::spawn(async move {
+            match self.0.await {
+                Ok(result) => drop(sender.map(|sender| sender.send(result))),
+                Err(error) => tracing::warn!(%error, "a message of a recipient has no answer"),
+            }
+        });
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Clone for ActorRef<A> {
+    fn clone(&self) -> Self {
+        let hosted = self
+            .hosted
+            .as_ref()
+            .map(|hosted| Hosted { address: hosted.address.clone(), hosting: hosted.hosting.clone() });
+        Self { proxy: self.proxy.clone(), hosted }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> fmt::Debug for ActorRef<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ActorRef<{}>", type_name::<A>())
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> PartialEq for ActorRef<A> {
+    fn eq(&self, other: &Self) -> bool {
+        self.proxy == other.proxy
+    }
+}
+
+impl<A: Actor<Context = Context<A>>> Eq for ActorRef<A> {}
+
+impl<A: Actor<Context = Context<A>>> Hash for ActorRef<A> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.proxy.hash(state);
+    }
+}
+
+/// A reference within a value.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+enum EncodedRef<A: Actor<Context = Context<A>>> {
+    Here(Local<ActorRef<A>>),
+    Anywhere(ActixActorHandle),
+}
+
+impl<A: Actor<Context = Context<A>>> Serialize for ActorRef<A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.hosted {
+            Some(_) => EncodedRef::Here(Local::new(self.clone())),
+            None => EncodedRef::Anywhere(self.proxy.clone()),
+        }
+        .serialize(serializer)
+    }
+}
+
+impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match EncodedRef::deserialize(deserializer)? {
+            EncodedRef::Here(reference) => Self::clone(&reference),
+            EncodedRef::Anywhere(proxy) => Self { proxy, hosted: None },
+        })
+    }
+}

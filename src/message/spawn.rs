@@ -1,0 +1,231 @@
+//! Starts plain Actix actors, and finds them by name.
+
+use std::{any::type_name, sync::Arc};
+
+use actinic_actors::{options::Lifetime, runtime::context};
+use actix::prelude::*;
+use serde::{de::DeserializeOwned, Serialize};
+
+use super::{
+    host::{self, Place},
+    proxy::{ActixActor, ActixActorHandle, Source},
+    reference::{ActorRef, Hosted},
+};
+use crate::{
+    actor::{try_create, Creation, Place as ActorPlace},
+    arg::Arg,
+    error::{Error, Result},
+    opaque::Opaque,
+    services::Services,
+    Runtime,
+};
+
+/// The options of a plain Actix actor: those of [class actors](crate::options::ClassOptions), a thread and a mailbox.
+///
+/// Unlike for a class, there is no limit of restarts by default. Resources, placement, `max_pending_calls` and `overflow` are for
+/// [`spawn_remote_actor`], and `mailbox` is for [`spawn_actor_with`].
+#[must_use]
+pub struct SpawnOptions {
+    creation: Creation<ActixActor>,
+    own_thread: bool,
+    mailbox: Option<usize>,
+}
+
+impl Default for SpawnOptions {
+    fn default() -> Self {
+        Self { creation: Creation::default(), own_thread: false, mailbox: None }.max_restarts(-1)
+    }
+}
+
+impl Clone for SpawnOptions {
+    fn clone(&self) -> Self {
+        let Creation { options, is_in_process, .. } = &self.creation;
+        Self {
+            creation: Creation { options: options.clone(), checkpoints: None, is_in_process: *is_in_process },
+            ..*self
+        }
+    }
+}
+
+impl std::fmt::Debug for SpawnOptions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("SpawnOptions");
+        fields
+            .field("options", &self.creation.options)
+            .field("own_thread", &self.own_thread)
+            .field("mailbox", &self.mailbox)
+            .finish()
+    }
+}
+
+impl SpawnOptions {
+    /// The default options: a shared arbiter, the default mailbox of Actix (16 messages), and no limit of restarts.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Gives the actor its own thread, so its handlers may block. The thread ends with the actor, and so do other Actix actors that
+    /// it has started there.
+    pub fn own_thread(mut self) -> Self {
+        self.own_thread = true;
+        self
+    }
+
+    /// The capacity of the mailbox for `try_send` and `send`.
+    pub fn mailbox(mut self, messages: usize) -> Self {
+        self.mailbox = Some(messages.max(1));
+        self
+    }
+}
+
+crate::__actor_options!([] SpawnOptions, ActixActor, []);
+
+/// Returns the reference to an actor of this process, if it has an address.
+type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
+
+/// Starts a plain Actix actor in this process. `factory` creates its state, now and after each panic.
+///
+/// Any panic of the actor is a crash: in a handler, a response future, a timer, a stream or `started`. The state and everything in
+/// the actor's context are dropped. After a back-off of at most 30 s, `restarting` and `started` are called on a new state. There
+/// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set. An actor that stops its context has ended,
+/// and does not restart.
+///
+/// # Errors
+/// `NoRuntime` if no runtime is running, or if a thread cannot be started.
+pub fn spawn_actor<A>(factory: impl Fn() -> A + Send + Sync + 'static) -> Result<ActorRef<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    spawn_actor_with(SpawnOptions::new(), factory)
+}
+
+/// As [`spawn_actor`], with options.
+///
+/// # Errors
+/// If no runtime is running, the name is taken, or an option is invalid.
+pub fn spawn_actor_with<A>(
+    options: SpawnOptions,
+    factory: impl Fn() -> A + Send + Sync + 'static,
+) -> Result<ActorRef<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised,
+{
+    let node = context::with_thread(|thread| thread.node.clone())?;
+    let (address, hosting) = host::start(Place::new(&node, options.own_thread, options.mailbox)?, Box::new(factory));
+    let (lives, weak) = (hosting.lives.clone(), (address.downgrade(), Arc::downgrade(&hosting)));
+    let _ = lives.reference.set(Box::new(Box::new(move || {
+        Some(Hosted { address: weak.0.upgrade()?, hosting: weak.1.upgrade()? })
+    }) as Lookup<A>));
+    let (may_exist, is_detached) =
+        (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Detached);
+    let creation = Creation { is_in_process: true, ..options.creation };
+    let proxy = try_create::<ActixActor>((Arg::Value(Source::Here(lives.clone().into())),), creation)
+        .inspect_err(|_| lives.end())?;
+    if may_exist {
+        let found = reference_to::<A>(proxy.clone()).inspect_err(|_| lives.end())?;
+        if found.address() != Some(&address) {
+            lives.end();
+            return Ok(found);
+        }
+    }
+    if let ActorPlace::Here(cell) = proxy.place()? {
+        lives.begin(&(cell.clone() as _), proxy.clone());
+    }
+    let (weak, closed) = (proxy.downgrade(), lives.clone());
+    let stopper = Arc::new(move || Some(super::reference::close(&closed, &weak.upgrade()?)));
+    let (on_death, kept) = (Services::stop_in_order(&node, proxy.id()?, stopper), is_detached.then(|| address.clone()));
+    proxy.on_death(move |exit| {
+        lives.end();
+        drop(kept);
+        on_death(exit);
+    });
+    Ok(ActorRef { proxy, hosted: Some(Hosted { address, hosting }) })
+}
+
+/// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
+///
+/// Its reference can be passed to tasks and actors, and found by its name in any process. It ends with its last reference, like a class
+/// actor. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`], but the hook `restarting` is not called.
+///
+/// ```
+/// use actinic::{prelude::*, spawn_remote_actor, SpawnOptions};
+/// use actix::{Actor, Context, Handler, Message, Supervised};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Sum(u64);
+///
+/// impl Actor for Sum {
+///     type Context = Context<Self>;
+/// }
+///
+/// impl Supervised for Sum {}
+///
+/// #[derive(Message, Serialize, Deserialize)]
+/// #[rtype(result = "u64")]
+/// struct Add(u64);
+///
+/// #[remote_message]
+/// impl Handler<Add> for Sum {
+///     type Result = u64;
+///
+///     fn handle(&mut self, Add(number): Add, _ctx: &mut Context<Self>) -> u64 {
+///         self.0 += number;
+///         self.0
+///     }
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let _sum = spawn_remote_actor(SpawnOptions::new().name("sum"), Sum(1))?;
+/// let found = rt.get_actor_ref::<Sum>("sum")?;
+/// assert_eq!(futures::executor::block_on(found.send(Add(2)))?, 3);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+///
+/// # Errors
+/// If no runtime is running, the state cannot be encoded, the name is taken, or an option is invalid.
+pub fn spawn_remote_actor<A>(options: SpawnOptions, state: A) -> Result<ActorRef<A>>
+where
+    A: Actor<Context = Context<A>> + Supervised + Serialize + DeserializeOwned,
+{
+    let source = Source::Value {
+        actor: type_name::<A>().to_owned(),
+        state: Opaque::of(&state)?,
+        own_thread: options.own_thread,
+    };
+    let (may_exist, ends_with_job) =
+        (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Job);
+    let proxy = try_create::<ActixActor>((Arg::Value(source),), options.creation)?;
+    if may_exist {
+        return reference_to(proxy);
+    }
+    if ends_with_job {
+        let (node, weak) = (context::with_thread(|thread| thread.node.clone())?, proxy.downgrade());
+        proxy.on_death(Services::stop_in_order(&node, proxy.id()?, Arc::new(move || Some(weak.upgrade()?.stop()))));
+    }
+    Ok(ActorRef { proxy, hosted: None })
+}
+
+/// Asks a proxy for its plain actor.
+fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Result<ActorRef<A>> {
+    let (found, lives) = proxy.__describe().get()?;
+    if found != type_name::<A>() {
+        return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
+    }
+    let look_up = |lives: crate::Local<super::lives::Lives>| lives.reference.get()?.downcast_ref::<Lookup<A>>()?();
+    let ended = || super::AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
+    Ok(ActorRef { hosted: lives.map(|lives| look_up(lives).ok_or_else(ended)).transpose()?, proxy })
+}
+
+impl Runtime {
+    /// Finds the plain Actix actor with this name in the namespace of the runtime. It blocks while the actor starts or restarts.
+    ///
+    /// # Errors
+    /// If there is none, or it has another type.
+    pub fn get_actor_ref<A: Actor<Context = Context<A>>>(&self, name: &str) -> Result<ActorRef<A>> {
+        reference_to(self.get_actor(name)?).map_err(|error| match error {
+            Error::WrongClass { .. } => Error::WrongClass { name: name.to_owned(), class: type_name::<A>() },
+            other => other,
+        })
+    }
+}

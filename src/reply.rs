@@ -1,0 +1,128 @@
+//! Deferred answers: a method keeps a [`Reply`], and fulfils it later.
+
+use std::{fmt, sync::Arc};
+
+use parking_lot::Mutex;
+
+use crate::task_cell::Given;
+
+/// The answer to one call, to be sent later and from anywhere in this process.
+///
+/// A synchronous method without a return type can take a `Reply<T>` as its last parameter. The caller does not pass it, and gets an
+/// `ObjectRef<T>`. The actor runs its next call when the method returns.
+///
+/// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
+///
+/// ```
+/// use actinic::prelude::*;
+///
+/// #[remote]
+/// struct Gate {
+///     waiting: Vec<Reply<String>>,
+/// }
+///
+/// #[remote]
+/// impl Gate {
+///     fn new() -> Self {
+///         Self { waiting: Vec::new() }
+///     }
+///
+///     fn wait(&mut self, reply: Reply<String>) {
+///         self.waiting.push(reply);
+///     }
+///
+///     fn open(&mut self, word: String) {
+///         self.waiting.drain(..).for_each(|reply| reply.send(word.clone()));
+///     }
+/// }
+///
+/// let rt = Runtime::init()?;
+/// let gate = Gate::remote();
+/// let word = gate.wait();
+/// gate.open("sesame");
+/// assert_eq!(rt.get(word)?, "sesame");
+/// # Ok::<(), actinic::Error>(())
+/// ```
+pub struct Reply<T>(Arc<Mutex<Slot<T>>>);
+
+/// The side of a [`Reply`] that the runtime keeps until the method has returned.
+pub struct Deferred<T>(Arc<Mutex<Slot<T>>>);
+
+enum Slot<T> {
+    Empty,
+    /// The method has answered before it returned. `None` if it has dropped the reply.
+    Early(Option<Given<T>>),
+    Bound(Arc<dyn DeferredCall<T>>),
+    Used,
+}
+
+/// A call that waits for its [`Reply`].
+pub(crate) trait DeferredCall<T>: Send + Sync {
+    /// Ends the call. `None` if the reply was dropped.
+    fn answer(self: Arc<Self>, given: Option<Given<T>>);
+    fn is_cancelled(&self) -> bool;
+}
+
+impl<T> Reply<T> {
+    /// For generated code.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pair() -> (Self, Deferred<T>) {
+        let slot = Arc::new(Mutex::new(Slot::Empty));
+        (Self(slot.clone()), Deferred(slot))
+    }
+
+    /// Answers with a value.
+    pub fn send(self, value: T) {
+        self.give(Some(Ok(value)));
+    }
+
+    /// Answers with an error, like a method that returns `Err`.
+    pub fn fail(self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) {
+        self.give(Some(Err(error.into())));
+    }
+
+    /// Whether the call was cancelled. An answer has no effect then.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        matches!(&*self.0.lock(), Slot::Bound(call) if call.is_cancelled())
+    }
+
+    fn give(&self, given: Option<Given<T>>) {
+        let mut slot = self.0.lock();
+        match std::mem::replace(&mut *slot, Slot::Used) {
+            Slot::Empty => *slot = Slot::Early(given),
+            Slot::Bound(call) => {
+                drop(slot);
+                call.answer(given);
+            }
+            answered => *slot = answered,
+        }
+    }
+}
+
+impl<T> Drop for Reply<T> {
+    fn drop(&mut self) {
+        self.give(None);
+    }
+}
+
+impl<T> fmt::Debug for Reply<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Reply<{}>", std::any::type_name::<T>())
+    }
+}
+
+impl<T> Deferred<T> {
+    /// Connects the reply to its call, after the method has returned.
+    pub(crate) fn bind(self, call: Arc<dyn DeferredCall<T>>) {
+        let mut slot = self.0.lock();
+        match std::mem::replace(&mut *slot, Slot::Used) {
+            Slot::Early(given) => {
+                drop(slot);
+                call.answer(given);
+            }
+            _ => *slot = Slot::Bound(call),
+        }
+    }
+}

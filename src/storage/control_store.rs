@@ -1,0 +1,116 @@
+//! The control store as a [`Storage`]. Each partition is a namespace of its key-value table, with the epoch in one row.
+
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+};
+
+use actinic_actors::{gcs::client::GcsError, runtime::engine::Engine};
+use actinic_gcs::{
+    shard::Request,
+    tables::{limits, KeyValueRead, KeyValueWrite, Reply},
+};
+use bytes::Bytes;
+
+use super::{successor, Batch, Page, Storage, StorageError};
+
+/// The key of the epoch. It follows the keys of all rows.
+const EPOCH: &[u8] = &[0xff];
+
+/// How often a claim is repeated if another process claims the partition at the same time.
+const CLAIMS_MAX: usize = 8;
+
+pub(super) struct ControlStore {
+    node: Weak<Engine>,
+    namespace: String,
+}
+
+fn failed(error: impl std::fmt::Display) -> StorageError {
+    StorageError::new("control-store", error)
+}
+
+fn epoch_bytes(epoch: u64) -> Option<Bytes> {
+    (epoch > 0).then(|| Bytes::copy_from_slice(&epoch.to_be_bytes()))
+}
+
+impl ControlStore {
+    pub(super) fn new(node: &Arc<Engine>) -> Self {
+        Self { node: Arc::downgrade(node), namespace: node.config.kv_namespace.clone() }
+    }
+
+    fn namespace(&self, partition: u16) -> Arc<str> {
+        format!("actinic.storage/{}/{partition}", self.namespace).into()
+    }
+
+    /// Sends all requests before it waits for the first answer, so that they share the writes of the Raft log.
+    fn ask(&self, requests: impl Iterator<Item = Request>) -> Result<Vec<Reply>, StorageError> {
+        let node = self.node.upgrade().ok_or_else(|| failed(GcsError::Closed))?;
+        let pending: Vec<_> = requests.map(|request| node.gcs.submit(request)).collect();
+        let replies: Vec<_> = pending.into_iter().map(|pending| pending.wait().map_err(failed)).collect();
+        replies.into_iter().collect()
+    }
+
+    fn scan_request(&self, partition: u16, keys: Range<&[u8]>) -> Request {
+        let (from, to) = (Bytes::copy_from_slice(keys.start), Bytes::copy_from_slice(keys.end));
+        Request::Read(KeyValueRead::Scan { namespace: self.namespace(partition), from, to }.into())
+    }
+
+    fn epochs(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        let end = successor(EPOCH);
+        let replies = self.ask(partitions.iter().map(|partition| self.scan_request(*partition, EPOCH..&end)))?;
+        let epoch = |reply| match reply {
+            Reply::Rows(page) => match page.items.first() {
+                Some((_, value)) => value[..].try_into().map(u64::from_be_bytes).map_err(failed),
+                None => Ok(0),
+            },
+            other => Err(failed(format!("unexpected reply {other:?}"))),
+        };
+        replies.into_iter().map(epoch).collect()
+    }
+}
+
+impl Storage for ControlStore {
+    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        for _ in 0..CLAIMS_MAX {
+            let epochs = self.epochs(partitions)?;
+            let claim = |(partition, epoch): (&u16, &u64)| {
+                let puts = vec![(EPOCH.to_vec(), (epoch + 1).to_be_bytes().to_vec())];
+                Batch { partition: *partition, epoch: *epoch, deletes: Vec::new(), puts }
+            };
+            let claims: Vec<Batch> = partitions.iter().zip(&epochs).map(claim).collect();
+            if self.commit(&claims)?.into_iter().all(|is_claimed| is_claimed) {
+                return Ok(epochs.into_iter().map(|epoch| epoch + 1).collect());
+            }
+        }
+        Err(failed("another process claims the same partitions"))
+    }
+
+    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        let bytes = |bytes: &Vec<u8>| Bytes::copy_from_slice(bytes);
+        let write = |batch: &Batch| {
+            let write = KeyValueWrite::Batch {
+                namespace: self.namespace(batch.partition),
+                guard: Bytes::from_static(EPOCH),
+                expected: epoch_bytes(batch.epoch),
+                deletes: batch.deletes.iter().map(|keys| (bytes(&keys.start), bytes(&keys.end))).collect(),
+                puts: batch.puts.iter().map(|(key, value)| (bytes(key), bytes(value))).collect(),
+            };
+            Request::Write(write.into())
+        };
+        Ok(self.ask(batches.iter().map(write))?.into_iter().map(|reply| reply == Reply::Stored(true)).collect())
+    }
+
+    fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+        match self.ask(std::iter::once(self.scan_request(partition, keys)))?.pop() {
+            Some(Reply::Rows(page)) => Ok(Page {
+                has_more: page.next.is_some() || page.items.len() > limit,
+                rows: page.items.into_iter().take(limit).map(|(key, value)| (key.into(), value.into())).collect(),
+            }),
+            other => Err(failed(format!("unexpected reply {other:?}"))),
+        }
+    }
+
+    fn write_bytes_max(&self) -> usize {
+        limits::VALUE_BYTES_MAX
+    }
+}

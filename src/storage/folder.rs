@@ -1,0 +1,202 @@
+//! A local folder as a [`Storage`]: one SQLite database for each namespace, in WAL mode, synced at each commit.
+//!
+//! SQLite lets the processes of a cluster on one machine share the folder, and compiles in a small part of the time of RocksDB.
+
+use std::{
+    fs::{self, File, TryLockError},
+    ops::Range,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use rusqlite::{params, Connection, OpenFlags, TransactionBehavior};
+
+use super::{Batch, Location, Page, Role, Storage, StorageError};
+
+/// The longest wait for the write lock, which other processes of a cluster may hold.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+/// The number of idle connections for reads.
+const READERS_MAX: usize = 8;
+/// The size after which a page of a scan ends.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The version of the tables and of the rows in them.
+const FORMAT: u32 = 1;
+
+const SCHEMA: &str = "
+    PRAGMA journal_mode = WAL;
+    CREATE TABLE IF NOT EXISTS partitions (id INTEGER PRIMARY KEY, epoch INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS rows (
+        partition INTEGER NOT NULL, key BLOB NOT NULL, value BLOB NOT NULL, PRIMARY KEY (partition, key)
+    ) WITHOUT ROWID;";
+
+/// A cache of 64 MiB, and a checkpoint after 64 MiB of log.
+const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRAGMA wal_autocheckpoint = 16384;";
+
+pub(super) struct Folder {
+    database: PathBuf,
+    readers: Mutex<Vec<Connection>>,
+    writer: Mutex<Connection>,
+    /// Locked while the store is open: exclusively by an embedded runtime.
+    _lock: File,
+}
+
+fn failed(database: &Path, error: impl std::fmt::Display) -> StorageError {
+    StorageError::new(database.display(), error)
+}
+
+/// The namespace as part of a file name.
+fn file_name(namespace: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    namespace
+        .bytes()
+        .map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02x}") })
+        .collect()
+}
+
+/// Creates the folder for this user alone, and refuses one in which another user can place files.
+fn create_folder(folder: &Path) -> std::io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder)?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        let found = fs::metadata(folder)?;
+        if found.mode() & 0o002 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+            return Err(std::io::Error::other(
+                "other users can write to the folder; use one of your own, with mode 700",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Opens a file, and creates it for this user alone. SQLite gives its other files the same mode.
+fn private_file(path: &Path) -> std::io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.create(true).append(true).open(path)
+}
+
+fn connect(database: &Path) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(database, flags)?;
+    connection.busy_timeout(BUSY_MAX)?;
+    Ok(connection)
+}
+
+impl Folder {
+    pub(super) fn open(location: Location<'_>) -> Result<Self, StorageError> {
+        let folder = Path::new(location.url.strip_prefix("folder:").unwrap_or_default());
+        let database = folder.join(format!("{}.sqlite", file_name(location.namespace)));
+        let failed = |error: &dyn std::fmt::Display| failed(&database, error);
+        if folder.as_os_str().is_empty() {
+            return Err(StorageError::new(location.url, "name a folder, as in `folder:data`"));
+        }
+        if location.role == Role::Host && !database.exists() {
+            return Err(failed(&"this machine does not have the driver's folder; use `control-store` or PostgreSQL"));
+        }
+        create_folder(folder).map_err(|error| failed(&error))?;
+        let lock = private_file(&database.with_extension("lock")).map_err(|error| failed(&error))?;
+        match if location.role == Role::Embedded { lock.try_lock() } else { lock.try_lock_shared() } {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                return Err(failed(&"another runtime uses it; end that one, or set another `storage` or `namespace`"));
+            }
+            Err(TryLockError::Error(error)) => return Err(failed(&error)),
+        }
+        // Closing a file releases all POSIX locks of the process on it, so an existing database is left to SQLite.
+        if !database.exists() {
+            private_file(&database).map_err(|error| failed(&error))?;
+        }
+        let writer = connect(&database).map_err(|error| failed(&error))?;
+        match writer.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(|error| failed(&error))? {
+            0 => writer
+                .execute_batch(&format!("{SCHEMA} PRAGMA user_version = {FORMAT};"))
+                .map_err(|error| failed(&error))?,
+            FORMAT => {}
+            other => {
+                return Err(failed(&format!(
+                    "it has format {other}, and this build reads format {FORMAT}; upgrade actinic"
+                )))
+            }
+        }
+        writer.execute_batch(WRITER).map_err(|error| failed(&error))?;
+        Ok(Self { database, readers: Mutex::default(), writer: Mutex::new(writer), _lock: lock })
+    }
+
+    fn write<T>(&self, change: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, StorageError> {
+        let mut writer = self.writer.lock();
+        let written = writer.transaction_with_behavior(TransactionBehavior::Immediate).and_then(|transaction| {
+            let result = change(&transaction)?;
+            transaction.commit().map(|()| result)
+        });
+        written.map_err(|error| failed(&self.database, error))
+    }
+}
+
+impl Storage for Folder {
+    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        self.write(|database| {
+            let mut claim = database.prepare_cached(
+                "INSERT INTO partitions VALUES (?, 1) ON CONFLICT DO UPDATE SET epoch = epoch + 1 RETURNING epoch",
+            )?;
+            partitions.iter().map(|partition| claim.query_row([partition], |row| row.get(0))).collect()
+        })
+    }
+
+    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        self.write(|database| {
+            let mut check = database.prepare_cached("SELECT 1 FROM partitions WHERE id = ? AND epoch = ?")?;
+            let mut delete =
+                database.prepare_cached("DELETE FROM rows WHERE partition = ? AND key >= ? AND key < ?")?;
+            let mut put = database
+                .prepare_cached("INSERT INTO rows VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET value = excluded.value")?;
+            let write = |batch: &Batch| {
+                if !check.exists(params![batch.partition, batch.epoch])? {
+                    return Ok(false);
+                }
+                for keys in &batch.deletes {
+                    delete.execute(params![batch.partition, keys.start, keys.end])?;
+                }
+                for (key, value) in &batch.puts {
+                    put.execute(params![batch.partition, key, value])?;
+                }
+                Ok(true)
+            };
+            batches.iter().map(write).collect()
+        })
+    }
+
+    fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+        let read = || {
+            let idle = self.readers.lock().pop();
+            let reader = idle.map_or_else(|| connect(&self.database), Ok)?;
+            let (mut page, mut bytes) = (Page::default(), 0);
+            {
+                let mut select = reader.prepare_cached(
+                    "SELECT key, value FROM rows WHERE partition = ? AND key >= ? AND key < ? ORDER BY key",
+                )?;
+                let mut rows = select.query(params![partition, keys.start, keys.end])?;
+                while let Some(row) = rows.next()? {
+                    page.has_more = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
+                    if page.has_more {
+                        break;
+                    }
+                    let (key, value): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+                    bytes += value.len();
+                    page.rows.push((key, value));
+                }
+            }
+            let mut readers = self.readers.lock();
+            if readers.len() < READERS_MAX {
+                readers.push(reader);
+            }
+            Ok(page)
+        };
+        read().map_err(|error: rusqlite::Error| failed(&self.database, error))
+    }
+}

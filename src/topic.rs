@@ -1,0 +1,427 @@
+//! Topics: publish and subscribe, within a process and across the nodes of a cluster.
+//!
+//! ```
+//! use actinic::{prelude::*, topic::Topic};
+//!
+//! let _rt = Runtime::init()?;
+//! let news = Topic::<String>::new("news");
+//! let mut subscription = news.subscribe()?;
+//! news.publish("hello".to_owned());
+//! assert_eq!(subscription.recv()?, "hello");
+//! # Ok::<(), actinic::Error>(())
+//! ```
+//!
+//! | | [`Topic`] | [`DurableTopic`] |
+//! |---|---|---|
+//! | messages are | in memory | in the [storage](crate::storage) |
+//! | a subscription begins | with the next message | after its last acknowledged message, or at an offset |
+//! | delivery | at most once; a subscriber learns of each gap | at least once |
+//! | default capacity | 1,024 messages, and at most 64 MiB | 1,000,000 messages |
+//!
+//! A topic is an [entity](crate::entity) with its name as the key. All subscribers see its messages in the same order, and those of one
+//! publisher in their order. Within a method of a durable entity, `publish` is part of that method's write.
+
+mod core;
+mod entities;
+
+use std::{
+    collections::VecDeque,
+    future::{Future, IntoFuture},
+    marker::PhantomData,
+    pin::Pin,
+    sync::{Arc, Weak},
+    task::{ready, Context, Poll},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::{blocking, context, engine::Engine};
+use futures::Stream;
+use serde::{Deserialize, Serialize};
+
+use self::{
+    core::SILENCE_MS_MAX,
+    entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle},
+};
+use crate::{
+    entity::{self, Input},
+    object_ref::GetFuture,
+    opaque::Opaque,
+    services::Services,
+    Cancel, Data, Entity, Handle, ObjectRef, TaskError, TaskErrorKind,
+};
+
+/// How often a subscription asks again in a row if its topic is unavailable, as during a move.
+const REPEATS_MAX: u32 = 8;
+
+/// Why a subscription has no next message.
+#[derive(Clone, PartialEq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TopicError {
+    /// The subscriber was too slow, and has lost this many messages. It continues with the oldest one that is left.
+    #[error("the subscriber has lost {0} messages; read faster, or raise the capacity of the topic")]
+    Lagged(u64),
+    /// The topic has moved or lost its host, or has removed the subscriber as dead. The subscription continues with the next message.
+    #[error("the topic has started again, and messages may be lost; a DurableTopic loses none")]
+    Restarted,
+    /// No message has arrived within the timeout. The subscription continues.
+    #[error("no message has arrived within the timeout")]
+    TimedOut,
+    /// The runtime is drained or has ended. As a `Stream`, the subscription ends instead.
+    #[error("the runtime is drained or has ended")]
+    Closed,
+    /// The topic cannot be reached, or one message cannot be decoded. The subscription continues.
+    #[error(transparent)]
+    Failed(#[from] TaskError),
+}
+
+actinic_actors::debug_as_sentence!(TopicError);
+
+/// A topic in memory. Values with the same name refer to the same topic; they can be cloned and passed to tasks and actors.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Topic<T> {
+    topic: LiveTopicHandle,
+    capacity: usize,
+    message: PhantomData<fn(T) -> T>,
+}
+
+impl<T: Data> Topic<T> {
+    /// The topic with this name in the namespace of the runtime.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        entity::system::prepare();
+        Self { topic: LiveTopic::of(name), capacity: 1_024, message: PhantomData }
+    }
+
+    /// The number of messages by which a subscriber may fall behind the publications of this value.
+    #[must_use]
+    pub fn capacity(self, messages: usize) -> Self {
+        Self { capacity: messages.max(1), ..self }
+    }
+
+    /// Publishes a message without waiting for subscribers. One that is too far behind gets [`TopicError::Lagged`].
+    pub fn publish(&self, message: T) -> ObjectRef<()> {
+        match Opaque::of(&message) {
+            Ok(message) if entity::is_in_transaction() => self.topic.tell().publish(message, self.capacity),
+            Ok(message) => self.topic.publish(message, self.capacity),
+            Err(error) => entity::fail_message(error),
+        }
+    }
+
+    /// Publishes a message unless a subscriber would lose one. The result tells whether it was published. It is never part of a durable
+    /// method's write.
+    pub fn try_publish(&self, message: T) -> ObjectRef<bool> {
+        Opaque::of(&message).map_or_else(ObjectRef::failed, |message| self.topic.try_publish(message, self.capacity))
+    }
+
+    /// The number of subscribers. One whose process is lost counts for up to 30 seconds.
+    pub fn subscribers(&self) -> ObjectRef<usize> {
+        self.topic.subscribers()
+    }
+
+    /// Subscribes to the messages that are published from now on. It blocks until the topic has answered.
+    ///
+    /// # Errors
+    /// If the topic cannot be reached.
+    pub fn subscribe(&self) -> Result<Subscription<T>, TaskError> {
+        let (subscription, first) = self.begin()?;
+        first.get().map(|first| subscription.starting_at(first))
+    }
+
+    /// As [`Topic::subscribe`], for `async` code.
+    ///
+    /// # Errors
+    /// If the topic cannot be reached.
+    pub async fn subscribe_async(&self) -> Result<Subscription<T>, TaskError> {
+        let (subscription, first) = self.begin()?;
+        first.await.map(|first| subscription.starting_at(first))
+    }
+
+    fn begin(&self) -> Result<(Subscription<T>, ObjectRef<u64>), TaskError> {
+        // A handle of its own, since the timer ends with it.
+        let (topic, node) = (LiveTopic::of(self.topic.key()?), context::with_thread(|thread| thread.node.clone())?);
+        let id = context::next_child(&node).1 .0 ^ node.id.0;
+        topic.every(Duration::from_millis(SILENCE_MS_MAX / 6), move |topic| drop(topic.renew(id)));
+        let first = topic.subscribe(id);
+        Ok((Subscription::new(Source::Live(topic, id), &node), first))
+    }
+}
+
+/// A topic whose messages are stored, so that subscribers can catch up and replay them. Messages are stored with the names of their
+/// fields, and cannot contain object references or handles other than those to entities.
+///
+/// ```
+/// use actinic::{prelude::*, topic::DurableTopic};
+///
+/// let rt = Runtime::builder().storage("control-store").init()?;
+/// let orders = DurableTopic::<u64>::new("orders");
+/// rt.get([orders.publish(7), orders.publish(8)])?;
+///
+/// let mut billing = orders.subscribe("billing")?;
+/// assert_eq!(billing.recv()?, 7);
+/// rt.get(billing.ack())?;
+/// assert_eq!(orders.subscribe("billing")?.recv()?, 8); // as after a restart
+/// assert_eq!(orders.replay(0)?.recv()?, 7);
+/// # Ok::<(), actinic::Error>(())
+/// ```
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DurableTopic<T> {
+    topic: StoredTopicHandle,
+    capacity: usize,
+    message: PhantomData<fn(T) -> T>,
+}
+
+impl<T: Data> DurableTopic<T> {
+    /// The topic with this name in the namespace of the runtime. It is separate from the [`Topic`] with that name.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        entity::system::prepare();
+        Self { topic: StoredTopic::of(name), capacity: 1_000_000, message: PhantomData }
+    }
+
+    /// The number of messages that remain after a publication of this value. Older ones are deleted, even if they are not acknowledged.
+    #[must_use]
+    pub fn capacity(self, messages: usize) -> Self {
+        Self { capacity: messages.max(1), ..self }
+    }
+
+    /// Publishes a message. The result is ready when it is stored.
+    pub fn publish(&self, message: T) -> ObjectRef<()> {
+        match entity::stored(&message) {
+            Ok(message) if entity::is_in_transaction() => self.topic.tell().publish(message, self.capacity),
+            Ok(message) => self.topic.publish(message, self.capacity),
+            Err(error) => entity::fail_message(error),
+        }
+    }
+
+    /// Publishes a message unless one would be deleted that a named subscriber has not acknowledged. The result tells whether it was
+    /// published. It is never part of a durable method's write.
+    pub fn try_publish(&self, message: T) -> ObjectRef<bool> {
+        entity::stored(&message)
+            .map_or_else(ObjectRef::failed, |message| self.topic.try_publish(message, self.capacity))
+    }
+
+    /// Subscribes under a name, after the last message that was [acknowledged](Subscription::ack) under it. A new name begins with the oldest
+    /// message. It blocks until the topic has answered. Two subscriptions with one name both get all messages.
+    ///
+    /// # Errors
+    /// If the topic cannot be reached.
+    pub fn subscribe(&self, name: &str) -> Result<Subscription<T>, TaskError> {
+        self.subscription(Some(name), self.topic.subscribe(name).get()?)
+    }
+
+    /// As [`DurableTopic::subscribe`], for `async` code.
+    ///
+    /// # Errors
+    /// If the topic cannot be reached.
+    pub async fn subscribe_async(&self, name: &str) -> Result<Subscription<T>, TaskError> {
+        self.subscription(Some(name), self.topic.subscribe(name).await?)
+    }
+
+    /// Subscribes without a name, from the message with this offset on. The first message of a topic has offset 0. An offset after the last
+    /// message means the next one.
+    ///
+    /// # Errors
+    /// If no runtime is running.
+    pub fn replay(&self, offset: u64) -> Result<Subscription<T>, TaskError> {
+        self.subscription(None, offset)
+    }
+
+    /// Removes a named subscriber with its position.
+    pub fn unsubscribe(&self, name: &str) -> ObjectRef<()> {
+        self.topic.unsubscribe(name)
+    }
+
+    fn subscription(&self, name: Option<&str>, first: u64) -> Result<Subscription<T>, TaskError> {
+        let source = Source::Stored(self.topic.clone(), name.map(str::to_owned));
+        context::with_thread(|thread| Subscription::new(source, &thread.node).starting_at(first))
+    }
+}
+
+enum Source {
+    Live(LiveTopicHandle, u128),
+    Stored(StoredTopicHandle, Option<String>),
+}
+
+/// The request for the next batch. A drain cancels it, and so does its drop.
+struct Request {
+    batch: ObjectRef<Batch>,
+    future: GetFuture<Batch>,
+    node: Arc<Engine>,
+    key: Option<usize>,
+    at: Instant,
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        self.key.map(|key| Services::of(&self.node).polls.lock().try_remove(key));
+        if !self.batch.has_come() {
+            self.batch.cancel();
+        }
+    }
+}
+
+/// The messages of a topic, by [`Subscription::recv`] or as a `Stream`. Dropping it unsubscribes from a [`Topic`].
+pub struct Subscription<T> {
+    source: Source,
+    node: Weak<Engine>,
+    /// The offset of the first message in `received`.
+    offset: u64,
+    received: VecDeque<Input>,
+    request: Option<Request>,
+    repeats: u32,
+    message: PhantomData<fn() -> T>,
+}
+
+impl<T: Data> Subscription<T> {
+    fn new(source: Source, node: &Arc<Engine>) -> Self {
+        Self {
+            source,
+            node: Arc::downgrade(node),
+            offset: 0,
+            received: VecDeque::new(),
+            request: None,
+            repeats: 0,
+            message: PhantomData,
+        }
+    }
+
+    fn starting_at(mut self, offset: u64) -> Self {
+        self.offset = offset;
+        self
+    }
+
+    /// The offset of the next message.
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Acknowledges the messages that this subscription has returned. The result is ready when that is stored.
+    ///
+    /// Only a named subscriber of a [`DurableTopic`] has a position to store. For others, the result is an error.
+    pub fn ack(&self) -> ObjectRef<()> {
+        match &self.source {
+            Source::Stored(topic, Some(name)) => topic.ack(name, self.offset),
+            _ => ObjectRef::failed(TaskError::failed(
+                "ack",
+                "of the subscriber",
+                "only a named subscriber of a DurableTopic can acknowledge".into(),
+            )),
+        }
+    }
+
+    /// Waits for the next message.
+    ///
+    /// # Errors
+    /// [`TopicError`].
+    pub fn recv(&mut self) -> Result<T, TopicError> {
+        self.recv_until(None)
+    }
+
+    /// As [`Subscription::recv`], but waits at most `timeout`.
+    ///
+    /// # Errors
+    /// [`TopicError`].
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<T, TopicError> {
+        self.recv_until(blocking::deadline_after(timeout))
+    }
+
+    fn recv_until(&mut self, deadline: Option<Instant>) -> Result<T, TopicError> {
+        loop {
+            if let Some(message) = self.next_received() {
+                return message;
+            }
+            match self.request()?.batch.get_until(deadline) {
+                Err(error) if matches!(error.kind(), TaskErrorKind::TimedOut { .. }) => {
+                    return Err(TopicError::TimedOut)
+                }
+                batch => self.on_batch(batch)?,
+            }
+        }
+    }
+
+    fn next_received(&mut self) -> Option<Result<T, TopicError>> {
+        let message = self.received.pop_front()?;
+        self.offset += 1;
+        Some(message.decode().map_err(TopicError::Failed))
+    }
+
+    fn running(&self) -> Result<Arc<Engine>, TopicError> {
+        self.node.upgrade().filter(|node| !node.is_down() && !node.actors.port.is_draining()).ok_or(TopicError::Closed)
+    }
+
+    fn request(&mut self) -> Result<&mut Request, TopicError> {
+        let request = match self.request.take() {
+            Some(request) => request,
+            None => {
+                let node = self.running()?;
+                let batch = match &self.source {
+                    Source::Live(topic, id) => topic.poll(*id),
+                    Source::Stored(topic, _) => topic.poll(self.offset),
+                };
+                let key = batch
+                    .as_object()
+                    .producer()
+                    .map(|call| Services::of(&node).polls.lock().insert(Arc::downgrade(&call)));
+                let request = Request { future: batch.clone().into_future(), batch, node, key, at: Instant::now() };
+                // A drain may have begun before the request was registered.
+                self.running()?;
+                request
+            }
+        };
+        Ok(self.request.insert(request))
+    }
+
+    fn on_batch(&mut self, batch: Result<Batch, TaskError>) -> Result<(), TopicError> {
+        let has_waited = self.request.take().is_some_and(|request| request.at.elapsed() > Duration::from_secs(1));
+        let Batch { first, messages, is_reset } = match batch {
+            Ok(batch) => batch,
+            Err(error) => {
+                self.running()?;
+                // A quiet topic drops the request each time it is passivated.
+                self.repeats = if has_waited { 0 } else { self.repeats + 1 };
+                let is_passing =
+                    matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) && self.repeats <= REPEATS_MAX;
+                return if is_passing { Ok(()) } else { Err(error.into()) };
+            }
+        };
+        let lost = first.saturating_sub(self.offset);
+        (self.offset, self.received, self.repeats) = (first, messages.into(), 0);
+        match lost {
+            _ if is_reset => Err(TopicError::Restarted),
+            0 => Ok(()),
+            lost => Err(TopicError::Lagged(lost)),
+        }
+    }
+}
+
+impl<T: Data> Stream for Subscription<T> {
+    type Item = Result<T, TopicError>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        loop {
+            if let Some(message) = this.next_received() {
+                return Poll::Ready(Some(message));
+            }
+            let Ok(request) = this.request() else { return Poll::Ready(None) };
+            let batch = ready!(Pin::new(&mut request.future).poll(cx));
+            match this.on_batch(batch) {
+                Ok(()) => {}
+                Err(TopicError::Closed) => return Poll::Ready(None),
+                Err(error) => return Poll::Ready(Some(Err(error))),
+            }
+        }
+    }
+}
+
+impl<T> Drop for Subscription<T> {
+    fn drop(&mut self) {
+        self.request = None;
+        if let (Source::Live(topic, id), Some(_running)) =
+            (&self.source, self.node.upgrade().filter(|node| !node.is_down()))
+        {
+            topic.unsubscribe(*id);
+        }
+    }
+}

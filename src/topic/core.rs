@@ -1,0 +1,180 @@
+//! `RingCore`: the latest messages of a topic, and the position of each subscriber.
+//!
+//! A publication costs the same for any number of subscribers, since they share the messages.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The time after which a silent subscriber is removed.
+pub(super) const SILENCE_MS_MAX: u64 = 30_000;
+/// The total size of the messages in a ring.
+const RING_BYTES_MAX: usize = 64 << 20;
+/// The number of messages, and the size after which a batch ends.
+pub(super) const BATCH_MAX: (usize, usize) = (256, 64 << 10);
+
+/// Messages with consecutive offsets and their sizes.
+pub(super) struct Ring<V> {
+    first: u64,
+    messages: VecDeque<(V, usize)>,
+    bytes: usize,
+}
+
+impl<V> Default for Ring<V> {
+    fn default() -> Self {
+        Self { first: 0, messages: VecDeque::new(), bytes: 0 }
+    }
+}
+
+impl<V: Clone> Ring<V> {
+    pub(super) fn end(&self) -> u64 {
+        self.first + self.messages.len() as u64
+    }
+
+    pub(super) fn contains(&self, offset: u64) -> bool {
+        (self.first..self.end()).contains(&offset)
+    }
+
+    /// Adds the message with this offset, and drops the oldest ones beyond `capacity`.
+    pub(super) fn push(&mut self, offset: u64, message: V, bytes: usize, capacity: usize) {
+        if offset != self.end() {
+            *self = Self { first: offset, ..Self::default() };
+        }
+        self.messages.push_back((message, bytes));
+        self.bytes += bytes;
+        while self.messages.len() > 1 && (self.messages.len() > capacity || self.bytes > RING_BYTES_MAX) {
+            self.bytes -= self.messages.pop_front().map_or(0, |(_, bytes)| bytes);
+            self.first += 1;
+        }
+    }
+
+    /// A batch from `offset` on, or from the oldest message, with the offset of its first one.
+    pub(super) fn read(&self, offset: u64) -> (u64, Vec<V>) {
+        let (first, mut bytes) = (offset.clamp(self.first, self.end()), 0);
+        let fits = |(_, size): &&(V, usize)| {
+            let fits = bytes < BATCH_MAX.1;
+            bytes += size;
+            fits
+        };
+        let messages = self.messages.range((first - self.first) as usize..).take(BATCH_MAX.0).take_while(fits);
+        (first, messages.map(|(message, _)| message.clone()).collect())
+    }
+}
+
+pub(super) struct RingCore<V> {
+    ring: Ring<V>,
+    /// The offset of each subscriber's next message, and the time of its last request.
+    subscribers: BTreeMap<u128, (u64, u64)>,
+    by_offset: BTreeSet<(u64, u128)>,
+    by_time: BTreeSet<(u64, u128)>,
+}
+
+impl<V> Default for RingCore<V> {
+    fn default() -> Self {
+        Self {
+            ring: Ring::default(),
+            subscribers: BTreeMap::new(),
+            by_offset: BTreeSet::new(),
+            by_time: BTreeSet::new(),
+        }
+    }
+}
+
+impl<V: Clone> RingCore<V> {
+    pub(super) fn subscribers(&self) -> usize {
+        self.subscribers.len()
+    }
+
+    /// Returns the offset of the subscriber's first message.
+    pub(super) fn subscribe(&mut self, id: u128, now_ms: u64) -> u64 {
+        self.place(id, self.ring.end(), now_ms);
+        self.ring.end()
+    }
+
+    fn place(&mut self, id: u128, offset: u64, now_ms: u64) {
+        self.remove(id);
+        self.subscribers.insert(id, (offset, now_ms));
+        self.by_offset.insert((offset, id));
+        self.by_time.insert((now_ms, id));
+    }
+
+    fn remove(&mut self, id: u128) {
+        if let Some((offset, seen_ms)) = self.subscribers.remove(&id) {
+            self.by_offset.remove(&(offset, id));
+            self.by_time.remove(&(seen_ms, id));
+        }
+    }
+
+    pub(super) fn unsubscribe(&mut self, id: u128) {
+        self.remove(id);
+        if self.subscribers.is_empty() {
+            self.ring = Ring { first: self.ring.end(), ..Ring::default() };
+        }
+    }
+
+    pub(super) fn renew(&mut self, id: u128, now_ms: u64) {
+        if let Some((offset, _)) = self.subscribers.get(&id) {
+            self.place(id, *offset, now_ms);
+        }
+    }
+
+    /// Removes the silent subscribers, and returns them.
+    pub(super) fn expire(&mut self, now_ms: u64) -> Vec<u128> {
+        let silent = self.by_time.iter().take_while(|(seen_ms, _)| seen_ms + SILENCE_MS_MAX < now_ms);
+        let silent: Vec<u128> = silent.map(|(_, id)| *id).collect();
+        silent.iter().for_each(|id| self.unsubscribe(*id));
+        silent
+    }
+
+    /// Whether a further message would displace one that a subscriber has not read.
+    pub(super) fn is_full(&self, bytes: usize, capacity: usize) -> bool {
+        let Some((slowest, _)) = self.by_offset.first().filter(|(offset, _)| *offset < self.ring.end()) else {
+            return false;
+        };
+        let unread = self.ring.messages.range((slowest.saturating_sub(self.ring.first)) as usize..);
+        let exceeds_bytes = || {
+            self.ring.bytes + bytes > RING_BYTES_MAX
+                && unread.clone().map(|(_, bytes)| bytes).sum::<usize>() + bytes > RING_BYTES_MAX
+        };
+        unread.len() >= capacity || exceeds_bytes()
+    }
+
+    pub(super) fn publish(&mut self, message: V, bytes: usize, capacity: usize) {
+        if !self.subscribers.is_empty() {
+            self.ring.push(self.ring.end(), message, bytes, capacity);
+        }
+    }
+
+    /// The next batch of a subscriber, with its first offset. It may be empty. `None` if the subscriber is unknown.
+    pub(super) fn read(&mut self, id: u128, now_ms: u64) -> Option<(u64, Vec<V>)> {
+        let (first, messages) = self.ring.read(self.subscribers.get(&id)?.0);
+        self.place(id, first + messages.len() as u64, now_ms);
+        Some((first, messages))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_subscriber_fills_the_ring_and_then_loses_the_oldest() {
+        let mut core = RingCore::default();
+        core.publish('x', 1, 2);
+        assert_eq!((core.subscribe(1, 0), core.subscribe(2, 0)), (0, 0));
+        "ab".chars().for_each(|message| core.publish(message, 1, 2));
+        assert_eq!(core.read(1, 0), Some((0, vec!['a', 'b'])));
+        assert!(core.is_full(1, 2));
+        core.publish('c', 1, 2);
+        assert_eq!(core.read(2, 0), Some((1, vec!['b', 'c'])));
+        assert!(!core.is_full(1, 2));
+    }
+
+    #[test]
+    fn a_silent_subscriber_is_removed() {
+        let mut core = RingCore::<char>::default();
+        core.subscribe(1, 0);
+        core.subscribe(2, 0);
+        core.renew(2, SILENCE_MS_MAX);
+        assert_eq!(core.expire(SILENCE_MS_MAX + 1), [1]);
+        assert_eq!((core.read(1, 0), core.subscribers()), (None, 1));
+    }
+}

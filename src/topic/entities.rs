@@ -1,0 +1,185 @@
+//! The entities behind topics. A subscriber asks for its next batch, and the topic defers the answer until it has a message.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::core::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
+use crate::{
+    entity::{rows::Change, Activation, Input},
+    opaque::Opaque,
+    remote, Reply,
+};
+
+/// The number of messages that a durable topic also keeps in memory.
+const TAIL_LEN: usize = 1_024;
+
+/// Consecutive messages.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Batch {
+    pub(super) first: u64,
+    pub(super) messages: Vec<Input>,
+    /// Whether the topic did not know the subscriber, and has added it again.
+    pub(super) is_reset: bool,
+}
+
+impl Batch {
+    fn of((first, messages): (u64, Vec<Input>)) -> Self {
+        Self { first, messages, is_reset: false }
+    }
+}
+
+#[remote(entity, entity_name = "actinic.Topic", idle_timeout = Duration::from_millis(2 * SILENCE_MS_MAX))]
+pub(super) struct LiveTopic {
+    core: RingCore<Input>,
+    waiting: BTreeMap<u128, Reply<Batch>>,
+    began: Instant,
+}
+
+#[remote]
+impl LiveTopic {
+    fn new(_name: String) -> Self {
+        Self { core: RingCore::default(), waiting: BTreeMap::new(), began: Instant::now() }
+    }
+
+    /// Removes the silent subscribers, and returns the time.
+    #[local]
+    fn tick(&mut self) -> u64 {
+        let now_ms = self.began.elapsed().as_millis() as u64;
+        self.core.expire(now_ms).iter().for_each(|id| drop(self.waiting.remove(id)));
+        now_ms
+    }
+
+    fn subscribe(&mut self, id: u128) -> u64 {
+        let now_ms = self.tick();
+        self.core.subscribe(id, now_ms)
+    }
+
+    fn renew(&mut self, id: u128) {
+        let now_ms = self.tick();
+        self.core.renew(id, now_ms);
+    }
+
+    fn unsubscribe(&mut self, id: u128) {
+        self.core.unsubscribe(id);
+        self.waiting.remove(&id);
+    }
+
+    fn subscribers(&mut self) -> usize {
+        self.tick();
+        self.core.subscribers()
+    }
+
+    fn poll(&mut self, id: u128, reply: Reply<Batch>) {
+        let now_ms = self.tick();
+        match self.core.read(id, now_ms) {
+            None => reply.send(Batch { first: self.core.subscribe(id, now_ms), messages: Vec::new(), is_reset: true }),
+            Some((_, messages)) if messages.is_empty() => drop(self.waiting.insert(id, reply)),
+            Some(batch) => reply.send(Batch::of(batch)),
+        }
+    }
+
+    fn publish(&mut self, message: Opaque, capacity: usize) {
+        let (now_ms, bytes) = (self.tick(), message.size_bytes());
+        self.core.publish(Input::Live(message), bytes, capacity);
+        for (id, reply) in std::mem::take(&mut self.waiting).into_iter().filter(|(_, reply)| !reply.is_cancelled()) {
+            if let Some(batch) = self.core.read(id, now_ms) {
+                reply.send(Batch::of(batch));
+            }
+        }
+    }
+
+    fn try_publish(&mut self, message: Opaque, capacity: usize) -> bool {
+        self.tick();
+        let has_room = !self.core.is_full(message.size_bytes(), capacity);
+        if has_room {
+            self.publish(message, capacity);
+        }
+        has_room
+    }
+}
+
+/// The messages are rows of the entity's log, so a publication writes only its own one and this small state.
+#[remote(durable, entity_name = "actinic.DurableTopic")]
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct StoredTopic {
+    first: u64,
+    end: u64,
+    /// The offset of the first message that each named subscriber has not acknowledged.
+    subscribers: BTreeMap<String, u64>,
+    #[serde(skip)]
+    tail: Ring<Input>,
+    #[serde(skip)]
+    waiting: Mutex<Vec<Reply<Batch>>>,
+}
+
+#[remote]
+impl StoredTopic {
+    fn new(_name: String) -> Self {
+        Self::default()
+    }
+
+    fn subscribe(&mut self, name: String) -> u64 {
+        *self.subscribers.entry(name).or_insert(self.first)
+    }
+
+    fn unsubscribe(&mut self, name: String) {
+        self.subscribers.remove(&name);
+    }
+
+    fn ack(&mut self, name: String, end: u64) {
+        if let Some(offset) = self.subscribers.get_mut(&name) {
+            *offset = end.min(self.end).max(*offset);
+        }
+    }
+
+    fn poll(&self, offset: u64, reply: Reply<Batch>) {
+        let first = offset.max(self.first);
+        if first >= self.end {
+            let mut waiting = self.waiting.lock();
+            if waiting.len().is_power_of_two() {
+                waiting.retain(|reply| !reply.is_cancelled());
+            }
+            return waiting.push(reply);
+        }
+        if self.tail.contains(first) {
+            return reply.send(Batch::of(self.tail.read(first)));
+        }
+        let Some((activation, _)) = Activation::current() else { return };
+        match activation.read_log(first, BATCH_MAX.0) {
+            Ok(rows) => reply
+                .send(Batch::of((first, rows.into_iter().map(|(_, message)| Input::Stored(message.into())).collect()))),
+            Err(error) => reply.fail(error),
+        }
+    }
+
+    fn publish(&mut self, message: Bytes, capacity: usize) {
+        let Some((activation, call)) = Activation::current() else { return };
+        let (offset, first) = (self.end, (self.end + 1).saturating_sub(capacity as u64).max(self.first));
+        activation.with_effects(call, |effects| {
+            effects.changes.push(Change::Put(activation.log_key(offset), message.to_vec()));
+            effects.changes.extend(
+                (first > self.first).then(|| Change::Delete(activation.log_key(self.first)..activation.log_key(first))),
+            );
+        });
+        (self.first, self.end) = (first, offset + 1);
+        self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
+        self.waiting
+            .get_mut()
+            .drain(..)
+            .for_each(|reply| reply.send(Batch::of((offset, vec![Input::Stored(message.clone())]))));
+    }
+
+    fn try_publish(&mut self, message: Bytes, capacity: usize) -> bool {
+        let has_room = self.subscribers.values().all(|offset| self.end - offset < capacity as u64);
+        if has_room {
+            self.publish(message, capacity);
+        }
+        has_room
+    }
+}

@@ -1,0 +1,200 @@
+//! Actinic within an Actix-web service: a middleware, extractors, answers and streams. Needs the feature `web`.
+//!
+//! ```no_run
+//! use actinic::{prelude::*, web::{self, Actor, Requests}};
+//! use actix_web::{web::{get, post, Json}, App, HttpServer};
+//!
+//! #[remote(max_pending_calls = 1_000)]
+//! struct Counter {
+//!     value: u64,
+//! }
+//!
+//! #[remote]
+//! impl Counter {
+//!     fn new() -> Self {
+//!         Self { value: 0 }
+//!     }
+//!
+//!     #[remote(inline)]
+//!     fn next(&mut self) -> u64 {
+//!         self.value += 1;
+//!         self.value
+//!     }
+//! }
+//!
+//! async fn next(counter: Actor<CounterHandle>) -> web::Result<Json<u64>> {
+//!     web::json(counter.next()).await
+//! }
+//!
+//! #[actix_web::main]
+//! async fn main() -> actinic::Result<()> {
+//!     let rt = Runtime::init()?;
+//!     let (counter, requests) = (Counter::remote(), Requests::new(&rt).timeout(Duration::from_secs(5)));
+//!     let app = move || {
+//!         let app = App::new().wrap(requests.clone()).app_data(counter.clone());
+//!         app.route("/next", post().to(next)).route("/ready", get().to(web::ready))
+//!     };
+//!     // Without this setting, Actix-web keeps a handler running after its client has left.
+//!     let server = HttpServer::new(app).h1_allow_half_closed(false).disable_signals().bind("127.0.0.1:8080")?.run();
+//!     web::serve(server, rt, web::termination(), Duration::from_secs(30)).await?;
+//!     Ok(())
+//! }
+//! ```
+
+mod extract;
+mod requests;
+mod streams;
+
+use std::{future::Future, pin::pin, time::Duration};
+
+use actinic_actors::core_worker::CoreWorker;
+use actix_web::{
+    dev::Server,
+    http::{header, StatusCode},
+    web::Json,
+    HttpResponse, ResponseError,
+};
+use futures::future::{self, Either};
+
+pub use self::{
+    extract::{Actor, Named, Of},
+    requests::Requests,
+    streams::{events, values, websocket},
+};
+use crate::{AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind};
+
+/// The result of a handler.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An error of the runtime as an HTTP response, with the body `{"error": TEXT}`.
+///
+/// | error | status | text |
+/// |---|---|---|
+/// | the method or function returned `Err` | 422 | that of its error |
+/// | no actor has the name | 404 | fixed |
+/// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
+/// | the call may have run: its actor or worker was lost | 502 | fixed |
+/// | a timeout | 504 | fixed |
+/// | a panic, and all others | 500 | fixed |
+///
+/// The details of an error with status 500 or 502 go to the log.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Error(pub crate::Error);
+
+macro_rules! from_errors {
+    ($($error:ty),+) => {
+        $(impl From<$error> for Error {
+            fn from(error: $error) -> Self {
+                Self(error.into())
+            }
+        })+
+    };
+}
+
+from_errors!(crate::Error, TaskError, TaskErrorKind, AskError, crate::topic::TopicError);
+
+impl Error {
+    /// The status, and the text that a client may see.
+    fn public(&self) -> (StatusCode, String) {
+        use crate::{topic::TopicError, Error as E, TaskErrorKind as K};
+        let fixed = |status, text: &str| (status, text.to_owned());
+        let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "the request has not run; try again");
+        let lost = || fixed(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect");
+        match &self.0 {
+            E::Task(error) if error.is_safe_to_retry() => not_run(),
+            E::Task(error) => match error.origin().kind() {
+                K::Failed { message, .. } => (StatusCode::UNPROCESSABLE_ENTITY, message.clone()),
+                K::TimedOut { .. } => {
+                    fixed(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect")
+                }
+                K::ActorUnavailable { .. } | K::WorkerLost { .. } => lost(),
+                _ => fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
+            },
+            E::Ask(error) if error.is_safe_to_retry() => not_run(),
+            E::Ask(AskError::Lost { .. }) => lost(),
+            E::NoSuchActor { .. } | E::WrongClass { .. } => fixed(StatusCode::NOT_FOUND, "not found"),
+            E::Topic(TopicError::Closed) => not_run(),
+            E::Topic(gap @ (TopicError::Lagged(_) | TopicError::Restarted)) => (StatusCode::GONE, gap.to_string()),
+            _ => fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
+        }
+    }
+
+    /// The JSON text for a client.
+    fn body(&self) -> String {
+        let (status, text) = self.public();
+        if matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::BAD_GATEWAY) {
+            crate::entity::warn(false, || format!("a web request has failed: {}", self.0));
+        }
+        serde_json::json!({ "error": text }).to_string()
+    }
+}
+
+impl ResponseError for Error {
+    fn status_code(&self) -> StatusCode {
+        self.public().0
+    }
+
+    fn error_response(&self) -> HttpResponse {
+        let mut response = HttpResponse::build(self.status_code());
+        if self.status_code() == StatusCode::SERVICE_UNAVAILABLE {
+            response.insert_header((header::RETRY_AFTER, "1"));
+        }
+        response.content_type(header::ContentType::json()).body(self.body())
+    }
+}
+
+/// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
+///
+/// # Errors
+/// The error of the task.
+pub async fn json<T: Data>(value: ObjectRef<T>) -> Result<Json<T>> {
+    Ok(Json(value.cancel_on_drop().await?))
+}
+
+/// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.
+///
+/// # Errors
+/// If the runtime is not ready.
+pub async fn ready(rt: Runtime) -> Result<&'static str> {
+    match rt.is_draining() || CoreWorker::of(&rt.node).is_some_and(|core| core.is_gone()) {
+        true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
+        false => Ok("ready\n"),
+    }
+}
+
+/// Completes at `SIGTERM` or `SIGINT`. It must be awaited within a Tokio or Actix runtime.
+pub async fn termination() {
+    #[cfg(unix)]
+    if let Ok(mut terminate) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
+        future::select(pin!(terminate.recv()), pin!(tokio::signal::ctrl_c())).await;
+        return;
+    }
+    let _ = tokio::signal::ctrl_c().await;
+}
+
+/// Runs a server until `stop` completes. Then it [drains](Runtime::drain) the runtime within `timeout`, and stops the server. Meanwhile
+/// accepted requests complete, and new ones get status 503. Returns whether the drain was complete.
+///
+/// Build the server with `disable_signals()`.
+///
+/// # Errors
+/// Those of the server.
+pub async fn serve(
+    server: Server,
+    rt: Runtime,
+    stop: impl Future<Output = ()>,
+    timeout: Duration,
+) -> std::io::Result<bool> {
+    let handle = server.handle();
+    let drain = async move {
+        stop.await;
+        let is_drained = tokio::task::spawn_blocking(move || rt.drain(timeout)).await.unwrap_or(false);
+        drop(handle.stop(is_drained));
+        is_drained
+    };
+    match future::select(server, pin!(drain)).await {
+        Either::Left((ended, _)) => ended.map(|()| false),
+        Either::Right((is_drained, server)) => server.await.map(|()| is_drained),
+    }
+}

@@ -1,0 +1,132 @@
+//! Extractors for the runtime, for actors and for entities.
+
+use std::{
+    any::{Any, TypeId},
+    cell::RefCell,
+    collections::HashMap,
+    future::{self, Ready},
+    ops::Deref,
+    time::Duration,
+};
+
+use actix_web::{dev::Payload, error::ErrorInternalServerError, web::Path, FromRequest, HttpRequest};
+use futures::future::{Either, LocalBoxFuture};
+
+use super::Error;
+use crate::{
+    arg::Arg,
+    entity::{class::EntityClass, entity_of},
+    Handle, Runtime,
+};
+
+/// How long a thread of the server keeps the handle of a named actor, and with it the actor.
+const KEEP_FOR: Duration = Duration::from_secs(1);
+
+/// The runtime of [`Requests`](super::Requests), or else that of the thread.
+impl FromRequest for Runtime {
+    type Error = Error;
+    type Future = Ready<Result<Self, Error>>;
+
+    fn from_request(_request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
+        future::ready(Self::current().map_err(Error::from))
+    }
+}
+
+/// The handle of type `H` that was given to `app_data`.
+pub struct Actor<H>(pub H);
+
+/// The actor whose name is the path parameter `{name}`. Without one of this class, the response has status 404.
+///
+/// The client chooses the name, so it can reach every named actor of the class in the namespace.
+pub struct Named<H>(pub H);
+
+/// The entity whose key is the path parameters, such as `{id}` for a `u64` or `{shop}/{order}` for a tuple. If they do not fit the key, the
+/// response has status 404.
+pub struct Of<H>(pub H);
+
+macro_rules! deref_to_handle {
+    ($($extractor:ident),+) => {
+        $(impl<H> Deref for $extractor<H> {
+            type Target = H;
+
+            fn deref(&self) -> &H {
+                &self.0
+            }
+        })+
+    };
+}
+
+deref_to_handle!(Actor, Named, Of);
+
+impl<H: Clone + 'static> FromRequest for Actor<H> {
+    type Error = actix_web::Error;
+    type Future = Ready<Result<Self, Self::Error>>;
+
+    fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
+        let missing = || ErrorInternalServerError(format!("no {} was given to `app_data`", std::any::type_name::<H>()));
+        future::ready(request.app_data::<H>().cloned().map(Self).ok_or_else(missing))
+    }
+}
+
+impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
+    type Error = actix_web::Error;
+    type Future = Ready<Result<Self, Self::Error>>;
+
+    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
+        let key =
+            futures::FutureExt::now_or_never(Path::<<H::Actor as EntityClass>::Key>::from_request(request, payload));
+        let key = key.unwrap_or_else(|| Err(ErrorInternalServerError("the path cannot be read")));
+        future::ready(key.and_then(|key| {
+            let handle = entity_of::<H::Actor>(Arg::Value(key.into_inner()));
+            handle.raw().place().map_err(|_| actix_web::error::ErrorNotFound("not found"))?;
+            Ok(Self(handle))
+        }))
+    }
+}
+
+thread_local! {
+    /// The handles that were found within [`KEEP_FOR`], by their type and name.
+    static FOUND: RefCell<HashMap<(TypeId, u32), HashMap<String, Box<dyn Any>>>> = RefCell::default();
+}
+
+impl<H: Handle> FromRequest for Named<H> {
+    type Error = Error;
+    type Future = Either<Ready<Result<Self, Error>>, LocalBoxFuture<'static, Result<Self, Error>>>;
+
+    fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
+        let name = request.match_info().get("name").unwrap_or_default();
+        let rt = match Runtime::current() {
+            Ok(rt) => rt,
+            Err(error) => return Either::Left(future::ready(Err(error.into()))),
+        };
+        let class = (TypeId::of::<H>(), rt.node.tag);
+        let kept = FOUND.with_borrow(|found| found.get(&class)?.get(name)?.downcast_ref::<H>().cloned());
+        if let Some(handle) = kept.filter(|handle| !handle.raw().is_dead()) {
+            return Either::Left(future::ready(Ok(Self(handle))));
+        }
+        let name = name.to_owned();
+        Either::Right(Box::pin(async move {
+            let handle: H = match rt.node.config.cluster {
+                None => rt.get_actor(&name)?,
+                Some(_) => {
+                    let name = name.clone();
+                    let search = tokio::task::spawn_blocking(move || {
+                        let _entered = rt.enter();
+                        rt.get_actor(&name)
+                    });
+                    search.await.map_err(|error| crate::Error::Io(error.into()))??
+                }
+            };
+            let former = FOUND.with_borrow_mut(|found| {
+                found.entry(class).or_default().insert(name.clone(), Box::new(handle.clone()))
+            });
+            if former.is_none() {
+                actix_web::rt::spawn(async move {
+                    tokio::time::sleep(KEEP_FOR).await;
+                    FOUND.with_borrow_mut(|found| found.get_mut(&class)?.remove(&name))
+                });
+            }
+            Ok(Self(handle))
+        }))
+    }
+}

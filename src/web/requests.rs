@@ -1,0 +1,152 @@
+//! `Requests`: the middleware that connects the requests of an application to a runtime.
+
+use std::{
+    future::{self, poll_fn, Future, Ready},
+    pin::pin,
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        Arc,
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use actinic_actors::runtime::{
+    context::{self, Frame},
+    engine::Engine,
+    services::refused_by_drain,
+};
+use actix_web::dev::{Service, ServiceRequest, Transform};
+use futures::future::LocalBoxFuture;
+
+use super::Error;
+use crate::{services::Services, Runtime, TaskErrorKind};
+
+/// The header with which a client shortens the timeout, in seconds.
+const TIMEOUT_HEADER: &str = "request-timeout";
+
+/// The middleware for an application that uses a runtime:
+///
+/// - Each request is a caller of its own. So a call that waits for an argument delays no call of another request.
+/// - After its timeout a request gets status 504. Its handler is dropped, which cancels the tasks that it awaits with
+///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
+///   `Request-Timeout`, in seconds.
+/// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
+///
+/// A request ends here when its handler has returned. The body of a stream can follow later.
+#[derive(Clone)]
+pub struct Requests {
+    node: Arc<Engine>,
+    timeout: Option<Duration>,
+}
+
+impl Requests {
+    /// The middleware for this runtime, without a timeout. It does not keep the runtime running.
+    #[must_use]
+    pub fn new(rt: &Runtime) -> Self {
+        Self { node: rt.node.clone(), timeout: None }
+    }
+
+    /// The longest time for a handler.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+}
+
+impl<S> Transform<S, ServiceRequest> for Requests
+where
+    S: Service<ServiceRequest, Error = actix_web::Error, Future: 'static>,
+{
+    type Response = S::Response;
+    type Error = actix_web::Error;
+    type Transform = RequestsService<S>;
+    type InitError = ();
+    type Future = Ready<Result<Self::Transform, ()>>;
+
+    fn new_transform(&self, service: S) -> Self::Future {
+        // This runs on the thread of the server that will handle the requests.
+        context::attach_driver(&self.node);
+        let open = Arc::new(AtomicUsize::new(0));
+        Services::of(&self.node).requests.lock().push(open.clone());
+        future::ready(Ok(RequestsService { service, settings: self.clone(), open }))
+    }
+}
+
+/// The service of [`Requests`] on one thread of a server.
+pub struct RequestsService<S> {
+    service: S,
+    settings: Requests,
+    /// The number of its requests that are being handled.
+    open: Arc<AtomicUsize>,
+}
+
+/// An accepted request.
+struct Accepted {
+    open: Arc<AtomicUsize>,
+    /// `None` while it is on the stack of the thread.
+    frame: Option<Frame>,
+}
+
+impl Accepted {
+    /// Runs code of the handler as the caller of this request.
+    fn run<R>(&mut self, handler: impl FnOnce() -> R) -> R {
+        struct Pop<'a>(&'a mut Option<Frame>);
+        impl Drop for Pop<'_> {
+            fn drop(&mut self) {
+                *self.0 = context::pop_frame();
+            }
+        }
+        let _pop = self.frame.take().map(context::push_frame).map(|()| Pop(&mut self.frame));
+        handler()
+    }
+}
+
+impl Drop for Accepted {
+    fn drop(&mut self) {
+        self.open.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
+    Duration::try_from_secs_f64(request.headers().get(TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
+}
+
+impl<S> Service<ServiceRequest> for RequestsService<S>
+where
+    S: Service<ServiceRequest, Error = actix_web::Error, Future: 'static>,
+{
+    type Response = S::Response;
+    type Error = actix_web::Error;
+    type Future = LocalBoxFuture<'static, Result<S::Response, actix_web::Error>>;
+
+    fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.service.poll_ready(cx)
+    }
+
+    fn call(&self, request: ServiceRequest) -> Self::Future {
+        let node = &self.settings.node;
+        // Counted first: either the drain sees the request, or the request sees the drain.
+        self.open.fetch_add(1, Ordering::SeqCst);
+        let frame = Frame::of_callback(context::next_child(node).1, "request");
+        let mut accepted = Accepted { open: self.open.clone(), frame: Some(frame) };
+        if node.actors.port.is_draining() || node.is_down() {
+            return Box::pin(async { Err(Error::from(refused_by_drain()).into()) });
+        }
+        let timeout = self.settings.timeout.into_iter().chain(requested_timeout(&request)).min();
+        let handler = accepted.run(|| self.service.call(request));
+        Box::pin(async move {
+            let mut handler = pin!(handler);
+            let mut handled = poll_fn(|cx| accepted.run(|| handler.as_mut().poll(cx)));
+            // Most requests end at their first poll, and need no timer.
+            match (futures::poll!(&mut handled), timeout) {
+                (Poll::Ready(response), _) => response,
+                (Poll::Pending, None) => handled.await,
+                (Poll::Pending, Some(waited)) => {
+                    let timed_out = |_| Err(Error::from(TaskErrorKind::TimedOut { waited }).into());
+                    tokio::time::timeout(waited, handled).await.unwrap_or_else(timed_out)
+                }
+            }
+        })
+    }
+}

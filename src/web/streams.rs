@@ -1,0 +1,112 @@
+//! Streams of values to a client: server-sent events (WHATWG HTML, section 9.2) and WebSocket (RFC 6455).
+
+use std::{
+    convert::Infallible,
+    future::{Future, IntoFuture},
+    pin::pin,
+    time::Duration,
+};
+
+use actix_web::{
+    http::header,
+    web::{Bytes, Payload},
+    HttpRequest, HttpResponse,
+};
+use actix_ws::{AggregatedMessage, CloseCode};
+use futures::{
+    future::{select, Either},
+    stream, Stream, StreamExt,
+};
+use serde::Serialize;
+
+use super::Error;
+use crate::{Data, ObjectRefStream, TaskError};
+
+/// The longest silence towards a client. A write shows whether it has left.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// The maximum size of a message from a WebSocket client.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The values of a streaming task, for [`events`] and [`websocket`]. The task ends when the stream is dropped.
+pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<T, TaskError>> {
+    StreamExt::then(stream, IntoFuture::into_future)
+}
+
+/// The JSON text of a value, or else of its error.
+fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
+    let unencodable = |error: serde_json::Error| Error(crate::Error::Io(error.into())).body();
+    serde_json::to_string(&item.map_err(|error| error.into().body())?).map_err(unencodable)
+}
+
+/// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
+/// The stream is dropped when the client leaves.
+///
+/// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
+pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
+    let events = stream::unfold(Box::pin(values), |mut values| async move {
+        let event = match tokio::time::timeout(KEEP_ALIVE, values.next()).await {
+            Err(_) => ":\n\n".to_owned(),
+            Ok(item) => text(item?).map_or_else(
+                |error| format!("event: failure\ndata: {error}\n\n"),
+                |value| format!("data: {value}\n\n"),
+            ),
+        };
+        Some((Bytes::from(event), values))
+    });
+    // The first comment tells the client that its subscription stands.
+    let body = stream::once(async { Bytes::from_static(b":\n\n") }).chain(events).map(Ok::<_, Infallible>);
+    let mut response = HttpResponse::Ok();
+    response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));
+    response.insert_header(header::ContentEncoding::Identity).streaming(body)
+}
+
+/// Accepts a WebSocket. It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of
+/// the client, which has at most 1 MiB. The socket closes when the stream ends, and the stream is dropped when the client leaves.
+///
+/// # Errors
+/// If the request is no WebSocket handshake.
+pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
+    request: &HttpRequest,
+    payload: Payload,
+    values: impl Stream<Item = Result<T, E>> + 'static,
+    mut on_text: impl FnMut(String) -> F + 'static,
+) -> actix_web::Result<HttpResponse> {
+    let (response, mut session, incoming) = actix_ws::handle(request, payload)?;
+    let incoming =
+        incoming.max_frame_size(MESSAGE_BYTES_MAX).aggregate_continuations().max_continuation_size(MESSAGE_BYTES_MAX);
+    let (mut sender, closer) = (session.clone(), session.clone());
+    let send = async move {
+        let mut values = pin!(values);
+        loop {
+            let sent = match tokio::time::timeout(KEEP_ALIVE, values.next()).await.map(|item| item.map(text)) {
+                Err(_) => sender.ping(b"").await,
+                Ok(Some(Ok(text) | Err(text))) => sender.text(text).await,
+                Ok(None) => return,
+            };
+            if sent.is_err() {
+                return;
+            }
+        }
+    };
+    let receive = async move {
+        let mut incoming = pin!(incoming);
+        loop {
+            match incoming.next().await {
+                Some(Ok(AggregatedMessage::Text(text))) => on_text(text.to_string()).await,
+                Some(Ok(AggregatedMessage::Ping(bytes))) => drop(session.pong(&bytes).await),
+                Some(Ok(AggregatedMessage::Pong(_))) => {}
+                Some(Ok(AggregatedMessage::Binary(_))) => return CloseCode::Unsupported,
+                Some(Err(_)) => return CloseCode::Protocol,
+                Some(Ok(AggregatedMessage::Close(_))) | None => return CloseCode::Normal,
+            }
+        }
+    };
+    actix_web::rt::spawn(async move {
+        let code = match select(Box::pin(send), Box::pin(receive)).await {
+            Either::Left(_) => CloseCode::Normal,
+            Either::Right((code, _)) => code,
+        };
+        let _ = closer.close(Some(code.into())).await;
+    });
+    Ok(response)
+}

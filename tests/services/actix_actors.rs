@@ -1,0 +1,134 @@
+//! Plain Actix actors with the names, the supervision and the placement of class actors.
+
+use std::sync::mpsc;
+
+use actinic::{
+    prelude::*,
+    spawn_actor, spawn_actor_with, spawn_remote_actor,
+    supervision::{Exit, Strategy},
+    ActorRef, AskError, SpawnOptions,
+};
+use actix::{Actor, ActorContext, Context, Handler, Message, Recipient, Supervised};
+use futures::executor::block_on;
+use serde::{Deserialize, Serialize};
+
+use crate::{both, wait_until, Notes};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum {
+    value: u64,
+    #[serde(skip)]
+    listeners: Vec<Recipient<Add>>,
+    #[serde(skip)]
+    stopped: Option<mpsc::Sender<u64>>,
+}
+
+impl Actor for Sum {
+    type Context = Context<Self>;
+
+    fn stopped(&mut self, _ctx: &mut Context<Self>) {
+        self.stopped.iter().for_each(|stopped| stopped.send(self.value).unwrap());
+    }
+}
+
+impl Supervised for Sum {}
+
+/// Panics for 13, and stops the actor for 99.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "u64")]
+struct Add(u64);
+
+#[remote_message]
+impl Handler<Add> for Sum {
+    type Result = u64;
+
+    fn handle(&mut self, Add(number): Add, ctx: &mut Context<Self>) -> u64 {
+        assert_ne!(number, 13);
+        if number == 99 {
+            ctx.stop();
+        }
+        self.listeners.iter().for_each(|listener| listener.do_send(Add(number)));
+        self.value += number;
+        self.value
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Subscribe(Recipient<Add>);
+
+#[remote_message]
+impl Handler<Subscribe> for Sum {
+    type Result = ();
+
+    fn handle(&mut self, Subscribe(listener): Subscribe, _ctx: &mut Context<Self>) {
+        self.listeners.push(listener);
+    }
+}
+
+#[remote]
+async fn adds(sum: ActorRef<Sum>, number: u64) -> u64 {
+    let found = Runtime::current().unwrap().get_actor_ref::<Sum>("sum").unwrap();
+    assert_eq!(found, sum);
+    found.send(Add(number)).await.unwrap()
+}
+
+fn add(sum: &ActorRef<Sum>, number: u64) -> u64 {
+    block_on(sum.send(Add(number))).unwrap()
+}
+
+both! {
+    fn a_recipient_reaches_local_and_remote_actix_actors(rt: Runtime) {
+        let hub = spawn_actor_with(SpawnOptions::new().name("hub"), Sum::default).unwrap();
+        let listeners = [spawn_actor(Sum::default).unwrap(), spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap()];
+        listeners.iter().for_each(|listener| hub.do_send(Subscribe(listener.recipient().unwrap())));
+        assert_eq!(add(&rt.get_actor_ref("hub").unwrap(), 5), 5);
+        wait_until("both listeners have it", || listeners.iter().all(|listener| add(listener, 0) == 5));
+        let error = block_on(listeners[1].send(Subscribe(hub.recipient().unwrap()))).unwrap_err();
+        assert!(error.to_string().contains("Serialize"), "{error}");
+        assert!(spawn_actor_with(SpawnOptions::new().name("hub"), Sum::default).is_err());
+        assert_eq!(spawn_actor_with(SpawnOptions::new().name("hub").get_if_exists(true), Sum::default).unwrap(), hub);
+    }
+
+    fn a_remote_actix_actor_keeps_its_mailbox_through_a_crash(rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new().name("sum"), Sum { value: 100, ..Sum::default() }).unwrap();
+        assert_eq!(rt.get(adds.remote(&sum, 1)).unwrap(), 101);
+        let answers = [2, 13, 3, 4].map(|number| sum.send(Add(number)));
+        let [before, crash, first, second] = answers.map(block_on);
+        assert!(matches!(crash, Err(AskError::Panicked { .. })), "{crash:?}");
+        assert_eq!([before, first, second].map(Result::unwrap), [103, 103, 107]);
+        add(&sum, 99);
+        assert_eq!(rt.get(sum.handle().watch()).unwrap(), Exit::Normal);
+        assert!(matches!(block_on(sum.send(Add(1))), Err(AskError::Gone { .. })));
+    }
+
+    fn a_stopped_actix_actor_answers_its_accepted_messages(rt: Runtime) {
+        let (stopped, value) = mpsc::channel();
+        let sum = spawn_actor(move || Sum { stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();
+        (0..1_000).for_each(|_| sum.do_send(Add(1)));
+        let exit = sum.stop();
+        assert!(matches!(block_on(sum.send(Add(1))), Err(AskError::Gone { .. })));
+        assert_eq!((rt.get(exit).unwrap(), value.try_recv().unwrap()), (Exit::Normal, 1_000));
+    }
+
+    fn actix_actors_restart_with_their_supervisor_and_links(rt: Runtime) {
+        let supervisor = rt.supervisor().strategy(Strategy::OneForAll).start().unwrap();
+        let options = SpawnOptions::new().supervisor(&supervisor);
+        let (local, remote) = (spawn_actor_with(options.clone(), Sum::default).unwrap(), spawn_remote_actor(options, Sum::default()).unwrap());
+        assert_eq!((add(&local, 1), add(&remote, 1)), (1, 1));
+        local.do_send(Add(13));
+        wait_until("both have restarted", || block_on(remote.send(Add(0))).is_ok_and(|value| value == 0) && local.restarts() == 1);
+        let (frail, notes) = (spawn_actor_with(SpawnOptions::new().max_restarts(0), Sum::default).unwrap(), Notes::options().in_process(true).remote());
+        frail.handle().link(&notes).unwrap();
+        frail.do_send(Add(13));
+        assert!(rt.get(notes.watch()).unwrap().is_abnormal());
+    }
+
+    fn a_drain_waits_for_the_messages_of_actix_actors(rt: Runtime) {
+        let (stopped, value) = mpsc::channel();
+        let sum = spawn_actor(move || Sum { stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();
+        (0..10_000).for_each(|_| sum.do_send(Add(1)));
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(value.try_recv().unwrap(), 10_000);
+    }
+}

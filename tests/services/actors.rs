@@ -1,0 +1,295 @@
+//! Class actors in a program: local values, hooks, named timers, replies, traits, generics, and their end in order.
+
+use std::{
+    collections::HashSet,
+    path::PathBuf,
+    sync::{mpsc, Arc},
+};
+
+use actinic::{ids::ActorId, prelude::*, supervision::Exit, TaskErrorKind};
+
+use crate::{
+    append, both, lines,
+    processes::{here, hold, let_go},
+    wait_until, Notes, NotesHandle,
+};
+
+trait Greeter: Send + Sync {
+    fn greet(&self) -> String;
+}
+
+impl Greeter for String {
+    fn greet(&self) -> String {
+        format!("hello, {self}")
+    }
+}
+
+#[remote]
+struct Pump {
+    greeter: Local<dyn Greeter>,
+}
+
+#[remote]
+impl Pump {
+    fn new(greeter: Local<dyn Greeter>) -> Self {
+        Self { greeter }
+    }
+
+    fn pump(&self, input: LocalOnce<mpsc::Receiver<u32>>) -> (String, u32) {
+        (self.greeter.greet(), input.take().unwrap().iter().sum())
+    }
+}
+
+#[remote(max_restarts = 1)]
+struct Member {
+    name: String,
+    notes: NotesHandle,
+    waiting: Vec<Reply<u64>>,
+}
+
+#[remote]
+impl Member {
+    fn new(name: String, notes: NotesHandle) -> Self {
+        Self { name, notes, waiting: Vec::new() }
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        MemberHandle::current().unwrap().note("started");
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        self.notes.add(format!("{} stopping", self.name)).get().unwrap();
+    }
+
+    #[hook]
+    fn on_child_death(&mut self, _child: ActorId, exit: Exit) {
+        self.note(format!("lost a child: {}", exit.is_abnormal()));
+    }
+
+    fn note(&self, note: String) {
+        self.notes.add(format!("{} {note}", self.name)).get().unwrap();
+    }
+
+    fn hold(&self, folder: PathBuf) {
+        hold(&folder);
+    }
+
+    fn adopt(&self) -> NotesHandle {
+        Notes::remote()
+    }
+
+    fn crash(&self) {
+        panic!("on purpose");
+    }
+
+    fn quit(&self) {
+        MemberHandle::current().unwrap().stop();
+    }
+
+    fn set(&self, name: String, delay: Duration) {
+        let note = format!("{name} after {delay:?}");
+        MemberHandle::current().unwrap().start_timer(&name, delay, move |me| me.note(&note));
+    }
+
+    /// Cancels a timer whose call already waits.
+    fn cancel_late(&self) -> bool {
+        let me = MemberHandle::current().unwrap();
+        me.start_timer("late", Duration::ZERO, |me| me.note("late"));
+        wait_until("its call waits", || me.load().unwrap().0 > 0);
+        std::thread::sleep(Duration::from_millis(50));
+        me.cancel_timer("late")
+    }
+
+    fn wait(&mut self, reply: Reply<u64>) {
+        self.waiting.push(reply);
+    }
+
+    fn release(&mut self) -> Vec<bool> {
+        let cancelled = self.waiting.iter().map(Reply::is_cancelled).collect();
+        let mut waiting = self.waiting.drain(..);
+        let first = waiting.next().unwrap();
+        std::thread::spawn(|| first.send(7));
+        waiting.next().unwrap().fail("refused");
+        cancelled
+    }
+
+    fn takes_local(&self, _value: Local<u8>) {}
+}
+
+#[remote]
+struct Stack<T> {
+    items: Vec<T>,
+}
+
+#[remote(for_types(u32, String))]
+impl<T: Data> Stack<T> {
+    fn new() -> Self {
+        Self { items: Vec::new() }
+    }
+
+    #[remote(inline)]
+    fn push(&mut self, item: T) {
+        self.items.push(item);
+    }
+}
+
+#[remote(extends, for_types(u32, String))]
+impl<T: Data> Stack<T> {
+    async fn top(&self) -> Option<T> {
+        self.items.last().cloned()
+    }
+}
+
+trait Total {
+    fn total(&self) -> u32;
+}
+
+#[remote]
+impl Total for Stack<u32> {
+    fn total(&self) -> u32 {
+        self.items.iter().sum()
+    }
+}
+
+#[remote]
+struct Stage {
+    name: String,
+    log: PathBuf,
+}
+
+#[remote]
+impl Stage {
+    fn new(name: String, log: PathBuf) -> Self {
+        Self { name, log }
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        append(&self.log, &self.name);
+    }
+
+    fn hold(&self, folder: PathBuf) {
+        hold(&folder);
+    }
+}
+
+fn member(name: &str) -> (MemberHandle, NotesHandle) {
+    let notes = Notes::remote();
+    let member = Member::remote(name, &notes);
+    notes.wait_for(1);
+    (member, notes)
+}
+
+both! {
+    fn an_actor_with_local_values_stays_in_its_process(rt: Runtime) {
+        let pump = Pump::options().name("pump").remote(Local::from(Arc::new("ada".to_owned()) as Arc<dyn Greeter>));
+        let (sender, receiver) = mpsc::channel();
+        let answer = rt.get_actor::<PumpHandle>("pump").unwrap().pump(LocalOnce::new(receiver));
+        (1..=4).for_each(|number| sender.send(number).unwrap());
+        drop(sender);
+        assert_eq!(rt.get(answer).unwrap(), ("hello, ada".to_owned(), 10));
+        assert_eq!(HashSet::from([pump.clone(), pump]).len(), 1);
+    }
+
+    fn stop_completes_accepted_calls_and_refuses_later_ones(rt: Runtime) {
+        let ((member, notes), folder) = (member("a"), tempfile::tempdir().unwrap());
+        let accepted = [member.hold(folder.path().to_owned()), member.note("works")];
+        let (exit, refused) = (member.stop(), member.note("too late"));
+        assert!(matches!(rt.get(refused).unwrap_err().kind(), TaskErrorKind::ActorDied { .. }));
+        let_go(folder.path());
+        assert_eq!((rt.get(accepted).unwrap().len(), rt.get(exit).unwrap()), (2, Exit::Normal));
+        assert_eq!(notes.all().get().unwrap(), ["a started", "a works", "a stopping"]);
+    }
+
+    fn hooks_run_in_each_life_but_not_after_a_panic(rt: Runtime) {
+        let (member, notes) = member("a");
+        rt.get(member.crash()).unwrap_err();
+        notes.wait_for(2);
+        rt.get(member.adopt()).unwrap().kill();
+        notes.wait_for(3);
+        member.quit();
+        assert_eq!(rt.get(member.watch()).unwrap(), Exit::Normal);
+        assert_eq!(notes.wait_for(4), ["a started", "a started", "a lost a child: true", "a stopping"]);
+    }
+
+    fn a_named_timer_is_set_anew_and_cancelled(rt: Runtime) {
+        let (member, notes) = member("a");
+        assert!(rt.get(member.cancel_late()).unwrap());
+        member.set("silence", Duration::from_millis(400));
+        member.set("silence", Duration::from_millis(500));
+        assert_eq!(notes.wait_for(2), ["a started", "a silence after 500ms"]);
+        member.start_interval("tick", Duration::from_millis(1), |member| member.note("tick"));
+        notes.wait_for(5);
+        assert!(member.cancel_timer("tick") && !member.cancel_timer("tick"));
+    }
+
+    fn a_reply_answers_fails_or_reports_its_drop(rt: Runtime) {
+        let (member, _notes) = member("a");
+        let waits: Vec<_> = (0..4).map(|_| member.wait()).collect();
+        rt.get(member.note("goes on")).unwrap();
+        rt.cancel(&waits[3]);
+        assert!(rt.get(&waits[3]).unwrap_err().is_cancelled());
+        assert_eq!(rt.get(member.release()).unwrap(), [false, false, false, true]);
+        assert_eq!(rt.get(&waits[0]).unwrap(), 7);
+        assert!(rt.get(&waits[1]).unwrap_err().to_string().contains("refused"));
+        assert!(matches!(rt.get(&waits[2]).unwrap_err().kind(), TaskErrorKind::ActorUnavailable { .. }));
+    }
+
+    fn a_timeout_cancels_the_call(rt: Runtime) {
+        let (member, _notes) = member("a");
+        let wait = member.wait();
+        assert!(futures::executor::block_on(wait.clone().timeout(Duration::from_millis(20))).unwrap_err().is_timeout());
+        assert!(rt.get(wait).unwrap_err().is_cancelled());
+    }
+
+    fn generic_classes_and_trait_methods_can_be_called(rt: Runtime) {
+        let (numbers, words) = (Stack::<u32>::remote(), Stack::<String>::remote());
+        (1..=3).for_each(|number| drop((numbers.push(number), words.push(number.to_string()))));
+        assert_eq!(rt.get((numbers.total(), numbers.top(), words.top())).unwrap(), (6, Some(3), Some("3".to_owned())));
+    }
+
+    fn a_drain_refuses_new_calls_and_stops_in_tree_order(rt: Runtime) {
+        let (folder, logs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let log = logs.path().join("log");
+        let root = rt.supervisor().start().unwrap();
+        let inner = root.child().start().unwrap();
+        let stage = |name: &str, supervisor| Stage::options().supervisor(supervisor).remote(name, &log);
+        let stages = [stage("outer", &root), stage("inner 1", &inner), stage("inner 2", &inner)];
+        let running = stages[0].hold(folder.path().to_owned());
+        wait_until("the call runs", || !here(folder.path()).is_empty());
+        let draining = rt.clone();
+        let drain = std::thread::spawn(|| draining.drain(Duration::from_secs(100)));
+        wait_until("the drain begins", || rt.is_draining());
+        assert!(rt.get(stages[1].hold(folder.path().to_owned())).unwrap_err().to_string().contains("drained"));
+        let_go(folder.path());
+        assert!(drain.join().unwrap() && running.try_get().unwrap().is_ok());
+        assert_eq!(lines(&log), ["outer", "inner 2", "inner 1"]);
+    }
+
+    fn a_drain_reports_its_timeout(rt: Runtime) {
+        let (member, _notes) = member("a");
+        let wait = member.wait();
+        assert!(!rt.drain(Duration::from_millis(50)));
+        assert!(!wait.try_get().unwrap().unwrap_err().is_safe_to_retry());
+    }
+}
+
+#[test]
+fn a_local_value_that_would_leave_its_process_is_explained() {
+    let cluster = actinic::cluster::Cluster::local(1).unwrap();
+    let rt = crate::on_cluster(&cluster);
+    let (member, notes) = member("a");
+    let error = rt.get(member.takes_local(Local::new(1))).unwrap_err().to_string();
+    assert!(error.contains("Local<u8>") && error.contains("in_process"), "{error}");
+    rt.get(Member::options().in_process(true).remote("b", notes).takes_local(Local::new(1))).unwrap();
+}
+
+#[test]
+fn an_inline_method_of_an_idle_actor_runs_at_once() {
+    let rt = crate::embedded();
+    let stack = Stack::<u32>::remote();
+    rt.get(stack.push(1)).unwrap();
+    wait_until("a call is answered when it returns", || (0..100).all(|number| stack.push(number).is_ready()));
+}

@@ -1,0 +1,178 @@
+//! Entities in memory: activation, passivation, handles, and the order of calls.
+
+use std::path::PathBuf;
+
+use actinic::{prelude::*, TaskErrorKind};
+
+use crate::{
+    append, both, lines,
+    processes::{here, hold, let_go},
+    wait_until, Notes, NotesHandle,
+};
+
+#[remote(entity)]
+struct Device {
+    id: u64,
+    readings: Vec<u64>,
+}
+
+#[remote]
+impl Device {
+    fn new(id: u64) -> Result<Self, String> {
+        (id != u64::MAX).then_some(Self { id, readings: Vec::new() }).ok_or("no such device".to_owned())
+    }
+
+    fn add(&mut self, reading: u64) -> Vec<u64> {
+        self.readings.push(reading);
+        self.readings.clone()
+    }
+
+    fn me(&self) -> (u64, DeviceHandle) {
+        (self.id, DeviceHandle::current().unwrap())
+    }
+
+    fn crash(&self) {
+        panic!("on purpose");
+    }
+
+    fn asks_itself(&self) -> Result<Vec<u64>, TaskError> {
+        Device::of(self.id).add(0).get()
+    }
+
+    fn reports(&self, notes: NotesHandle, data: Tensor<f32>) -> (Tensor<f32>, Vec<ObjectRef<u64>>) {
+        notes.add(self.id.to_string());
+        (data, vec![actinic::put(self.id).unwrap()])
+    }
+
+    async fn never(&self) {
+        std::future::pending().await
+    }
+}
+
+/// Its key is the file to which it reports.
+#[remote(entity, idle_timeout = Duration::from_millis(100))]
+struct Session {
+    log: PathBuf,
+}
+
+#[remote]
+impl Session {
+    fn new(log: PathBuf) -> Self {
+        Self { log }
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        append(&self.log, "started");
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        append(&self.log, "stopping");
+    }
+
+    fn touch(&self) {}
+
+    fn hold(&self, folder: PathBuf) {
+        hold(&folder);
+    }
+}
+
+#[remote]
+fn adds(device: DeviceHandle, reading: u64) -> Result<usize, TaskError> {
+    Ok(device.add(reading).get()?.len())
+}
+
+#[remote]
+fn late(folder: PathBuf) -> u64 {
+    hold(&folder);
+    1
+}
+
+both! {
+    fn an_entity_has_one_instance_for_all_callers(rt: Runtime) {
+        let mut counts = rt.get((0..200).map(|reading| adds.remote(Device::of(reading % 4), reading)).collect::<Vec<_>>()).unwrap();
+        counts.sort_unstable();
+        assert_eq!(counts, (0..200).map(|at| at / 4 + 1).collect::<Vec<_>>());
+        let (id, me) = rt.get(Device::of(3).me()).unwrap();
+        assert_eq!((id, me.key().unwrap(), &me), (3, 3, &Device::of(3)));
+    }
+
+    fn calls_to_an_entity_keep_their_order_behind_an_argument(rt: Runtime) {
+        let (device, folder) = (Device::of(1), tempfile::tempdir().unwrap());
+        device.add(late.remote(folder.path().to_owned()));
+        let last = device.add(2);
+        assert_eq!(rt.get(adds.options().num_cpus(0).remote(&device, 0)).unwrap(), 1);
+        let_go(folder.path());
+        assert_eq!(rt.get(last).unwrap(), [0, 1, 2]);
+    }
+
+    fn an_entity_takes_and_returns_handles_and_large_values(rt: Runtime) {
+        let (notes, data) = (Notes::remote(), Tensor::from_vec([300_000], vec![1.5; 300_000]).unwrap());
+        let (back, inner) = rt.get(Device::of(9).reports(&notes, &data)).unwrap();
+        assert_eq!((back.as_slice(), rt.get(inner).unwrap(), notes.wait_for(1)), (data.as_slice(), vec![9], vec!["9".to_owned()]));
+    }
+
+    fn failures_of_an_entity_reach_only_their_calls(rt: Runtime) {
+        let device = Device::of(1);
+        let calls = (device.add(1), device.crash(), device.add(2));
+        assert!(matches!(rt.get(calls.1).unwrap_err().kind(), TaskErrorKind::Panicked { .. }));
+        assert_eq!(rt.get((calls.0, calls.2)).unwrap(), (vec![1], vec![2]));
+        for _ in 0..3 {
+            assert!(rt.get(Device::of(u64::MAX).add(1)).unwrap_err().to_string().contains("no such device"));
+        }
+        assert!(rt.get(device.asks_itself()).unwrap_err().to_string().contains("cycle"));
+        assert!(Device::options().try_remote(1).unwrap_err().to_string().contains("of(key)"));
+    }
+
+    fn a_cancel_reaches_the_call_of_an_entity(rt: Runtime) {
+        let call = Device::of(1).never();
+        rt.get(Device::of(1).me()).unwrap();
+        assert!(rt.cancel(&call));
+        assert!(rt.get(call).unwrap_err().is_cancelled());
+        assert_eq!(rt.get(Device::of(1).add(1)).unwrap(), [1]);
+    }
+
+    fn an_idle_entity_is_passivated_and_a_busy_one_is_not(rt: Runtime) {
+        let (logs, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (idle, busy) = (logs.path().join("idle"), logs.path().join("busy"));
+        let call = Session::of(&busy).hold(folder.path().to_owned());
+        wait_until("the call runs", || !here(folder.path()).is_empty());
+        for round in 1..=2 {
+            rt.get(Session::of(&idle).touch()).unwrap();
+            wait_until("it is passivated", || lines(&idle).len() == 2 * round);
+        }
+        assert_eq!(lines(&busy), ["started"]);
+        let_go(folder.path());
+        rt.get(call).unwrap();
+    }
+
+    fn activations_of_an_entity_never_overlap(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let (log, mut calls) = (logs.path().join("log"), Vec::new());
+        for _ in 0..200 {
+            calls.push(Session::of(&log).touch());
+            Session::of(&log).stop();
+        }
+        rt.get((calls, Session::of(&log).stop())).unwrap();
+        let log = lines(&log);
+        assert!(log.len() > 2 && log.chunks(2).all(|life| life == ["started", "stopping"]), "{log:?}");
+    }
+
+    fn a_drain_passivates_all_entities(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let log = logs.path().join("log");
+        rt.get((Session::of(&log).touch(), Device::of(1).add(1))).unwrap();
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(lines(&log), ["started", "stopping"]);
+    }
+}
+
+#[test]
+fn a_hundred_thousand_entities_fit_into_a_process() {
+    let rt = crate::embedded();
+    for round in 1..=2 {
+        let calls: Vec<_> = (0..100_000).map(|id| Device::of(id).add(id)).collect();
+        assert!(rt.get(calls).unwrap().iter().all(|readings| readings.len() == round));
+    }
+}

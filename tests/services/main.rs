@@ -1,0 +1,103 @@
+//! Tests of message-driven services: hooks, timers, entities, durable state, reminders, topics and web handlers.
+#![allow(clippy::unwrap_used)]
+
+use std::path::Path;
+
+use actinic::{cluster::Cluster, prelude::*};
+
+mod actix_actors;
+mod actors;
+mod durable;
+mod entities;
+mod faults;
+#[cfg(target_os = "linux")]
+#[allow(dead_code, unused_imports)]
+#[path = "../cluster/hosts/network.rs"]
+mod network;
+#[path = "../support/processes.rs"]
+mod processes;
+#[path = "../support/skips.rs"]
+mod skips;
+mod stores;
+mod topics;
+#[cfg(feature = "web")]
+mod web;
+
+use processes::wait_until;
+
+fn embedded() -> Runtime {
+    Runtime::builder().num_cpus(2).storage("control-store").init().unwrap()
+}
+
+fn folder_url(folder: &Path) -> String {
+    format!("folder:{}", folder.display())
+}
+
+fn in_folder(folder: &Path) -> Runtime {
+    Runtime::builder().num_cpus(2).storage(folder_url(folder)).init().unwrap()
+}
+
+fn on_cluster(cluster: &Cluster) -> Runtime {
+    Runtime::builder().address(cluster.address()).init().unwrap()
+}
+
+/// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
+macro_rules! both {
+    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
+        $(mod $name {
+            use super::*;
+
+            #[test]
+            fn embedded() {
+                $name($crate::embedded());
+            }
+
+            #[test]
+            fn on_a_cluster() {
+                let cluster = actinic::cluster::Cluster::local(2).unwrap();
+                $name($crate::on_cluster(&cluster));
+            }
+        }
+
+        fn $name($rt: Runtime) $body)+
+    };
+}
+use both;
+
+/// Collects notes from actors in any process.
+#[remote]
+struct Notes {
+    notes: Vec<String>,
+}
+
+#[remote]
+impl Notes {
+    fn new() -> Self {
+        Self { notes: Vec::new() }
+    }
+
+    fn add(&mut self, note: String) {
+        self.notes.push(note);
+    }
+
+    fn all(&self) -> Vec<String> {
+        self.notes.clone()
+    }
+}
+
+impl NotesHandle {
+    fn wait_for(&self, count: usize) -> Vec<String> {
+        wait_until("the notes arrive", || self.all().get().unwrap().len() >= count);
+        self.all().get().unwrap()
+    }
+}
+
+/// Appends a line to a file, in one write.
+fn append(file: &Path, line: &str) {
+    let mut file = std::fs::File::options().create(true).append(true).open(file).unwrap();
+    std::io::Write::write_all(&mut file, format!("{line}\n").as_bytes()).unwrap();
+}
+
+fn lines(file: &Path) -> Vec<String> {
+    std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect()
+}

@@ -1,0 +1,210 @@
+//! A runtime behind an Actix-web server, with real connections.
+
+use std::{
+    io::{BufRead, BufReader, Read, Write},
+    net::{SocketAddr, TcpStream},
+    path::PathBuf,
+    thread::JoinHandle,
+};
+
+use actinic::{
+    prelude::*,
+    topic::Topic,
+    web::{self, Actor, Named, Of, Requests},
+};
+use actix_web::{
+    web::{get, Data, Json, Path, Payload},
+    App, HttpRequest, HttpServer,
+};
+use futures::channel::oneshot;
+
+use crate::{
+    both,
+    durable::AccountHandle,
+    processes::{here, hold, let_go},
+    wait_until, Notes, NotesHandle,
+};
+
+#[remote(max_pending_calls = 1)]
+struct Desk {
+    folder: PathBuf,
+}
+
+#[remote]
+impl Desk {
+    fn new(folder: PathBuf) -> Self {
+        Self { folder }
+    }
+
+    fn hold(&self) -> bool {
+        hold(&self.folder) > 0
+    }
+
+    fn check(&self, number: u32) -> Result<u32, String> {
+        assert_ne!(number, 13, "a secret");
+        number.checked_sub(1).ok_or("too small".to_owned())
+    }
+}
+
+/// Notes its start and its end.
+#[remote]
+async fn endless(notes: NotesHandle) -> String {
+    struct Ends(NotesHandle);
+    impl Drop for Ends {
+        fn drop(&mut self) {
+            self.0.add("ended");
+        }
+    }
+    let _ends = Ends(notes.clone());
+    notes.add("started");
+    std::future::pending().await
+}
+
+#[remote]
+fn counts(to: u32) -> impl Iterator<Item = u32> {
+    1..=to
+}
+
+struct Service {
+    address: SocketAddr,
+    folder: tempfile::TempDir,
+    notes: NotesHandle,
+    desk: DeskHandle,
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<bool>>,
+}
+
+fn routes(config: &mut actix_web::web::ServiceConfig) {
+    let chat = |request: HttpRequest, payload: Payload| async move {
+        let topic = Topic::<String>::new("chat");
+        let subscription = topic.subscribe_async().await.map_err(web::Error::from)?;
+        web::websocket(&request, payload, subscription, move |text| std::future::ready(drop(topic.publish(text))))
+    };
+    let stalls = |notes: Data<NotesHandle>| web::json(notes.add(endless.remote(NotesHandle::clone(&notes))));
+    config
+        .route("/ready", get().to(web::ready))
+        .route("/hold", get().to(|desk: Actor<DeskHandle>| web::json(desk.hold())))
+        .route(
+            "/desks/{name}/{number}",
+            get().to(|desk: Named<DeskHandle>, path: Path<(String, u32)>| web::json(desk.check(path.1))),
+        )
+        .route("/accounts/{id}", get().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
+        .route("/endless", get().to(|notes: Data<NotesHandle>| web::json(endless.remote(NotesHandle::clone(&notes)))))
+        .route("/stalls", get().to(stalls))
+        .route("/notes", get().to(|notes: Data<NotesHandle>| web::json(notes.all())))
+        .route("/count", get().to(|| async { web::events(web::values(counts.remote(3))) }))
+        .route("/chat", get().to(chat))
+        .route("/namespace", get().to(|rt: Runtime| async move { Json(rt.namespace().to_owned()) }));
+}
+
+impl Service {
+    fn start(rt: &Runtime) -> Self {
+        let (folder, listener) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let (notes, desk) = (Notes::remote(), Desk::options().name("front").remote(folder.path().to_owned()));
+        rt.get(desk.check(1)).unwrap();
+        let (address, (stop, stopped)) = (listener.local_addr().unwrap(), oneshot::channel());
+        let (rt, shared) = (rt.clone(), (Requests::new(rt), notes.clone(), desk.clone()));
+        let app = move || {
+            App::new()
+                .wrap(shared.0.clone())
+                .app_data(Data::new(shared.1.clone()))
+                .app_data(shared.2.clone())
+                .configure(routes)
+        };
+        let thread = std::thread::spawn(move || {
+            actix_web::rt::System::new().block_on(async {
+                let server = HttpServer::new(app)
+                    .workers(1)
+                    .h1_allow_half_closed(false)
+                    .disable_signals()
+                    .listen(listener)
+                    .unwrap();
+                web::serve(server.run(), rt, async { stopped.await.unwrap_or(()) }, Duration::from_secs(100))
+                    .await
+                    .unwrap()
+            })
+        });
+        Self { address, folder, notes, desk, stop: Some(stop), thread: Some(thread) }
+    }
+
+    fn send(&self, path: &str, headers: &str) -> TcpStream {
+        let mut connection = TcpStream::connect(self.address).unwrap();
+        connection.set_read_timeout(Some(crate::processes::PATIENCE)).unwrap();
+        let close = if headers.contains("Upgrade") { "" } else { "Connection: close\r\n" };
+        connection.write_all(format!("GET {path} HTTP/1.1\r\nHost: test\r\n{close}{headers}\r\n").as_bytes()).unwrap();
+        connection
+    }
+
+    fn get(&self, path: &str) -> (u16, String) {
+        let (status, _, body) = response(self.send(path, ""));
+        (status, body)
+    }
+}
+
+fn response(mut connection: TcpStream) -> (u16, String, String) {
+    let mut text = String::new();
+    connection.read_to_string(&mut text).unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    (head[9..12].parse().unwrap(), head.to_owned(), body.to_owned())
+}
+
+both! {
+    fn extractors_find_actors_and_errors_become_statuses(rt: Runtime) {
+        let service = Service::start(&rt);
+        assert_eq!(service.get("/namespace"), (200, format!("{:?}", rt.namespace())));
+        assert_eq!([service.get("/accounts/7"), service.get("/accounts/7")], [(200, "1001".to_owned()), (200, "1002".to_owned())]);
+        assert_eq!((service.get("/accounts/seven").0, service.get("/desks/back/2").0), (404, 404));
+        assert_eq!(service.get("/desks/front/2"), (200, "1".to_owned()));
+        assert_eq!(service.get("/desks/front/0"), (422, r#"{"error":"too small"}"#.to_owned()));
+        assert_eq!(service.get("/desks/front/13"), (500, r#"{"error":"internal error"}"#.to_owned()));
+    }
+
+    fn a_task_ends_when_its_client_leaves_or_times_out(rt: Runtime) {
+        let service = Service::start(&rt);
+        let connection = service.send("/endless", "");
+        service.notes.wait_for(1);
+        drop(connection);
+        assert_eq!(service.notes.wait_for(2), ["started", "ended"]);
+        assert_eq!(response(service.send("/endless", "Request-Timeout: 1.5\r\n")).0, 504);
+        service.notes.wait_for(4);
+    }
+
+    fn a_stalled_request_delays_no_other_request(rt: Runtime) {
+        let service = Service::start(&rt);
+        let _stalled = service.send("/stalls", "");
+        service.notes.wait_for(1);
+        assert_eq!(service.get("/notes"), (200, r#"["started"]"#.to_owned()));
+    }
+
+    fn overload_and_a_drain_give_503_and_accepted_requests_end(rt: Runtime) {
+        let mut service = Service::start(&rt);
+        let running = service.send("/hold", "");
+        wait_until("the call runs", || !here(service.folder.path()).is_empty());
+        let waiting = service.desk.hold();
+        let (status, head, _) = response(service.send("/hold", ""));
+        assert!(status == 503 && head.contains("retry-after: 1"), "{head}");
+        assert_eq!(service.get("/ready").0, 200);
+        service.stop = None;
+        wait_until("the service is not ready", || service.get("/ready").0 == 503);
+        let_go(service.folder.path());
+        assert_eq!((response(running).0, service.thread.take().unwrap().join().unwrap()), (200, true));
+        assert_eq!(waiting.try_get(), Some(Ok(true)));
+    }
+
+    fn streams_reach_the_client_as_events_and_over_a_websocket(rt: Runtime) {
+        let service = Service::start(&rt);
+        let events = service.get("/count").1;
+        assert_eq!(events.lines().filter_map(|line| line.strip_prefix("data: ")).collect::<Vec<_>>(), ["1", "2", "3"]);
+        let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+        let mut socket = BufReader::new(service.send("/chat", upgrade));
+        let head: Vec<String> = socket.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        assert!(head[0].contains("101"), "{head:?}");
+        // A text frame with a mask of zeros.
+        socket.get_mut().write_all(b"\x81\x82\0\0\0\0hi").unwrap();
+        let mut frame = [0; 6];
+        socket.read_exact(&mut frame).unwrap();
+        assert_eq!(&frame, b"\x81\x04\"hi\"");
+        drop(socket);
+        wait_until("the subscription ends", || Topic::<String>::new("chat").subscribers().get().unwrap() == 0);
+    }
+}
