@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench services failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -25,12 +25,18 @@ check: ## The fast loop: clippy on the libraries, and the tests of all cores, wi
 test: setup ## Every test, every example once, every bench once in its short form.
 	@scripts/setup.sh network
 	@scripts/setup.sh browser
+	@scripts/setup.sh services
 	@CARGO="$(CARGO)" scripts/test.sh
 
 bench: setup ## The bench table, then the figures of recovery; ONLY=pattern picks rows, ALLOCATOR=system leaves mimalloc out.
 	@scripts/setup.sh redis
 	ONLY="$(ONLY)" $(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features)
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
+	$(if $(ONLY),,@$(MAKE) --no-print-directory services)
+
+services: ## Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
+	@scripts/setup.sh services
+	$(CARGO) run --release -p actinic-bench-services -- $(ONLY)
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
 	$(CARGO) run --release -p actinic-bench -- --failover

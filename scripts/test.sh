@@ -56,7 +56,7 @@ tests() {
 }
 
 # What the caller's shell says to programs of a cluster does not concern the tests.
-unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD
+unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD ACTINIC_STORAGE POSTGRES_URL
 
 PATH=$PATH:$(scripts/tools.sh)
 
@@ -103,6 +103,7 @@ step "the digits" bounded 120 "$target/release/digits"
 # Its results go elsewhere, so that they do not replace those of a full run.
 short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" --quick); }
 step "every bench once, short" short_benches
+step "the benches of services, short" bounded 300 "$target/release/actinic-bench-services" --quick
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/release/actinic-paper" --quick --out "$results/paper"
 

@@ -68,6 +68,7 @@ mod remote_call;
 pub(crate) mod rows;
 pub(crate) mod system;
 mod tenure;
+mod upcast;
 mod wire;
 
 use std::{
@@ -112,8 +113,8 @@ const NAME_BYTES_MAX: usize = 255;
 /// at once. The arguments of a message cannot contain object references, or handles other than those to entities.
 ///
 /// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
-/// is logged. If it panics or cannot start, the message is sent again, for about ten minutes and after each restart. Messages from one
-/// entity to another keep their order, except for those that are sent again after such a failure.
+/// is logged. If it panics, the message is sent again, for about ten minutes and after each restart. While the entity or the storage is
+/// not available, its messages wait. Messages from one entity to another keep their order, except for one that is sent again after a failure.
 pub trait Entity: Handle<Actor: EntityClass> {
     /// The key of the entity.
     ///
@@ -123,12 +124,12 @@ pub trait Entity: Handle<Actor: EntityClass> {
         from_stored(&address_of(self)?.key())
     }
 
-    /// A sender whose message is delivered as soon as it is stored.
+    /// A sender for a message that is delivered as soon as it is stored.
     fn tell(&self) -> <Self::Actor as EntityClass>::Sender {
         Self::Actor::sender(Sender { to: address_of(self), reminder: None })
     }
 
-    /// A sender whose message is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
+    /// A sender for a message that is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
     /// with this name is replaced. A name has at most 255 bytes.
     fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
         Self::Actor::sender(Sender { to: address_of(self), reminder: Some((name.to_owned(), due_after(delay), 0)) })
@@ -190,8 +191,11 @@ pub struct Sender {
 impl Sender {
     pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
         let message = self.to.and_then(|to| {
-            let action =
-                Action::Call { method: own_name(M::INFO).to_owned(), input: Input::Stored(stored(&args.resolve()?)?) };
+            let action = Action::Call {
+                method: own_name(M::INFO).to_owned(),
+                input: Input::Stored(stored(&args.resolve()?)?),
+                version: class::named(to.class_name()).map_or(0, class::EntityType::version),
+            };
             let message = stored(&Message { to: to.clone(), action })?;
             let action = match self.reminder {
                 Some((name, due, period_ms)) => Action::Remind { name: checked(&name)?, due, period_ms, message },
@@ -236,22 +240,23 @@ pub(crate) fn is_in_transaction() -> bool {
     crate::is_replaying() || Activation::current().is_some_and(|(activation, _)| activation.class.is_durable())
 }
 
-/// Deletes the stored state of the durable entity whose method on `&mut self` runs, when that method returns. The next call finds the state
+/// Within a method on `&mut self` of a durable entity: deletes the stored state when that method returns. The next call finds the state
 /// of the constructor. The reminders of the entity remain.
 ///
-/// Returns `false`, and has no effect, outside of the methods of durable entities.
+/// Returns `false`, and has no effect, anywhere else.
 pub fn delete_state() -> bool {
-    let current = Activation::current();
+    let current = Activation::current().filter(|(activation, _)| activation.is_changing());
     current
         .and_then(|(activation, call)| activation.with_effects(call, |effects| effects.deletes_state = true))
         .is_some()
 }
 
-/// A snapshot or an event of an earlier version of a durable class.
+/// A snapshot, an event or a message of an earlier version of a durable class.
 ///
 /// Values are stored with the names of their fields. So a new field with `#[serde(default)]` and a removed field need no new version. For
 /// other changes, raise `version`, which is 1 by default, and give functions that read the earlier ones. An entity is converted when it is
-/// next loaded. A program refuses to load an entity that a later version has stored.
+/// next loaded. Messages and reminders that an earlier version has stored also pass through `upcast_event`, unless their method is
+/// `async`. A program refuses to load an entity that a later version has stored.
 ///
 /// ```
 /// use actinic::{entity::Stored, prelude::*};

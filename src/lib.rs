@@ -44,6 +44,9 @@
 //! | `fn f() -> impl Iterator<Item = T>` or `impl Stream<..>` | `f.remote()` returns an [`ObjectRefStream<T>`](ObjectRefStream) |
 //! | `struct S`, with `#[remote] impl S` | `S::remote(..)`, `S::options()`, and `SHandle` with a method for each method of `S` |
 //!
+//! `#[remote(entity)]` and `#[remote(durable)]` on a type make a class of [entities](entity). `docs/SERVICES.md` describes hooks, traits,
+//! generics and [`Reply`].
+//!
 //! Put other attributes that rewrite a function, such as `#[tracing::instrument]`, above `#[remote]`.
 //!
 //! A variable cannot have the name of a remote function: write `let sum = add.remote(1, 2)`, not `let add = ..`.

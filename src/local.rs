@@ -8,7 +8,7 @@ use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
 /// A shared value that needs no `Serialize` and no `Clone`. It can be an argument or a result within one process.
 ///
-/// An actor whose constructor has a `Local` or a [`LocalOnce`] parameter lives in the process that creates it, also on a cluster. The
+/// An actor with a `Local` or a [`LocalOnce`] parameter in its constructor lives in the process that creates it, also on a cluster. The
 /// option `in_process(true)` has the same effect. A call that would take a `Local` to another process fails with the error `Codec`.
 ///
 /// ```

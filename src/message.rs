@@ -16,7 +16,7 @@
 mod host;
 mod lives;
 pub(crate) mod proxy;
-mod reference;
+pub(crate) mod reference;
 mod spawn;
 
 use std::{

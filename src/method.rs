@@ -2,13 +2,16 @@
 
 use std::{
     marker::PhantomData,
-    sync::{Arc, Weak},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        Arc, Weak,
+    },
 };
 
 use actinic_actors::{
     core_worker::{actor_client::RemoteActor, ReceivedArgs, ReceivedTask},
     error::{TaskError, TaskErrorKind},
-    options::TaskOptions,
+    options::{Lifetime, TaskOptions},
     protocol::RunTask,
     runtime::{
         actor::{inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
@@ -96,6 +99,8 @@ impl<S: Send + Sync + 'static, A, R> RemoteMethod<S, A, R> {
 pub struct MethodCall<M: Method> {
     actor: Arc<ActorCell<M::Actor>>,
     caller: TaskId,
+    /// Whether it counts as a handle, while it waits for its reply.
+    holds_actor: AtomicBool,
     method: PhantomData<fn() -> M>,
 }
 
@@ -135,6 +140,15 @@ impl<M: Method> Invoke for MethodCall<M> {
         }
         if cell.head.dependencies.is_some() && !cell.kind.actor.node().is_down() {
             Self::arguments_ready(cell);
+        }
+    }
+
+    fn on_deferred(cell: &TaskCell<Self>, waits: bool) {
+        let MethodCall { actor, holds_actor, .. } = &cell.kind;
+        // On a cluster, the owner of the actor counts an unanswered call as a handle.
+        let holds = waits && actor.options().lifetime == Lifetime::Job && actor.hold(true);
+        if holds_actor.swap(holds, Ordering::AcqRel) {
+            actor.clone().handle_gone();
         }
     }
 
@@ -253,6 +267,7 @@ pub(crate) fn call_on<M: Method>(
     let kind = TaskKind::Method(actor.id());
     let cell = TaskCell::<MethodCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| MethodCall {
         actor: actor.clone(),
+        holds_actor: AtomicBool::new(false),
         caller: thread.caller(parent),
         method: PhantomData,
     });
@@ -395,6 +410,7 @@ pub fn import_call<M: Method>(
     let name_and_kind = (M::INFO.name, TaskKind::Method(actor.id()));
     let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, args, options, || MethodCall {
         actor: actor.clone(),
+        holds_actor: AtomicBool::new(false),
         caller: caller.unwrap_or(parent),
         method: PhantomData,
     });

@@ -18,7 +18,9 @@ use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 use slab::Slab;
 
-use crate::{actor::timers::NamedTimers, entity::system::EntitySystem, object_ref::ObjectRef};
+use crate::{
+    actor::timers::NamedTimers, entity::system::EntitySystem, message::reference::Forwarders, object_ref::ObjectRef,
+};
 
 /// Stops an actor, and returns its watch. `None` if it has ended.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
@@ -27,6 +29,7 @@ pub(crate) struct Services {
     node: Weak<Engine>,
     pub(crate) entities: EntitySystem,
     pub(crate) timers: NamedTimers,
+    pub(crate) forwarders: Forwarders,
     /// The actors that a drain stops one by one, each with the number of its creation.
     stoppers: Mutex<BTreeMap<ActorId, (u64, Stopper)>>,
     next_stopper: AtomicU64,
@@ -47,6 +50,7 @@ impl Services {
                 node: Arc::downgrade(node),
                 entities: EntitySystem::default(),
                 timers: NamedTimers::default(),
+                forwarders: Forwarders::default(),
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
@@ -91,7 +95,10 @@ impl services::Services for Services {
         for poll in &polls {
             cancel::cancel(poll);
         }
-        wait_until(until, || self.requests.lock().iter().all(|open| open.load(Ordering::SeqCst) == 0))
+        let flushed = Arc::new(());
+        self.forwarders.flush(None, flushed.clone());
+        let has_requests = || self.requests.lock().iter().any(|open| open.load(Ordering::SeqCst) > 0);
+        wait_until(until, || Arc::strong_count(&flushed) == 1 && !has_requests())
     }
 
     fn stop_actors(&self, until: Option<Instant>) -> bool {

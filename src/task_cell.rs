@@ -80,6 +80,7 @@ impl<K: Invoke> DeferredCall<<K::Out as Output>::Value> for Unanswered<K> {
             Some(given) => cell.finish(node, given),
             None => cell.end_without_retry(node, cell.dropped_reply()),
         }
+        K::on_deferred(cell, false);
     }
 
     fn is_cancelled(&self) -> bool {
@@ -120,6 +121,8 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn failed(_cell: &TaskCell<Self>) {}
     /// The call ends with this error.
     fn on_error(_cell: &TaskCell<Self>, _error: &TaskError) {}
+    /// The call begins or ceases to wait for its reply. It may cease several times.
+    fn on_deferred(_cell: &TaskCell<Self>, _waits: bool) {}
     /// The call was cancelled after its start. Returns whether this has dealt with it.
     fn on_cancel(_cell: &Arc<TaskCell<Self>>) -> bool {
         false
@@ -320,6 +323,7 @@ impl<K: Invoke> TaskCell<K> {
     /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
     #[cold]
     pub(crate) fn defer<V>(&self, deferred: Deferred<V>, call: Arc<dyn DeferredCall<V>>) {
+        K::on_deferred(self, true);
         let _ = self.head.suspend();
         deferred.bind(call);
         // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the state.
@@ -331,6 +335,7 @@ impl<K: Invoke> TaskCell<K> {
         let is_deferred = self.head.state() == TaskState::Suspended && self.inflight.lock().is_none();
         if is_deferred && matches!(self.head.kind, TaskKind::Method(_)) && self.head.is_cancelled() {
             self.fail(self.head.cancelled_error());
+            K::on_deferred(self, false);
         }
     }
 
@@ -340,7 +345,7 @@ impl<K: Invoke> TaskCell<K> {
         self.end(node, filled.unwrap_or_else(|panic| Err(self.panicked(panic))));
     }
 
-    /// The error of a call whose reply was dropped.
+    /// The error of a call after the drop of its reply.
     pub(crate) fn dropped_reply(&self) -> TaskError {
         let actor = self.head.name.split('.').next().unwrap_or_default().to_owned();
         let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
@@ -412,6 +417,7 @@ impl<K: Invoke> TaskCell<K> {
     pub(crate) fn end_without_retry(&self, node: &Engine, error: TaskError) {
         node.observer.on_end(&self.head, Ending::Failed(&error));
         K::on_error(self, &error);
+        self.let_go_of_future();
         self.out.fail(error);
         self.close(node);
     }

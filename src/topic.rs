@@ -113,7 +113,7 @@ impl<T: Data> Topic<T> {
         Opaque::of(&message).map_or_else(ObjectRef::failed, |message| self.topic.try_publish(message, self.capacity))
     }
 
-    /// The number of subscribers. One whose process is lost counts for up to 30 seconds.
+    /// The number of subscribers. One in a lost process counts for up to 30 seconds.
     pub fn subscribers(&self) -> ObjectRef<usize> {
         self.topic.subscribers()
     }
@@ -146,7 +146,7 @@ impl<T: Data> Topic<T> {
     }
 }
 
-/// A topic whose messages are stored, so that subscribers can catch up and replay them. Messages are stored with the names of their
+/// A topic with stored messages, so that subscribers can catch up and replay them. Messages are stored with the names of their
 /// fields, and cannot contain object references or handles other than those to entities.
 ///
 /// ```
@@ -217,13 +217,18 @@ impl<T: Data> DurableTopic<T> {
         self.subscription(Some(name), self.topic.subscribe(name).await?)
     }
 
-    /// Subscribes without a name, from the message with this offset on. The first message of a topic has offset 0. An offset after the last
-    /// message means the next one.
+    /// Subscribes without a name, from the message with this offset on. The first message of a topic has offset 0. For an offset after the last
+    /// message, the subscription waits until the topic has reached it.
     ///
     /// # Errors
     /// If no runtime is running.
     pub fn replay(&self, offset: u64) -> Result<Subscription<T>, TaskError> {
         self.subscription(None, offset)
+    }
+
+    /// The offset that the next message will have.
+    pub fn end(&self) -> ObjectRef<u64> {
+        self.topic.end()
     }
 
     /// Removes a named subscriber with its position.

@@ -233,7 +233,9 @@ fn test_names() -> BTreeSet<String> {
             let function = line.trim_start_matches("pub ").trim_start_matches("async ").strip_prefix("fn ");
             let attributes =
                 lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("//"));
-            if attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
+            // The macro `both!` makes tests of the functions with this parameter.
+            let is_in_both = file.path.starts_with("tests/services/") && line.ends_with("(rt: Runtime) {");
+            if is_in_both || attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
                 names.extend(function.and_then(|rest| rest.split(['(', '<']).next()).map(str::to_owned));
             }
         }
@@ -271,6 +273,7 @@ fn every_path_named_in_the_documents_exists() {
         "docs/LEARNING.md",
         "docs/OBSERVABILITY.md",
         "docs/SEMANTICS.md",
+        "docs/SERVICES.md",
     ] {
         let text = document(name);
         for path in quoted(&text).filter(|path| path.contains('/') && !path.contains([' ', '\n', '*', '<', '{', ':'])) {

@@ -42,7 +42,8 @@ const HOOKS: [&str; 3] = ["started", "stopping", "on_child_death"];
 struct Block {
     methods: Vec<RemoteMethod>,
     constructors: Vec<Constructor>,
-    hooks: Vec<Ident>,
+    /// Each with its `cfg` attributes.
+    hooks: Vec<(Ident, Vec<Attribute>)>,
 }
 
 /// A class without type parameters, or a generic one with concrete types.
@@ -90,7 +91,7 @@ pub(crate) fn expand(arguments: &Arguments, mut item: ItemImpl) -> Result<TokenS
                        mark a further block of methods `#[remote(extends)]`";
         return Err(Error::new_spanned(&item.self_ty, message));
     }
-    if let Some(hook) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
+    if let Some((hook, _)) = block.hooks.first().filter(|_| block.constructors.is_empty()) {
         return Err(Error::new_spanned(hook, "a hook belongs into the block with the constructor"));
     }
     let of = &item.self_ty;
@@ -146,6 +147,8 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
 /// Finds the remote items of a block, and removes their attributes.
 fn block_of(item: &mut ItemImpl) -> Result<Block> {
     let mut block = Block::default();
+    let (of, implemented) = (&item.self_ty, item.trait_.as_ref().map(|(_, path, _)| path));
+    let of_items = implemented.map_or_else(|| quote!(<#of>), |path| quote!(<#of as #path>));
     for function in &mut item.items {
         let ImplItem::Fn(function) = function else { continue };
         let is_local = take_attribute(function, "local").is_some();
@@ -163,13 +166,16 @@ fn block_of(item: &mut ItemImpl) -> Result<Block> {
                            `fn on_child_death(&mut self, child: ActorId, exit: Exit)`";
             return Err(Error::new_spanned(name, message));
         }
-        block.hooks.extend(is_hook.then(|| name.clone()));
+        let conditions = function.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
+        block.hooks.extend(is_hook.then(|| (name.clone(), conditions.cloned().collect())));
         // The runtime calls `on_child_death` through the mailbox, like any method.
         if is_local || (is_hook && name != HOOKS[2]) {
             continue;
         }
         if function.sig.receiver().is_some() {
-            block.methods.push(method(function, &item.self_ty, group, &arguments)?);
+            let (mut function, signature) = (function.clone(), &function.sig);
+            function.sig = syn::parse2(qualified(quote!(#signature), &of_items))?;
+            block.methods.push(method(&function, &item.self_ty, group, &arguments)?);
         } else if name == "new" && item.trait_.is_none() {
             block.constructors.push(constructor_of(function, &item.self_ty)?);
         }
@@ -189,6 +195,24 @@ fn class_name(of: &Type) -> Result<(Ident, PathArguments)> {
 fn take_attribute(function: &mut ImplItemFn, name: &str) -> Option<Attribute> {
     let at = function.attrs.iter().position(|attribute| attribute.path().is_ident(name))?;
     Some(function.attrs.remove(at))
+}
+
+/// Replaces `Self` in paths such as `Self::Output` by `owner`, which names the trait of the item.
+fn qualified(tokens: TokenStream, owner: &TokenStream) -> TokenStream {
+    let (mut tokens, mut replaced) = (tokens.into_iter().peekable(), TokenStream::new());
+    while let Some(token) = tokens.next() {
+        let is_path = matches!(tokens.peek(), Some(TokenTree::Punct(next)) if next.as_char() == ':');
+        match token {
+            TokenTree::Ident(ident) if ident == "Self" && is_path => replaced.extend(owner.clone()),
+            TokenTree::Group(group) => {
+                let mut inner = Group::new(group.delimiter(), qualified(group.stream(), owner));
+                inner.set_span(group.span());
+                replaced.extend([TokenTree::Group(inner)]);
+            }
+            other => replaced.extend([other]),
+        }
+    }
+    replaced
 }
 
 /// Replaces `Self` by the class. The generated code uses the types of the signature outside of the class.
@@ -282,22 +306,27 @@ fn constructor_of(function: &ImplItemFn, class: &Type) -> Result<Constructor> {
 }
 
 /// The value of `ActorClass::HOOKS`.
-fn hooks(class: &Type, hooks: &[Ident]) -> TokenStream {
-    let [started, stopping, on_child_death] = HOOKS.map(|name| match hooks.iter().find(|hook| *hook == name) {
-        None => quote!(::std::option::Option::None),
-        Some(hook) if name == HOOKS[2] => quote_spanned! {hook.span()=>
-            ::std::option::Option::Some(|__parent| {
-                ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
+fn hooks(class: &Type, hooks: &[(Ident, Vec<Attribute>)]) -> TokenStream {
+    let set = hooks.iter().map(|(hook, conditions)| {
+        let function = match hook == HOOKS[2] {
+            true => quote_spanned! {hook.span()=>
+                |__parent| ::actinic::__private::child_watcher::<#class>(__parent, |__me, __child, __exit| {
                     ::std::mem::drop(__me.#hook(__child, __exit))
                 })
-            })
-        },
-        Some(hook) => quote_spanned!(hook.span()=> ::std::option::Option::Some(|__state| <#class>::#hook(__state))),
+            },
+            false => quote_spanned!(hook.span()=> |__state| <#class>::#hook(__state)),
+        };
+        quote!(#(#conditions)* #[allow(clippy::redundant_closure)] { __hooks.#hook = ::std::option::Option::Some(#function); })
     });
-    quote!(::actinic::__private::Hooks { started: #started, stopping: #stopping, on_child_death: #on_child_death })
+    quote!({
+        #[allow(unused_mut)]
+        let mut __hooks = ::actinic::__private::Hooks::<#class>::NONE;
+        #(#set)*
+        __hooks
+    })
 }
 
-fn creation(of: &Class, constructor: &Constructor, hook_names: &[Ident]) -> TokenStream {
+fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Attribute>)]) -> TokenStream {
     let (class, handle, shown) = (&of.of, of.handle(), &of.shown);
     let options = of.generated(&class::options_name(&of.name));
     let hooks = hooks(class, hook_names);

@@ -37,7 +37,10 @@ pub(crate) fn state(
     let (set, entity) = if is_entity {
         let of_durable = if is_durable { OF_DURABLE } else { &[] };
         arguments.calls(&[&["entity", "durable"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
-        (Some(arguments.calls_of(OF_ACTIVATIONS)), Some(entity(arguments, name, is_durable)?))
+        (
+            Some(arguments.calls_of(OF_ACTIVATIONS)),
+            Some(entity(arguments, name, is_durable, has_skipped_fields(state))?),
+        )
     } else {
         (arguments.calls(OF_ACTORS)?, None)
     };
@@ -125,11 +128,24 @@ fn handle_traits(handle: &Ident, generics: &Generics) -> TokenStream {
     }
 }
 
+/// Whether a field has an attribute such as `#[serde(skip)]`.
+fn has_skipped_fields(state: &Item) -> bool {
+    let fields: Vec<&syn::Field> = match state {
+        Item::Struct(state) => state.fields.iter().collect(),
+        Item::Enum(state) => state.variants.iter().flat_map(|variant| &variant.fields).collect(),
+        _ => Vec::new(),
+    };
+    let attributes =
+        fields.into_iter().flat_map(|field| &field.attrs).filter_map(|attribute| attribute.meta.require_list().ok());
+    let mut words = attributes.filter(|list| list.path.is_ident("serde")).flat_map(|list| list.tokens.clone());
+    words.any(|word| matches!(&*word.to_string(), "skip" | "skip_serializing" | "skip_deserializing"))
+}
+
 /// `of(key)`, the traits of an entity class, and its registration.
-fn entity(arguments: &Arguments, name: &Ident, is_durable: bool) -> Result<TokenStream> {
+fn entity(arguments: &Arguments, name: &Ident, is_durable: bool, skips: bool) -> Result<TokenStream> {
     let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
     let stored_name = arguments.text("entity_name")?.unwrap_or_else(|| name.to_string());
-    let durable = is_durable.then(|| quote_spanned!(name.span()=> .durable::<#name>()));
+    let durable = is_durable.then(|| quote_spanned!(name.span()=> .durable::<#name>(#skips)));
     let upcast = arguments.value("upcast").map(|upcast| {
         quote_spanned!(upcast.span()=> .upcast::<#name>(|__stored| #upcast(__stored).map_err(::std::convert::Into::into)))
     });

@@ -24,7 +24,7 @@ use actinic_actors::{
         task::{Object, TaskKind},
     },
 };
-use actinic_gcs::TaskId;
+use actinic_gcs::{ActorId, TaskId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
@@ -86,6 +86,8 @@ pub(crate) struct Activation {
     callers: AtomicUsize,
     /// Whether a call has arrived since the last check for idleness.
     pub(super) is_used: AtomicBool,
+    /// Whether a stop was requested.
+    pub(super) must_stop: AtomicBool,
     /// Ready when the actor is gone and its changes are decided.
     pub(super) gone: Arc<ObjectCell<()>>,
     /// The earlier activations that were not gone at the start of this one.
@@ -126,6 +128,7 @@ impl Activation {
                 typed_cell,
                 callers: AtomicUsize::new(0),
                 is_used: AtomicBool::new(true),
+                must_stop: AtomicBool::new(false),
                 gone: ObjectCell::pending(context::next_put(&thread.node).1),
                 earlier: Mutex::new(earlier),
                 saved: Mutex::default(),
@@ -137,8 +140,12 @@ impl Activation {
     pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
         let task = context::current_task()?;
         let TaskKind::Method(actor) = task.head().kind else { return None };
+        Some((Self::of_actor(actor)?, task.head().id))
+    }
+
+    pub(super) fn of_actor(actor: ActorId) -> Option<Arc<Self>> {
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
-        Some(((cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()?, task.head().id))
+        (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
     }
 
     pub(super) fn actor<A: 'static>(&self) -> &Arc<ActorCell<A>> {
@@ -156,9 +163,28 @@ impl Activation {
 
     /// Passivates the entity after the accepted calls. Later calls go to the next activation.
     pub(super) fn close(&self) {
-        if self.callers.fetch_or(CLOSED, Ordering::AcqRel) == 0 {
+        let partition = self.host.partitions[usize::from(self.address.partition())].lock();
+        let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        drop(partition);
+        if callers == 0 {
             self.cell.clone().stop();
         }
+    }
+
+    /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
+    pub(super) fn close_if_idle(&self) -> bool {
+        // A caller that cannot enter looks again under this lock, so it never acts on the first step alone.
+        let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
+        if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
+            return callers & CLOSED != 0;
+        }
+        if self.cell.load() != (0, 0) {
+            self.callers.store(0, Ordering::Release);
+            return false;
+        }
+        drop(no_successor);
+        self.cell.clone().stop();
+        true
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -168,6 +194,10 @@ impl Activation {
     /// Whether no call waits or runs, also in the earlier activations.
     pub(super) fn is_idle(&self) -> bool {
         self.cell.load() == (0, 0) && self.earlier.lock().iter().all(|earlier| earlier.cell.load() == (0, 0))
+    }
+
+    pub(super) fn is_or_follows(&self, actor: ActorId) -> bool {
+        self.cell.id() == actor || self.earlier.lock().iter().any(|earlier| earlier.cell.id() == actor)
     }
 
     /// Builds the state for a new life of the actor. Runs user code.
@@ -195,18 +225,25 @@ impl Activation {
         TaskErrorKind::Failed { task, node, message: message.to_string(), causes: Vec::new() }.into()
     }
 
-    fn load(&self, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
+    /// Reads the snapshot and the events, after the queued changes.
+    fn read_rows(&self) -> Result<(Arc<Tenure>, Vec<Row>), StorageError> {
         let ticket = self.saved.lock().ticket;
         self.host.journal.wait_for(ticket);
-        let tenure = self.host.tenure(self.address.partition()).map_err(|error| self.load_error(error))?;
-        let mut rows = Vec::new();
-        let keys = rows::range(STATE, self.address.as_bytes(), 0..u64::MAX);
-        let storage = tenure.storage().map_err(|error| self.load_error(error))?;
-        let read = each_row(&*storage, tenure.partition, keys, |row| {
-            rows.push(row);
-            Ok::<(), StorageError>(())
-        });
-        read.map_err(|error| self.load_error(error))?;
+        let (tenure, mut rows) = (self.host.tenure(self.address.partition())?, Vec::new());
+        each_row(
+            &*tenure.storage()?,
+            tenure.partition,
+            rows::range(STATE, self.address.as_bytes(), 0..u64::MAX),
+            |row| {
+                rows.push(row);
+                Ok::<(), StorageError>(())
+            },
+        )?;
+        Ok((tenure, rows))
+    }
+
+    fn load(&self, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
+        let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
         let mut saved = Saved { tenure: Some(tenure), ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
@@ -214,7 +251,8 @@ impl Activation {
         };
         let (mut state, is_current) =
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.load_error(why))?;
-        saved.snapshot = is_current.then(|| (snapshot.len(), xxh3_128(snapshot)));
+        // A replay would lack the changes of the hook, so the first write is a snapshot.
+        saved.snapshot = (is_current && !self.class.has_started_hook).then(|| (snapshot.len(), xxh3_128(snapshot)));
         for (key, event) in events {
             self.class.replay(durability, &mut *state, event).map_err(|why| self.load_error(why))?;
             saved.events = rows::number_of(key).unwrap_or_default();
@@ -222,6 +260,11 @@ impl Activation {
         }
         *self.saved.lock() = saved;
         Ok(state)
+    }
+
+    /// Whether a durable call on `&mut self` runs.
+    pub(super) fn is_changing(&self) -> bool {
+        self.saved.lock().held.is_some()
     }
 
     /// Changes the effects of a running call. `None` if the entity is not durable.
@@ -239,7 +282,7 @@ impl Activation {
 
     /// The row of an event, without its arguments.
     pub(super) fn event_header(&self, method: &str) -> Vec<u8> {
-        let version = self.class.settings().durability.as_ref().map_or(0, |durability| durability.version);
+        let version = self.class.version();
         let mut header = Vec::with_capacity(64);
         header.extend(version.to_be_bytes().into_iter().chain([method.len() as u8]).chain(method.bytes()));
         header
@@ -284,7 +327,9 @@ impl Activation {
 
 impl Companion for Activation {
     fn on_gone(self: Arc<Self>) {
+        let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         self.callers.fetch_or(CLOSED, Ordering::AcqRel);
+        drop(partition);
         let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
         self.host.clone().journal.after(&node, ticket, move |_| {
             self.gone.fill(Ok(Stored::Live(())));
@@ -328,7 +373,7 @@ impl Attempt {
         host.wait_for_room();
         // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
         let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
-        let tenure = match receipt {
+        let tenure = match &receipt {
             _ if is_durable => activation.saved.lock().tenure.clone(),
             Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
             None => None,
@@ -337,7 +382,7 @@ impl Attempt {
             activation.reload("its rows could not be written");
             return Err(failed(&"its rows could not be written, so it starts again"));
         }
-        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt) {
+        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
             match tenure.begin(receipt) {
                 Seen::Never => {}
                 Seen::Running => {
@@ -379,8 +424,11 @@ impl Attempt {
         }
         let is_read = !self.changes_state && changes.is_empty() && messages.is_empty();
         // A repeated read does no harm.
-        let receipt = self.receipt.filter(|receipt| !is_read || receipt.is_of_outbox());
-        let receipt = receipt.map(|receipt| (receipt, if receipt.is_of_outbox() { Bytes::new() } else { answer() }));
+        let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
+        let receipt = receipt.map(|receipt| {
+            let answer = if receipt.is_of_outbox() { Bytes::new() } else { answer() };
+            (receipt, answer)
+        });
         let mut ticket = 0;
         if receipt.is_some() || !changes.is_empty() || !messages.is_empty() {
             let has_receipt = receipt.is_some();
@@ -412,7 +460,8 @@ impl Attempt {
             (saved.snapshot, saved.events, saved.event_bytes) = (None, 0, 0);
             return Ok(());
         }
-        if let Some(event) = event {
+        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
+        if let Some(event) = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields)) {
             let mut saved = saved.lock();
             // So the cost of snapshots stays proportional to that of the events.
             if saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN)) {
@@ -440,7 +489,7 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt) {
+        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
             tenure.forget(receipt);
         }
         if !self.is_committed {

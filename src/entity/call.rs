@@ -10,7 +10,7 @@ use actinic_actors::{
     error::TaskError,
     panics,
     runtime::{
-        actor::{inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
+        actor::{dropping_here, inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
         context::{self, ThreadState},
         engine::Engine,
         task::{CallsBefore, Task, TaskKind, TaskState},
@@ -61,6 +61,14 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
 }
 
 fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::Args) -> Result<Refs<M>, TaskError> {
+    let is_own =
+        |actor| system::local_host(&thread.node).is_some_and(|host| host.has_activation(&entity.address, actor));
+    if dropping_here().is_some_and(is_own) {
+        // The next activation starts only after the hook.
+        return Err(entity
+            .address
+            .not_run(M::INFO.name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
+    }
     match system::access(&thread.node)? {
         Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
         Access::Embedded(host) => host.with_activation(thread, entity.class, &entity.address, |activation| {
@@ -121,6 +129,14 @@ impl<M: Method> EntityCall<M> {
             received,
             method: PhantomData,
         })
+    }
+
+    /// Whether it is a stored message, for which no caller waits.
+    fn is_of_outbox(&self) -> bool {
+        self.received
+            .as_ref()
+            .and_then(|received| received.delivery.receipt.as_ref())
+            .is_some_and(|receipt| receipt.is_of_outbox())
     }
 
     fn actor(&self) -> &Arc<ActorCell<M::Actor>> {
@@ -188,7 +204,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             let event = M::IS_EVENT.then(|| stored_event(activation, own_name(M::INFO), &params)).transpose()?;
             Ok((params, event))
         });
-        let receipt = received.as_ref().and_then(|received| received.delivery.receipt);
+        let receipt = received.as_ref().and_then(|received| received.delivery.receipt.clone());
         let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
             |(params, event)| {
                 Ok((
@@ -207,7 +223,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                         .address
                         .unavailable(M::INFO.name, "the call has taken effect, but its answer was lost with the host"))
                 };
-                let answer = match receipt.is_some_and(|receipt| receipt.is_of_outbox()) {
+                let answer = match self.kind.is_of_outbox() {
                     true => Ok(Vec::new()),
                     false => from_stored(&answer).unwrap_or_else(|_| lost()),
                 };
@@ -219,8 +235,10 @@ impl<M: Method> TaskCell<EntityCall<M>> {
 
     /// Encodes the result if the call is a message. Runs user code.
     fn ended(&self, node: &Engine, given: Given<Value<M>>) -> Ended<M> {
-        let Some(received) = &self.kind.received else { return Ended::Given(given) };
-        let has_caller = received.delivery.receipt.is_none_or(|receipt| !receipt.is_of_outbox());
+        if self.kind.received.is_none() {
+            return Ended::Given(given);
+        }
+        let has_caller = !self.kind.is_of_outbox();
         let encoded = panics::catch(|| match given {
             Ok(value) if has_caller => M::Out::encode(&value),
             Ok(_) => Ok(Vec::new()),
@@ -272,16 +290,16 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                     .map(|written| self.kind.activation.host.when_stored(node, written, self.answer_with(ended)))
             }
             Body::Deferred(deferred) => attempt.commit(state, event, Bytes::new).map(|written| {
-                match self.kind.received.as_ref().and_then(|received| received.delivery.receipt) {
+                match self.kind.is_of_outbox() {
                     // No caller waits for the reply.
-                    Some(receipt) if receipt.is_of_outbox() => {
+                    true => {
                         self.kind.activation.host.when_stored(
                             node,
                             written,
                             self.answer_with(Ended::Encoded(Ok(Vec::new()))),
                         );
                     }
-                    _ => self.defer(deferred, Arc::new(Unanswered(self.clone(), node.clone()))),
+                    false => self.defer(deferred, Arc::new(Unanswered(self.clone(), node.clone()))),
                 }
             }),
             Body::Later(_) => Err(self.dropped_reply()),
@@ -341,6 +359,11 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
         let ran =
             panics::catch(|| self.commit(node, (attempt, None), None, self.observed(|| M::run_shared(state, params))));
         ran.map_or_else(Ran::Crashed, |()| Ran::Done)
+    }
+
+    fn may_exceed_limit(&self) -> bool {
+        // Its outbox bounds it, and a refusal would only bring it back later.
+        self.kind.is_of_outbox()
     }
 
     fn keep(&self, future: Arc<Inflight>) {

@@ -25,8 +25,10 @@ use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
     activation::Activation,
+    address::Address,
     call,
-    wire::{from_stored, to_stored, Delivery, Input},
+    upcast::Upcast,
+    wire::{from_stored, stored, to_stored, Delivery, Input},
     Sender, Stored,
 };
 use crate::{
@@ -73,6 +75,8 @@ pub struct RegisteredEntity(pub fn() -> &'static EntityType);
 inventory::collect!(RegisteredEntity);
 
 type AnyState = Box<dyn Any>;
+type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
+type CreateCell = fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell;
 type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
 
 /// How the state of a durable class is stored.
@@ -80,7 +84,7 @@ pub(crate) struct Durability {
     pub(super) version: u32,
     pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
     load: fn(&[u8]) -> Result<AnyState, TaskError>,
-    upcast: Option<Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>>,
+    upcast: Option<UpcastState>,
     upcast_event: Option<UpcastEvent>,
 }
 
@@ -90,6 +94,8 @@ pub struct EntitySettings {
     options: ActorOptions,
     pub(super) idle_timeout: Option<Duration>,
     pub(super) durability: Option<Durability>,
+    /// Whether the state has fields that are not stored.
+    pub(super) has_skipped_fields: bool,
 }
 
 const OWN_STATE: &str = "invariant: the functions of a class get only its own state";
@@ -99,11 +105,16 @@ impl EntitySettings {
     pub fn new(options: ActorOptions) -> Self {
         // A caller that sends bad input must not delay the calls of others.
         let restarts = RestartOptions { max: None, backoff: Backoff::NONE, ..RestartOptions::default() };
-        Self { options: ActorOptions { restarts, ..options }, idle_timeout: None, durability: None }
+        Self {
+            options: ActorOptions { restarts, ..options },
+            idle_timeout: None,
+            durability: None,
+            has_skipped_fields: false,
+        }
     }
 
     /// Stores the state.
-    pub fn durable<A: Serialize + DeserializeOwned + 'static>(self) -> Self {
+    pub fn durable<A: Serialize + DeserializeOwned + 'static>(self, has_skipped_fields: bool) -> Self {
         let durability = Durability {
             version: 1,
             save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
@@ -111,7 +122,7 @@ impl EntitySettings {
             upcast: None,
             upcast_event: None,
         };
-        Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), ..self }
+        Self { idle_timeout: Some(IDLE_TIMEOUT_DURABLE), durability: Some(durability), has_skipped_fields, ..self }
     }
 
     /// The time without calls after which an entity is passivated.
@@ -151,16 +162,18 @@ pub struct EntityType {
     /// The name in stores and messages.
     pub(crate) name: &'static str,
     module: &'static str,
+    pub(super) has_started_hook: bool,
     type_id: fn() -> TypeId,
     methods: fn() -> &'static ClassMethods,
     settings_of: fn() -> EntitySettings,
     settings: OnceLock<EntitySettings>,
     /// Runs the constructor with an encoded key.
     construct: fn(&[u8]) -> Result<AnyState, TaskError>,
+    deliver_upcast: Deliver,
     /// Replaces a state.
     assign: fn(&mut dyn Any, AnyState),
     /// Creates the actor of an activation. It starts when the objects are ready.
-    pub(super) create_cell: fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell,
+    pub(super) create_cell: CreateCell,
 }
 
 impl EntityType {
@@ -178,11 +191,13 @@ impl EntityType {
         Self {
             name,
             module,
+            has_started_hook: A::HOOKS.started.is_some(),
             type_id: TypeId::of::<A>,
             methods: A::methods,
             settings_of: settings,
             settings: OnceLock::new(),
             construct: construct::<A>,
+            deliver_upcast: call::deliver::<Upcast<A>>,
             assign: |state, new| *state.downcast_mut::<A>().expect(OWN_STATE) = *new.downcast().expect(OWN_STATE),
             create_cell: create_cell::<A>,
         }
@@ -196,7 +211,46 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
-    pub(super) fn method(&self, name: &str) -> Option<&'static EntityMethod> {
+    /// Zero if the class is not durable.
+    pub(super) fn version(&self) -> u32 {
+        self.settings().durability.as_ref().map_or(0, |durability| durability.version)
+    }
+
+    /// How a call from a program with this version of the class reaches an activation.
+    pub(super) fn delivery_of(
+        &self,
+        to: &Address,
+        method: &str,
+        input: Input,
+        version: u32,
+    ) -> Result<(Deliver, Input), TaskError> {
+        let has_upcast =
+            self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
+        let found = self.method(method);
+        match input {
+            _ if version > self.version() => {
+                Err(to.not_run(method, format!("the message is of version {version}; run the newer program")))
+            }
+            Input::Stored(args)
+                if has_upcast
+                    && (1..self.version()).contains(&version)
+                    && found.is_none_or(|found| !found.is_async) =>
+            {
+                Ok((self.deliver_upcast, Input::Stored(stored(&((version, method, args),))?)))
+            }
+            input => {
+                let unknown = || {
+                    TaskErrorKind::codec(
+                        &format!("{to}.{method}"),
+                        "the program of its host has no such method".to_owned(),
+                    )
+                };
+                Ok((found.ok_or_else(unknown)?.deliver, input))
+            }
+        }
+    }
+
+    fn method(&self, name: &str) -> Option<&'static EntityMethod> {
         (self.methods)().by_name.get(name)?.entity.as_ref()
     }
 
@@ -242,23 +296,26 @@ impl EntityType {
             .and_then(|(name, bytes)| Some((std::str::from_utf8(name).ok()?, bytes)))
             .ok_or("an event is damaged")?;
         let task = context::current_task().map(|task| task.head().id).ok_or("no constructor runs")?;
-        replaying(task, || {
-            if let Some(upcast) = durability.upcast_event.as_ref().filter(|_| version < durability.version) {
-                let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
-                    format!("`upcast_event` has failed for `{method}`: {}", sentence(&*error))
-                };
-                if upcast(state, Stored { version, method, bytes }).map_err(failed)? {
-                    return Ok(());
-                }
+        replaying(task, || self.apply(state, Stored { version, method, bytes }))
+    }
+
+    /// Applies an event or a message to a state: by `upcast_event` if it has an earlier version, or else by its method.
+    pub(super) fn apply(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<(), String> {
+        let Stored { version, method, bytes } = event;
+        let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
+        if let Some(upcast) = upcast.filter(|_| version < self.version()) {
+            if upcast(state, event)
+                .map_err(|error| format!("`upcast_event` has failed for `{method}`: {}", sentence(&*error)))?
+            {
+                return Ok(());
             }
-            let replayed = match self.method(method) {
-                Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
-                None => Err("the class has no such method".to_owned()),
-            };
-            replayed.map_err(|why| {
-                format!("the event `{method}` of version {version}: {why}; raise `version` and give `upcast_event`")
-            })
-        })
+        }
+        let applied = match self.method(method) {
+            Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
+            None => Err("the class has no such method".to_owned()),
+        };
+        applied
+            .map_err(|why| format!("`{method}` of version {version}: {why}; raise `version` and give `upcast_event`"))
     }
 }
 
@@ -297,11 +354,14 @@ fn create_cell<A: EntityClass>(
     (cell.clone(), Box::new(cell))
 }
 
+/// Adds a call to the mailbox of an activation.
+type Deliver = fn(&ThreadState, &Arc<Activation>, Input, Arc<Delivery>);
+
 /// A method of an entity class, without its Rust types.
 #[derive(Clone, Copy)]
 pub(crate) struct EntityMethod {
-    /// Adds a call to the mailbox of an activation.
-    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, Input, Arc<Delivery>),
+    deliver: Deliver,
+    is_async: bool,
     /// Runs the method with stored arguments, and discards the result.
     replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
     is_event: bool,
@@ -313,7 +373,7 @@ impl EntityMethod {
             drop(M::run(state.downcast_mut().expect(OWN_STATE), from_stored(args)?));
             Ok(())
         };
-        Self { deliver: call::deliver::<M>, replay, is_event: M::IS_EVENT }
+        Self { deliver: call::deliver::<M>, is_async: M::INFO.is_async, replay, is_event: M::IS_EVENT }
     }
 }
 

@@ -29,7 +29,7 @@ use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
     directory,
     host::spawn,
-    ledger::core::Receipt,
+    ledger::core::{Floor, Receipt},
     member::{EntityHostHandle, Request},
     remote_call::StalledCall,
     rows::PARTITIONS,
@@ -44,6 +44,7 @@ const KEEPER_WAIT: Duration = Duration::from_secs(1);
 
 /// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
 type Outbound = Arc<(Message, Arc<Delivery>)>;
+type StalledCalls = VecDeque<Arc<dyn StalledCall>>;
 type Route = (EntityHostHandle, u64);
 
 /// The requests to one partition.
@@ -60,7 +61,7 @@ pub(super) struct Client {
     session: u128,
     lanes: Box<[Lane]>,
     /// The calls that wait for their arguments or behind such calls, by caller and entity.
-    pub(super) stalled: Mutex<HashMap<(TaskId, ActorId), VecDeque<Arc<dyn StalledCall>>>>,
+    pub(super) stalled: Mutex<HashMap<(TaskId, ActorId), StalledCalls>>,
     thread: OnceLock<Thread>,
     is_closed: AtomicBool,
 }
@@ -129,7 +130,8 @@ impl Client {
             });
             return u64::MAX;
         }
-        let ((number, route), floor) = (core.submit(call.clone(), may_repeat), core.floor());
+        let (number, route) = core.submit(call.clone(), may_repeat);
+        let floor = core.floor(number);
         drop(core);
         let outcome = route.and_then(|route| self.in_frame(&mut frame, || self.send(&route, number, floor, &call)));
         drop(frame);
@@ -152,8 +154,8 @@ impl Client {
         Some(sent)
     }
 
-    fn send(&self, (host, generation): &Route, number: u64, floor: u64, call: &Outbound) -> ObjectRef<Outcome> {
-        let receipt = call.1.receipt.unwrap_or(Receipt { sender: self.session, number, floor });
+    fn send(&self, (host, generation): &Route, number: u64, floor: Floor, call: &Outbound) -> ObjectRef<Outcome> {
+        let receipt = call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor });
         host.call(Request { generation: *generation, id: (self.session, number), receipt, message: call.0.clone() })
     }
 
@@ -184,9 +186,9 @@ impl Client {
             Outcome::Lost => Attempted::Lost,
         };
         let mut core = self.lanes[usize::from(partition)].core.lock();
-        let (ended, needs_route) = (core.on_attempt(number, attempted), core.needs_route());
+        let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
         drop(core);
-        if needs_route {
+        if has_waiting {
             self.wake();
         }
         match (ended, outcome) {
@@ -219,12 +221,12 @@ impl Client {
         while !self.is_closed.load(Ordering::Acquire) && !node.is_down() {
             let waiting: Vec<u16> =
                 (0..PARTITIONS).filter(|at| self.lanes[usize::from(*at)].core.lock().needs_route()).collect();
-            if waiting.is_empty() {
+            if !self.lanes.iter().any(|lane| lane.core.lock().has_waiting()) {
                 waits_since = None;
                 std::thread::park();
                 continue;
             }
-            if let Ok(directory) = directory::read(node) {
+            if let Some(Ok(directory)) = (!waiting.is_empty()).then(|| directory::read(node)) {
                 hosts.retain(|actor, host: &mut Option<EntityHostHandle>| {
                     directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
                 });
@@ -262,10 +264,11 @@ impl Client {
     fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
         let lane = &self.lanes[usize::from(partition)];
         let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
-        let (calls, floor) = (core.on_route(route.clone()), core.floor());
+        let calls = core.on_route(route.clone());
+        let calls: Vec<_> = calls.into_iter().map(|(number, call)| (number, core.floor(number), call)).collect();
         drop(core);
-        let send = |(number, call): &(u64, Outbound)| (*number, self.send(route, *number, floor, call));
-        let sent: Vec<_> = self.in_frame(&mut frame, || calls.iter().map(send).collect()).unwrap_or_default();
+        let send = |(number, floor, call): (u64, Floor, Outbound)| (number, self.send(route, number, floor, &call));
+        let sent: Vec<_> = self.in_frame(&mut frame, || calls.into_iter().map(send).collect()).unwrap_or_default();
         drop(frame);
         sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
     }

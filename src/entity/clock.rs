@@ -26,8 +26,22 @@ const PAUSE_MS: u64 = 20;
 /// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
 const IDLE_CHECKS: u32 = 4;
 
-/// An activation, with the number of its idle checks in a row.
-type Watched = (Weak<Activation>, u32);
+/// The longest time between two checks of an entity that must stop once it is idle.
+const STOP_CHECK_MAX: Duration = Duration::from_millis(50);
+
+/// Why an activation is checked.
+#[derive(Clone, Copy)]
+enum Check {
+    /// For its `idle_timeout`, with the number of idle checks in a row.
+    Idle(u32),
+    /// For a requested stop, with the time since the last check.
+    Stop(Duration),
+}
+
+type Watched = (Weak<Activation>, Check);
+
+/// By the time of the next check, and a number that makes the key unique.
+type IdleChecks = BTreeMap<(Instant, u64), Watched>;
 
 #[derive(Default)]
 pub(super) struct Clock {
@@ -35,8 +49,8 @@ pub(super) struct Clock {
     next: AtomicU64,
     sleeping: Mutex<()>,
     woken: Condvar,
-    /// By the time of the next check, and a number that makes the key unique.
-    idle_checks: Mutex<(BTreeMap<(Instant, u64), Watched>, u64)>,
+    /// With the next number for a key.
+    idle_checks: Mutex<(IdleChecks, u64)>,
 }
 
 impl Clock {
@@ -50,16 +64,27 @@ impl Clock {
 
     /// Passivates the activation once it is idle.
     pub(super) fn watch(&self, activation: &Arc<Activation>) {
-        self.check_later(activation, 0);
+        self.check_later(activation, Check::Idle(0));
     }
 
-    fn check_later(&self, activation: &Arc<Activation>, idle_checks: u32) {
-        let Some(timeout) = activation.class.settings().idle_timeout else { return };
-        let period = (timeout / IDLE_CHECKS).max(Duration::from_millis(1));
+    /// Passivates the activation as soon as no call waits or runs. An accepted call may wait for a later one, so none is held back.
+    pub(super) fn stop_when_idle(&self, activation: &Arc<Activation>) {
+        if !activation.close_if_idle() && !activation.must_stop.swap(true, Ordering::Relaxed) {
+            self.check_later(activation, Check::Stop(Duration::ZERO));
+        }
+    }
+
+    fn check_later(&self, activation: &Arc<Activation>, check: Check) {
+        let period = match (check, activation.class.settings().idle_timeout) {
+            (Check::Idle(_), None) => return,
+            (Check::Idle(_), Some(timeout)) => timeout / IDLE_CHECKS,
+            (Check::Stop(period), _) => period,
+        };
+        let period = period.max(Duration::from_millis(1));
         let Some(at) = Instant::now().checked_add(period) else { return };
         let (checks, number) = &mut *self.idle_checks.lock();
         *number += 1;
-        checks.insert((at, *number), (Arc::downgrade(activation), idle_checks));
+        checks.insert((at, *number), (Arc::downgrade(activation), check));
         if period.as_millis() < SLEEP_MS_MAX.into() {
             self.wake_at(now_ms() + period.as_millis() as u64);
         }
@@ -73,14 +98,22 @@ impl Clock {
             let later = checks.split_off(&(now, u64::MAX));
             std::mem::replace(checks, later)
         };
-        for (activation, idle_checks) in due.into_values() {
+        for (activation, check) in due.into_values() {
             let Some(activation) = activation.upgrade().filter(|activation| !activation.is_closed()) else { continue };
-            let is_busy = !activation.is_idle();
-            // A call that runs now counts as a use at the next check, since it ends later.
-            match activation.is_used.swap(is_busy, Ordering::Relaxed) || is_busy {
-                true => self.check_later(&activation, 0),
-                false if idle_checks + 1 < IDLE_CHECKS => self.check_later(&activation, idle_checks + 1),
-                false => activation.close(),
+            let next = match check {
+                Check::Stop(period) => Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX)),
+                Check::Idle(checks) => {
+                    // A call that runs now counts as a use at the next check, since it ends later.
+                    let is_busy = !activation.is_idle();
+                    Check::Idle(if activation.is_used.swap(is_busy, Ordering::Relaxed) || is_busy {
+                        0
+                    } else {
+                        checks + 1
+                    })
+                }
+            };
+            if matches!(next, Check::Idle(..IDLE_CHECKS)) || !activation.close_if_idle() {
+                self.check_later(&activation, next);
             }
         }
         self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(Instant::now()))
@@ -102,9 +135,10 @@ impl Clock {
                 .check_idle()
                 .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
             for tenure in host.partitions.iter().filter_map(Partition::tenure) {
-                tenure.resume(host);
+                tenure.resume();
                 let is_paused = !host.has_lease() || host.journal.is_full() || node.actors.port.is_draining();
                 next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+                tenure.send_queued(host);
             }
             host.flush(node);
             self.next.fetch_min(next, Ordering::SeqCst);

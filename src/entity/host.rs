@@ -47,6 +47,11 @@ use crate::{
 /// The time for which a failure to open the storage is returned without a new attempt.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
+/// How long a failing request to the storage is repeated.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The first and the longest wait between two attempts.
+const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+
 #[derive(Default)]
 pub(super) struct Partition {
     /// The latest activation of each entity.
@@ -58,6 +63,11 @@ pub(super) struct Partition {
 impl Partition {
     pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
         self.activations.read().values().cloned().collect()
+    }
+
+    /// While the result exists, no activation is created or closed.
+    pub(super) fn lock(&self) -> impl Sized + '_ {
+        self.activations.write()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -206,6 +216,11 @@ impl Host {
         self.partitions[usize::from(address.partition())].activations.read().get(address).cloned()
     }
 
+    /// Whether `actor` is an activation of this entity that is not gone.
+    pub(super) fn has_activation(&self, address: &Address, actor: actinic_gcs::ActorId) -> bool {
+        self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
+    }
+
     /// Calls `add_call` with an activation that accepts calls.
     ///
     /// # Errors
@@ -265,17 +280,22 @@ impl Host {
     /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage.
     pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         let accepted = context::with_thread(|thread| match message.action {
-            Action::Call { method, input } => {
-                let unknown = |what| message.to.not_run(&method, format!("the program of its host has no such {what}"));
-                let class = class::named(message.to.class_name()).ok_or_else(|| unknown("class"))?;
-                let deliver = class.method(&method).ok_or_else(|| unknown("method"))?.deliver;
+            Action::Call { method, input, version } => {
+                let unknown = || {
+                    TaskErrorKind::codec(
+                        &format!("{}.{method}", message.to),
+                        "the program of its host has no such class".to_owned(),
+                    )
+                };
+                let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
+                let (deliver, input) = class.delivery_of(&message.to, &method, input, version)?;
                 self.with_activation(thread, class, &message.to, |activation| {
                     deliver(thread, activation, input, delivery.clone())
                 })
             }
             Action::Passivate => {
                 let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
-                activation.iter().for_each(|activation| activation.close());
+                activation.iter().for_each(|activation| self.clock.stop_when_idle(activation));
                 if activation
                     .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
                     .is_none()
@@ -302,12 +322,12 @@ impl Host {
     ) -> Result<(), TaskError> {
         let to = message.to.clone();
         let tenure = self.tenure(to.partition()).map_err(|error| to.not_run("a message", error))?;
-        let ticket = if delivery.receipt.is_some_and(|receipt| tenure.begin(receipt) != Seen::Never) {
+        let ticket = if delivery.receipt.as_ref().is_some_and(|receipt| tenure.begin(receipt) != Seen::Never) {
             tenure.last_ticket()
         } else {
-            let receipt = delivery.receipt.map(|receipt| (receipt, Bytes::new()));
+            let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
             let committed = tenure.commit(self, Transaction { changes: Vec::new(), messages: vec![message], receipt });
-            committed.inspect_err(|_| delivery.receipt.into_iter().for_each(|receipt| tenure.forget(receipt)))?
+            committed.inspect_err(|_| delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt)))?
         };
         self.when_stored(node, Some((tenure, ticket)), move |_, stored| {
             delivery.end(stored.map_or_else(
@@ -334,6 +354,25 @@ impl Host {
     }
 
     // --- tenures ---------------------------------------------------------------------------------------------------
+
+    /// Repeats a request to the storage while it fails, for a limited time.
+    pub(super) fn patiently<T>(&self, request: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
+        let (began, mut wait) = (Instant::now(), RETRY.0);
+        loop {
+            match panics::catch(&request)
+                .unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)))
+            {
+                Err(error) if began.elapsed() < PATIENCE && !self.is_closed() => {
+                    if wait == RETRY.0 {
+                        tracing::warn!(%error, "a request to the storage has failed and is repeated");
+                    }
+                    std::thread::sleep(wait);
+                    wait = (wait * 2).min(RETRY.1);
+                }
+                result => return result,
+            }
+        }
+    }
 
     /// The tenure of an owned partition. Blocks to open it, if there is none.
     pub(super) fn tenure(self: &Arc<Self>, partition: u16) -> Result<Arc<Tenure>, StorageError> {
@@ -432,7 +471,10 @@ impl Host {
             if self.partitions.iter().any(is_sending) || !self.journal.is_idle() {
                 return false;
             }
-            self.partitions.iter().flat_map(Partition::activations).for_each(|activation| activation.close());
+            self.partitions
+                .iter()
+                .flat_map(Partition::activations)
+                .for_each(|activation| _ = activation.close_if_idle());
             self.partitions.iter().all(Partition::is_empty) && self.journal.is_idle()
         })
     }

@@ -11,7 +11,6 @@ use std::{
         atomic::{AtomicU64, AtomicUsize, Ordering},
         Arc,
     },
-    time::{Duration, Instant},
 };
 
 use actinic_actors::{panics, runtime::engine::Engine};
@@ -28,10 +27,6 @@ use crate::storage::{Batch, Storage, StorageError};
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// The size after which a commit takes no further entry.
 const COMMIT_BYTES_MAX: usize = 1 << 20;
-/// How long a failing commit is repeated.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The first and the longest wait between two attempts.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
 /// Runs on a worker thread once a ticket is decided. It may run user code.
 pub(super) type Then = Box<dyn FnOnce(&Arc<Engine>) + Send>;
@@ -70,6 +65,9 @@ struct Part {
     ticket: u64,
     outbox_end: u64,
 }
+
+/// By partition and epoch.
+type Parts = BTreeMap<(u16, u64), Part>;
 
 impl Journal {
     /// Queues changes that take effect together. Returns their ticket.
@@ -137,7 +135,7 @@ impl Journal {
                 rows::batch_of(part.tenure.partition, part.tenure.epoch, std::mem::take(&mut part.changes))
             };
             let batches: Vec<Batch> = parts.iter_mut().map(batch).collect();
-            let written = self.commit(storage, &batches);
+            let written = Self::commit(host, storage, &batches);
             for (at, part) in parts.iter().enumerate() {
                 match &written {
                     Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
@@ -155,8 +153,8 @@ impl Journal {
         self.decide(node, u64::MAX);
     }
 
-    /// Waits for entries. Returns them by partition and epoch, with their last ticket and their size. `None` at the end.
-    fn next_commit(&self) -> Option<(BTreeMap<(u16, u64), Part>, u64, usize)> {
+    /// Waits for entries. Returns them with their last ticket and their size. `None` at the end.
+    fn next_commit(&self) -> Option<(Parts, u64, usize)> {
         let mut queue = self.queue.lock();
         self.has_entries.wait_while(&mut queue, |queue| queue.entries.is_empty() && !queue.is_closed);
         let mut bytes = 0;
@@ -178,24 +176,11 @@ impl Journal {
         Some((parts, last, bytes))
     }
 
-    fn commit(&self, storage: &dyn Storage, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+    fn commit(host: &Host, storage: &dyn Storage, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
         if batches.is_empty() {
             return Ok(Vec::new());
         }
-        let (began, mut wait) = (Instant::now(), RETRY.0);
-        loop {
-            let written = panics::catch(|| storage.commit(batches));
-            match written.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message))) {
-                Err(error) if began.elapsed() < PATIENCE && !self.queue.lock().is_closed => {
-                    if wait == RETRY.0 {
-                        tracing::warn!(%error, "a write of entities has failed and is repeated");
-                    }
-                    std::thread::sleep(wait);
-                    wait = (wait * 2).min(RETRY.1);
-                }
-                written => return written,
-            }
-        }
+        host.patiently(|| storage.commit(batches))
     }
 
     fn decide(&self, node: &Arc<Engine>, ticket: u64) {

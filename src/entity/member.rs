@@ -81,12 +81,15 @@ struct Move {
     patience: Duration,
 }
 
+/// By [`Request::id`].
+type OpenRequests = HashMap<(u128, u64), Weak<Delivery>>;
+
 struct Member {
     actor: ActorId,
     host: Arc<Host>,
     gates: Box<[Mutex<Gate>]>,
     /// The requests without an outcome, by partition.
-    open: Box<[Mutex<HashMap<(u128, u64), Weak<Delivery>>>]>,
+    open: Box<[Mutex<OpenRequests>]>,
     /// The directory as last read.
     latest: Mutex<Directory>,
 }
@@ -140,7 +143,7 @@ impl EntityHost {
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
         let (member, id, partition) = (self.member.clone(), request.id, usize::from(request.message.to.partition()));
         self.member.host.wait_for_room();
-        let delivery = Delivery::new(Some(request.receipt), move |outcome| {
+        let delivery = Delivery::new(Some(request.receipt.clone()), move |outcome| {
             member.open[partition].lock().remove(&id);
             // The calls that the end of the host fails go to the next owner.
             reply.send(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {

@@ -68,8 +68,13 @@ pub(super) fn call<M: Method>(
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
     // With the id of its own actor, a method that waits for a call to itself gets the error `Deadlock`.
-    let own = Activation::current().filter(|(activation, _)| activation.address == entity.address);
-    let kind = TaskKind::Method(own.map_or_else(|| entity.id(), |(activation, _)| activation.cell.id()));
+    let own = match context::current_task().map(|task| task.head().kind) {
+        Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
+        _ => None,
+    };
+    let kind = TaskKind::Method(
+        own.filter(|own| own.address == entity.address).map_or_else(|| entity.id(), |own| own.cell.id()),
+    );
     let cell = TaskCell::<ToHost<M>>::with(thread, M::INFO.name, kind, Some(args), None, |parent| ToHost {
         client: client.clone(),
         to: entity.address.clone(),
@@ -149,7 +154,10 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
         };
         self.head.set_run_mark(RunMark::Elsewhere);
         let ToHost { client, to, is_durable, .. } = &self.kind;
-        let message = Message { to: to.clone(), action: Action::Call { method: own_name(M::INFO).to_owned(), input } };
+        let message = Message {
+            to: to.clone(),
+            action: Action::Call { method: own_name(M::INFO).to_owned(), input, version: 0 },
+        };
         let (cell, node) = (self.clone(), node.clone());
         let on_outcome = move |outcome: Outcome| {
             let answer = match outcome {

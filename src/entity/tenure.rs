@@ -13,11 +13,11 @@ use actinic_actors::{
     log_rate::LogRateLimit,
 };
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     host::Host,
-    ledger::core::{LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    ledger::core::{Failure, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
     rows::{self, Change},
     wire::{from_stored, stored, Action, Message, Outcome},
 };
@@ -62,7 +62,9 @@ pub(super) struct Tenure {
     storage: Weak<dyn Storage>,
     write_bytes_max: usize,
     ledger: Mutex<LedgerCore>,
-    /// Held while stored messages are sent, so that they keep their order.
+    /// Messages that the ledger has released.
+    unsent: Mutex<Vec<Outgoing>>,
+    /// Held while they are sent, so that they keep their order.
     sending: Mutex<()>,
     /// The end of the outbox after the load.
     loaded_end: u64,
@@ -79,7 +81,9 @@ impl Tenure {
     /// Loads the ledger of a partition that was just claimed.
     pub(super) fn load(storage: &Arc<dyn Storage>, partition: u16, epoch: u64) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
-        let mut ledger = LedgerCore::new(partition, epoch, now);
+        let mut ledger = LedgerCore::new(partition, epoch, now, |message| {
+            from_stored::<Message>(message).map_or(0, |message| message.to.id().0)
+        });
         each_row(&**storage, partition, rows::ledger(), |(key, value)| {
             let damaged = || {
                 StorageError::new(
@@ -97,6 +101,7 @@ impl Tenure {
             write_bytes_max: storage.write_bytes_max(),
             loaded_end: ledger.outbox_end(),
             ledger: Mutex::new(ledger),
+            unsent: Mutex::default(),
             sending: Mutex::new(()),
             is_resumed: AtomicBool::new(false),
             appended,
@@ -139,11 +144,11 @@ impl Tenure {
     }
 
     /// See [`LedgerCore::begin`].
-    pub(super) fn begin(&self, receipt: Receipt) -> Seen {
+    pub(super) fn begin(&self, receipt: &Receipt) -> Seen {
         self.ledger.lock().begin(receipt, now_ms())
     }
 
-    pub(super) fn forget(&self, receipt: Receipt) {
+    pub(super) fn forget(&self, receipt: &Receipt) {
         self.ledger.lock().forget(receipt);
     }
 
@@ -192,7 +197,7 @@ impl Tenure {
                 }
             }
             if let Some((receipt, answer)) = receipt {
-                ledger.record(receipt, answer, changes);
+                ledger.record(&receipt, answer, changes);
             }
         });
         due.into_iter().for_each(|due| host.clock.wake_at(due));
@@ -202,36 +207,44 @@ impl Tenure {
     /// Sends the messages before `outbox_end` that were not sent.
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
-            let _in_order = self.sending.lock();
-            let stored = self.ledger.lock().release(outbox_end);
-            self.send(host, stored);
+            self.queue(self.ledger.lock(), |ledger| ledger.release(outbox_end));
+            self.send_queued(host);
         }
     }
 
-    /// Sends the messages that were loaded, unless they were sent.
-    pub(super) fn resume(self: &Arc<Self>, host: &Arc<Host>) {
+    /// Queues the messages that were loaded, unless they were sent.
+    pub(super) fn resume(&self) {
         if !self.is_resumed.swap(true, Ordering::Relaxed) {
-            self.send_stored(host, self.loaded_end);
+            self.queue(self.ledger.lock(), |ledger| ledger.release(self.loaded_end));
         }
     }
 
     /// Fires due reminders, and repeats failed messages. Returns the time of the next call.
     pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
-        let (mut again, mut next) = (Vec::new(), 0);
+        let mut next = 0;
         self.change(host, |ledger, changes| {
             if ledger.next_due(now) <= now {
-                again = ledger.on_time(now, changes);
+                self.unsent.lock().extend(ledger.on_time(now, changes));
             }
             next = ledger.next_due(now);
         });
-        self.send(host, again);
+
         next
     }
 
-    fn send(self: &Arc<Self>, host: &Arc<Host>, messages: Vec<Outgoing>) {
+    /// Queues the messages that the ledger releases, under its lock, so that they keep their order.
+    fn queue(&self, mut ledger: MutexGuard<'_, LedgerCore>, release: impl FnOnce(&mut LedgerCore) -> Vec<Outgoing>) {
+        self.unsent.lock().extend(release(&mut ledger));
+    }
+
+    /// For the threads of the journal and of the clock.
+    pub(super) fn send_queued(self: &Arc<Self>, host: &Arc<Host>) {
+        let _in_order = self.sending.lock();
+        let messages = std::mem::take(&mut *self.unsent.lock());
         for Outgoing { receipt, message } in messages {
             let (tenure, own_host, bytes) = (self.clone(), host.clone(), message.clone());
-            let on_outcome = move |outcome| tenure.on_outcome(&own_host, receipt.number, &bytes, outcome);
+            let number = receipt.number;
+            let on_outcome = move |outcome| tenure.on_outcome(&own_host, number, &bytes, outcome);
             match from_stored(&message) {
                 Ok(message) => host.send(message, receipt, Box::new(on_outcome)),
                 Err(error) => on_outcome(Outcome::Failed(error)),
@@ -239,7 +252,7 @@ impl Tenure {
         }
     }
 
-    fn on_outcome(self: &Arc<Self>, host: &Host, number: u64, message: &[u8], outcome: Outcome) {
+    fn on_outcome(self: &Arc<Self>, host: &Arc<Host>, number: u64, message: &[u8], outcome: Outcome) {
         if self.is_lost() {
             return;
         }
@@ -247,15 +260,26 @@ impl Tenure {
             from_stored::<Message>(message).map_or_else(|_| "an entity".to_owned(), |message| message.to.to_string())
         };
         if let Outcome::Done(answer) = outcome {
-            self.change(host, |ledger, changes| ledger.on_delivered(number, changes));
+            // The journal sends the released messages after this change.
+            self.change(host, |ledger, changes| self.unsent.lock().extend(ledger.on_delivered(number, changes)));
             if let Err(error) = answer {
                 warn(host.is_on_cluster(), || format!("a message to {} has returned an error: {error}", to()));
             }
             return;
         }
         let (now, mut ledger) = (now_ms(), self.ledger.lock());
-        let (is_repeated, next) = (ledger.on_failed(number, now), ledger.next_due(now));
-        drop(ledger);
+        let failure = match &outcome {
+            Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
+            Outcome::Failed(error)
+                if matches!(error.kind(), TaskErrorKind::Codec { .. } | TaskErrorKind::LimitExceeded { .. }) =>
+            {
+                Failure::OfMessage
+            }
+            _ => Failure::Unavailable,
+        };
+        let ((is_repeated, released), next) = (ledger.on_failed(number, failure, now), ledger.next_due(now));
+        let next = if released.is_empty() { next } else { now };
+        self.queue(ledger, |_| released);
         host.clock.wake_at(next);
         let then = if is_repeated {
             "it is sent again"
@@ -263,7 +287,7 @@ impl Tenure {
             "it stays in the storage, and is sent again after the next start or move"
         };
         match outcome {
-            _ if host.is_closed() => {}
+            _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
             Outcome::Failed(error) => {
                 warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
             }

@@ -8,13 +8,19 @@ use actinic_actors::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{de::DeserializeOwned, Deserialize, Serialize};
+use serde::{
+    de::{DeserializeOwned, IgnoredAny},
+    Deserialize, Serialize,
+};
 
 use super::{
     address::Address,
     ledger::core::{Receipt, UnixMs},
 };
 use crate::opaque::Opaque;
+
+/// The depth at which arrays and maps are refused in a stored value.
+const DEPTH_MAX: usize = 512;
 
 /// The arguments of a call.
 #[derive(Clone, Serialize, Deserialize)]
@@ -40,6 +46,8 @@ pub(crate) enum Action {
     Call {
         method: String,
         input: Input,
+        /// The version of the class in the sending program. Zero for a caller that waits, and for a class that is not durable.
+        version: u32,
     },
     /// Add this encoded [`Message`] to the outbox of the entity's partition.
     Post(Bytes),
@@ -122,8 +130,19 @@ impl Drop for Delivery {
 
 /// Encodes a value for a store: MessagePack with the names of fields, so that a later version of the type can read it.
 pub(crate) fn to_stored<T: Serialize + ?Sized>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
-    rmp_serde::encode::write_named(into, value)
-        .map_err(|error| TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}")))
+    let failed = |error: &dyn std::fmt::Display| {
+        TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
+    };
+    let start = into.len();
+    rmp_serde::encode::write_named(into, value).map_err(|error| failed(&error))?;
+    // A deeper value could be stored, but never loaded.
+    if into[start..].iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf)).nth(DEPTH_MAX - 1).is_some() {
+        let mut reader = rmp_serde::Deserializer::from_read_ref(&into[start..]);
+        reader.set_max_depth(DEPTH_MAX);
+        IgnoredAny::deserialize(&mut reader)
+            .map_err(|_| failed(&format_args!("it is nested {DEPTH_MAX} levels deep")))?;
+    }
+    Ok(())
 }
 
 /// As [`to_stored`], into a new buffer.

@@ -10,7 +10,7 @@
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     future::Future,
     pin::Pin,
     rc::Rc,
@@ -197,8 +197,8 @@ struct Host<A: Actor<Context = Context<A>>> {
 
 struct Life<A: Actor<Context = Context<A>>> {
     context: ContextFut<A, Context<A>>,
-    /// Dropped with the item that takes messages, which ends when there is no address left.
-    taking: std::rc::Weak<()>,
+    /// Dropped with the item that takes messages, which ends when there is no address left. Set while a closed actor has no message.
+    taking: std::rc::Weak<Cell<bool>>,
 }
 
 impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
@@ -222,12 +222,12 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     }
 
     fn take_messages(&self, life: &mut Life<A>) {
-        let taking = Rc::new(());
+        let taking = Rc::new(Cell::new(false));
         life.taking = Rc::downgrade(&taking);
         life.context.ctx().spawn(TakeMessages {
             mailbox: self.mailbox.clone(),
             lives: self.hosting.lives.clone(),
-            _taking: taking,
+            is_empty: taking,
         });
     }
 
@@ -245,7 +245,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 return Poll::Ready(());
             }
             // The actor may have created an address of itself after the last one was dropped.
-            if life.taking.strong_count() > 0 || !self.mailbox.borrow().connected() || self.hosting.lives.is_closing() {
+            if life.taking.strong_count() > 0 || !self.mailbox.borrow().connected() {
                 return Poll::Pending;
             }
             self.take_messages(&mut life);
@@ -280,7 +280,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             life.context.ctx().stop();
             // The hook `stopping` cannot keep the actor running.
             if Pin::new(&mut life.context).poll(cx).is_pending() {
-                life.context.ctx().terminate();
+                life.context.ctx().wait(fut::ready(()).map(|(), _, ctx: &mut Context<A>| ctx.terminate()));
                 let _ = Pin::new(&mut life.context).poll(cx);
             }
         });
@@ -290,7 +290,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
 
     /// Whether the actor was closed, and has answered all its messages.
     fn is_drained(&self) -> bool {
-        let has_taken_all = self.life.as_ref().is_some_and(|life| life.taking.strong_count() == 0);
+        let has_taken_all =
+            self.life.as_ref().is_some_and(|life| life.taking.upgrade().is_none_or(|is_empty| is_empty.get()));
         self.hosting.lives.is_closing() && has_taken_all && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
@@ -353,7 +354,7 @@ impl Wake for Woken {
 struct TakeMessages<A: Actor<Context = Context<A>>> {
     mailbox: Rc<RefCell<Mailbox<A>>>,
     lives: Arc<Lives>,
-    _taking: Rc<()>,
+    is_empty: Rc<Cell<bool>>,
 }
 
 impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
@@ -363,12 +364,15 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         let mut mailbox = self.mailbox.borrow_mut();
         loop {
             // Read first, so that messages from before the last address was dropped are taken below.
-            if !mailbox.connected() || self.lives.is_closing() {
+            let is_closing = self.lives.is_closing();
+            if !mailbox.connected() || is_closing {
                 // A mailbox with many messages is not emptied at once. It wakes its task then.
                 let woken = Arc::new(Woken(AtomicBool::new(false), cx.waker().clone()));
                 mailbox.poll(state, ctx, &mut TaskContext::from_waker(&woken.clone().into()));
                 let is_empty = !ctx.waiting() && !woken.0.load(Ordering::Relaxed);
-                return if is_empty { Poll::Ready(()) } else { Poll::Pending };
+                // Without this item the context would stop before the answers of the closed actor are complete.
+                self.is_empty.set(is_empty && is_closing);
+                return if is_empty && !is_closing { Poll::Ready(()) } else { Poll::Pending };
             }
             mailbox.poll(state, ctx, cx);
             if ctx.waiting() {

@@ -2,19 +2,26 @@
 
 use std::{
     any::type_name,
+    collections::BTreeMap,
     fmt,
     future::{self, Future},
     hash::{Hash, Hasher},
+    marker::PhantomData,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
-use actinic_actors::{runtime::context, supervision::Exit};
+use actinic_actors::{
+    runtime::{context, engine::Engine},
+    supervision::Exit,
+};
+use actinic_gcs::{ActorId, TaskId};
 use actix::{
     dev::{MessageResponse, OneshotSender, SendError},
     prelude::*,
 };
 use futures::future::Either;
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
@@ -23,7 +30,7 @@ use super::{
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
     AskError, Guarded,
 };
-use crate::{actor::Place as ActorPlace, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
+use crate::{actor::Place as ActorPlace, services::Services, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
@@ -173,7 +180,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets
-    /// `MailboxError::Closed`.
+    /// `MailboxError::Closed`. For an actor from a value, a recipient is a sender of its own, so a later `send` can overtake its messages.
     ///
     /// # Errors
     /// For an actor from a value: if no runtime is running.
@@ -185,9 +192,16 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         if let Some(hosted) = &self.hosted {
             return Ok(hosted.address.clone().recipient());
         }
-        let (place, forwarder) =
-            (context::with_thread(|thread| Place::new(&thread.node, false, None))??, Forwarder(self.clone()));
-        Ok(Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder).recipient())
+        let (node, id) = (context::with_thread(|thread| thread.node.clone())?, self.proxy.id()?);
+        let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
+        let forwarder =
+            Forwarder { actor: self.clone(), key, node: Arc::downgrade(&node), message: PhantomData::<fn(M)> };
+        let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
+        // Unlike a weak address, it reaches a mailbox that has only messages left.
+        let weak = address.clone().recipient::<Flush<M>>().downgrade();
+        let flush = move |guard| _ = weak.upgrade().map(|forwarder| forwarder.do_send(Flush(guard, PhantomData)));
+        Services::of(&node).forwarders.0.lock().insert(key, Arc::new(flush));
+        Ok(address.recipient())
     }
 
     /// Ends the actor in order: it refuses further messages of its references, answers the accepted ones, and runs `stopping` and `stopped`.
@@ -195,7 +209,17 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     ///
     /// An actor from a value does not wait for the futures that its handlers have returned.
     pub fn stop(&self) -> ObjectRef<Exit> {
-        self.hosted.as_ref().map_or_else(|| self.proxy.stop(), |hosted| close(&hosted.hosting.lives, &self.proxy))
+        if let Some(hosted) = &self.hosted {
+            return close(&hosted.hosting.lives, &self.proxy);
+        }
+        let exit = match self.proxy.place() {
+            Ok(ActorPlace::Here(cell)) => self.proxy.exit_after_drop(cell),
+            _ => self.proxy.watch(),
+        };
+        // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
+        let stop = Arc::new(StopOnDrop(self.proxy.clone()));
+        let _ = context::with_thread(|thread| Services::of(&thread.node).forwarders.flush(self.proxy.id().ok(), stop));
+        exit
     }
 
     /// The handle of the class actor that stands for this one, for `watch`, `link`, `kill`, `restart` and `id`.
@@ -219,24 +243,74 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 }
 
-/// Passes the messages of a `Recipient` on to an actor from a value.
-struct Forwarder<A: Actor<Context = Context<A>>>(ActorRef<A>);
+struct StopOnDrop(ActixActorHandle);
 
-impl<A: Actor<Context = Context<A>>> Actor for Forwarder<A> {
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}
+
+/// Its content is dropped once a forwarder has passed on all earlier messages.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Flush<M>(#[allow(dead_code)] Guard, PhantomData<fn(M)>);
+
+type Guard = Arc<dyn Send + Sync>;
+type SendFlush = Arc<dyn Fn(Guard) + Send + Sync>;
+
+/// The forwarders of a runtime, by their actors.
+#[derive(Default)]
+pub(crate) struct Forwarders(Mutex<BTreeMap<(ActorId, TaskId), SendFlush>>);
+
+impl Forwarders {
+    /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages.
+    pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
+        let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
+        let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
+        let chosen: Vec<_> = self.0.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
+        chosen.iter().for_each(|flush| flush(guard.clone()));
+    }
+}
+
+/// Passes the messages of a `Recipient` on to an actor from a value.
+struct Forwarder<A: Actor<Context = Context<A>>, M> {
+    message: PhantomData<fn(M)>,
+    actor: ActorRef<A>,
+    key: (ActorId, TaskId),
+    node: Weak<Engine>,
+}
+
+impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
+    fn drop(&mut self) {
+        self.node.upgrade().map(|node| Services::of(&node).forwarders.0.lock().remove(&self.key));
+    }
+}
+
+impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
     type Context = Context<Self>;
+}
+
+impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder<A, M> {
+    type Result = ();
+
+    fn handle(&mut self, _flush: Flush<M>, _ctx: &mut Context<Self>) {}
 }
 
 struct Forwarded<M: Message>(Pin<Box<dyn Future<Output = Result<M::Result, AskError>>>>);
 
-impl<A, M> Handler<M> for Forwarder<A>
+impl<A, M> Handler<M> for Forwarder<A, M>
 where
     M: Message<Result: Send> + Send + 'static,
     A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
 {
     type Result = Forwarded<M>;
 
-    fn handle(&mut self, message: M, _ctx: &mut Context<Self>) -> Forwarded<M> {
-        Forwarded(Box::pin(self.0.send(message)))
+    fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
+        if self.actor.proxy.is_dead() {
+            ctx.stop();
+        }
+        Forwarded(Box::pin(self.actor.send(message)))
     }
 }
 

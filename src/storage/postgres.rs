@@ -177,7 +177,7 @@ impl Storage for Postgres {
             let puts =
                 current().flat_map(|batch| batch.puts.iter().map(|(key, value)| (batch.partition, (key, value))));
             for (statement, rows) in [(DELETE, deletes.collect::<Vec<_>>()), (PUT, puts.collect())] {
-                let (ids, (one, other)): (Vec<i32>, (Vec<&Vec<u8>>, Vec<&Vec<u8>>)) =
+                let (ids, (one, other)): (Vec<_>, (Vec<_>, Vec<_>)) =
                     rows.into_iter().map(|(id, pair)| (i32::from(id), pair)).unzip();
                 if !ids.is_empty() {
                     let (text, ints, bytes) = (Type::TEXT, Type::INT4_ARRAY, Type::BYTEA_ARRAY);

@@ -115,7 +115,7 @@ pub(super) struct StoredTopic {
     #[serde(skip)]
     tail: Ring<Input>,
     #[serde(skip)]
-    waiting: Mutex<Vec<Reply<Batch>>>,
+    waiting: Mutex<Vec<(u64, Reply<Batch>)>>,
 }
 
 #[remote]
@@ -143,9 +143,9 @@ impl StoredTopic {
         if first >= self.end {
             let mut waiting = self.waiting.lock();
             if waiting.len().is_power_of_two() {
-                waiting.retain(|reply| !reply.is_cancelled());
+                waiting.retain(|(_, reply)| !reply.is_cancelled());
             }
-            return waiting.push(reply);
+            return waiting.push((first, reply));
         }
         if self.tail.contains(first) {
             return reply.send(Batch::of(self.tail.read(first)));
@@ -169,10 +169,13 @@ impl StoredTopic {
         });
         (self.first, self.end) = (first, offset + 1);
         self.tail.push(offset, Input::Stored(message.clone()), message.len(), TAIL_LEN);
-        self.waiting
-            .get_mut()
-            .drain(..)
-            .for_each(|reply| reply.send(Batch::of((offset, vec![Input::Stored(message.clone())]))));
+        for (_, reply) in self.waiting.get_mut().extract_if(.., |(first, _)| *first <= offset) {
+            reply.send(Batch::of((offset, vec![Input::Stored(message.clone())])));
+        }
+    }
+
+    fn end(&self) -> u64 {
+        self.end
     }
 
     fn try_publish(&mut self, message: Bytes, capacity: usize) -> bool {

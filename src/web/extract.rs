@@ -35,12 +35,12 @@ impl FromRequest for Runtime {
 /// The handle of type `H` that was given to `app_data`.
 pub struct Actor<H>(pub H);
 
-/// The actor whose name is the path parameter `{name}`. Without one of this class, the response has status 404.
+/// The actor with the path parameter `{name}` as its name. Without one of this class, the response has status 404.
 ///
 /// The client chooses the name, so it can reach every named actor of the class in the namespace.
 pub struct Named<H>(pub H);
 
-/// The entity whose key is the path parameters, such as `{id}` for a `u64` or `{shop}/{order}` for a tuple. If they do not fit the key, the
+/// The entity with the path parameters as its key, such as `{id}` for a `u64` or `{shop}/{order}` for a tuple. If they do not fit the key, the
 /// response has status 404.
 pub struct Of<H>(pub H);
 
@@ -84,9 +84,11 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
     }
 }
 
+type HandlesByName = HashMap<String, Box<dyn Any>>;
+
 thread_local! {
     /// The handles that were found within [`KEEP_FOR`], by their type and name.
-    static FOUND: RefCell<HashMap<(TypeId, u32), HashMap<String, Box<dyn Any>>>> = RefCell::default();
+    static FOUND: RefCell<HashMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 
 impl<H: Handle> FromRequest for Named<H> {

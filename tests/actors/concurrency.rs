@@ -317,8 +317,6 @@ impl Platform {
     }
 }
 
-const _: () = assert!(!<Platform as actinic::actor::ActorClass>::HAS_ASYNC_READERS, "the async method is not compiled");
-
 #[test]
 fn a_method_that_is_not_compiled_has_no_remote_call() {
     test(|| assert_eq!(runtime(1).get(&Platform::remote().name()).unwrap(), "test"));

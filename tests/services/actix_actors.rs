@@ -8,7 +8,7 @@ use actinic::{
     supervision::{Exit, Strategy},
     ActorRef, AskError, SpawnOptions,
 };
-use actix::{Actor, ActorContext, Context, Handler, Message, Recipient, Supervised};
+use actix::{Actor, ActorContext, Context, Handler, Message, Recipient, ResponseFuture, Running, Supervised};
 use futures::executor::block_on;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,14 @@ struct Sum {
 
 impl Actor for Sum {
     type Context = Context<Self>;
+
+    fn stopping(&mut self, _ctx: &mut Context<Self>) -> Running {
+        if self.value == 77 {
+            Running::Continue
+        } else {
+            Running::Stop
+        }
+    }
 
     fn stopped(&mut self, _ctx: &mut Context<Self>) {
         self.stopped.iter().for_each(|stopped| stopped.send(self.value).unwrap());
@@ -66,6 +74,20 @@ impl Handler<Subscribe> for Sum {
     }
 }
 
+/// Answers when its channel has a value.
+#[derive(Message)]
+#[rtype(result = "u64")]
+struct Await(futures::channel::oneshot::Receiver<u64>);
+
+#[remote_message]
+impl Handler<Await> for Sum {
+    type Result = ResponseFuture<u64>;
+
+    fn handle(&mut self, Await(value): Await, _ctx: &mut Context<Self>) -> Self::Result {
+        Box::pin(async { value.await.unwrap() })
+    }
+}
+
 #[remote]
 async fn adds(sum: ActorRef<Sum>, number: u64) -> u64 {
     let found = Runtime::current().unwrap().get_actor_ref::<Sum>("sum").unwrap();
@@ -78,6 +100,31 @@ fn add(sum: &ActorRef<Sum>, number: u64) -> u64 {
 }
 
 both! {
+    fn a_stop_waits_for_futures_and_overrules_the_hook(rt: Runtime) {
+        let ((stopped, value), (sender, receiver)) = (mpsc::channel(), futures::channel::oneshot::channel());
+        let sum = spawn_actor(move || Sum { value: 77, stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();
+        let (answer, exit) = (sum.send(Await(receiver)), sum.stop());
+        assert!(rt.get_timeout(&exit, Duration::from_millis(100)).unwrap_err().is_timeout());
+        sender.send(5).unwrap();
+        assert_eq!((block_on(answer).unwrap(), rt.get(exit).unwrap()), (5, Exit::Normal));
+        assert_eq!(value.try_iter().collect::<Vec<_>>(), [77]);
+    }
+
+    fn a_stop_and_a_drain_follow_the_messages_of_recipients(rt: Runtime) {
+        let [first, second] = [(); 2].map(|()| spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap());
+        let last_of_many = |sum: &ActorRef<Sum>| {
+            let recipient = sum.recipient().unwrap();
+            (0..9).for_each(|_| recipient.do_send(Add(10)));
+            recipient.send(Add(10))
+        };
+        let answer = last_of_many(&first);
+        rt.get(first.stop()).unwrap();
+        assert_eq!(block_on(answer).unwrap(), 100);
+        let answer = last_of_many(&second);
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(block_on(answer).unwrap(), 100);
+    }
+
     fn a_recipient_reaches_local_and_remote_actix_actors(rt: Runtime) {
         let hub = spawn_actor_with(SpawnOptions::new().name("hub"), Sum::default).unwrap();
         let listeners = [spawn_actor(Sum::default).unwrap(), spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap()];

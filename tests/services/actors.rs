@@ -93,7 +93,7 @@ impl Member {
         MemberHandle::current().unwrap().start_timer(&name, delay, move |me| me.note(&note));
     }
 
-    /// Cancels a timer whose call already waits.
+    /// Cancels a timer after its call has entered the mailbox.
     fn cancel_late(&self) -> bool {
         let me = MemberHandle::current().unwrap();
         me.start_timer("late", Duration::ZERO, |me| me.note("late"));
@@ -113,6 +113,11 @@ impl Member {
         std::thread::spawn(|| first.send(7));
         waiting.next().unwrap().fail("refused");
         cancelled
+    }
+
+    fn wait_for_a_timer(&mut self, reply: Reply<u64>) {
+        self.waiting.extend([reply, Reply::pair().0]);
+        MemberHandle::current().unwrap().start_timer("release", Duration::from_millis(50), |me| me.release());
     }
 
     fn takes_local(&self, _value: Local<u8>) {}
@@ -143,12 +148,16 @@ impl<T: Data> Stack<T> {
 }
 
 trait Total {
-    fn total(&self) -> u32;
+    type Sum;
+
+    fn total(&self) -> Self::Sum;
 }
 
 #[remote]
 impl Total for Stack<u32> {
-    fn total(&self) -> u32 {
+    type Sum = u32;
+
+    fn total(&self) -> Self::Sum {
         self.items.iter().sum()
     }
 }
@@ -164,6 +173,10 @@ impl Stage {
     fn new(name: String, log: PathBuf) -> Self {
         Self { name, log }
     }
+
+    #[cfg(any())]
+    #[hook]
+    fn started(&mut self) {}
 
     #[hook]
     fn stopping(&mut self) {
@@ -235,6 +248,13 @@ both! {
         assert_eq!(rt.get(&waits[0]).unwrap(), 7);
         assert!(rt.get(&waits[1]).unwrap_err().to_string().contains("refused"));
         assert!(matches!(rt.get(&waits[2]).unwrap_err().kind(), TaskErrorKind::ActorUnavailable { .. }));
+    }
+
+    fn an_unanswered_call_keeps_its_actor_alive(rt: Runtime) {
+        let (member, notes) = member("a");
+        let answer = member.wait_for_a_timer();
+        drop(member);
+        assert_eq!((rt.get(answer).unwrap(), notes.wait_for(2)), (7, vec!["a started".to_owned(), "a stopping".to_owned()]));
     }
 
     fn a_timeout_cancels_the_call(rt: Runtime) {

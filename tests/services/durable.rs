@@ -87,7 +87,7 @@ impl Account {
     }
 }
 
-#[remote(durable)]
+#[remote(durable, max_pending_calls = 5_000)]
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Diary {
     entries: Vec<String>,
@@ -110,6 +110,38 @@ impl Diary {
 
     fn entries(&self) -> Vec<String> {
         self.entries.clone()
+    }
+}
+
+/// Its events depend on what its hook sets, and its mailbox is small.
+#[remote(durable, max_pending_calls = 2)]
+#[derive(Serialize, Deserialize)]
+struct Meter {
+    total: u64,
+    nested: serde_json::Value,
+    #[serde(skip)]
+    rate: u64,
+}
+
+#[remote]
+impl Meter {
+    fn new(_id: u64) -> Self {
+        Self { total: 0, nested: ().into(), rate: 0 }
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        self.rate = 10;
+    }
+
+    #[remote(event)]
+    fn add(&mut self, units: u64) -> u64 {
+        self.total += units * self.rate;
+        self.total
+    }
+
+    fn nest(&mut self, levels: u32) {
+        (0..levels).for_each(|_| self.nested = vec![self.nested.take()].into());
     }
 }
 
@@ -160,11 +192,24 @@ fn balance(number: u64) -> i64 {
 }
 
 both! {
+    fn an_answered_change_is_the_same_after_a_load(rt: Runtime) {
+        let meter = Meter::of(1);
+        (1..=3).for_each(|count| assert_eq!(rt.get(meter.add(1)).unwrap(), 10 * count));
+        assert!(rt.get(meter.nest(520)).unwrap_err().to_string().contains("nested"));
+        rt.get(meter.stop()).unwrap();
+        assert_eq!(rt.get(meter.add(0)).unwrap(), 30);
+    }
+
+    fn a_full_mailbox_refuses_no_message(rt: Runtime) {
+        rt.get((0..2_000).map(|_| Meter::of(1).tell().add(1)).collect::<Vec<_>>()).unwrap();
+        wait_until("all arrive", || Meter::of(1).add(0).get() == Ok(20_000));
+    }
+
     fn durable_state_and_events_survive_a_passivation(rt: Runtime) {
         let (diary, entries) = (Diary::of("ada"), (0..1_000).map(|number| number.to_string()).collect::<Vec<_>>());
         for chunk in entries.chunks(137) {
-            chunk.iter().for_each(|entry| drop(diary.write(entry)));
-            diary.stop();
+                        chunk.iter().for_each(|entry| drop(diary.write(entry)));
+            rt.get(diary.stop()).unwrap();
         }
         assert_eq!(rt.get(diary.entries()).unwrap(), entries);
     }
@@ -217,7 +262,8 @@ both! {
         let account = Account::of(1);
         assert!(rt.get((account.deposit(5), account.close())).unwrap().1 && !delete_state());
         assert_eq!(balance(1), 0);
-        account.stop();
+                rt.get(account.stop()).unwrap();
+
         assert_eq!(balance(1), 0);
     }
 
@@ -254,9 +300,9 @@ fn reminders_survive_a_restart() {
 fn the_journal_of_an_earlier_version_is_upcast() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("default.sqlite"), include_bytes!("version_1.sqlite")).unwrap();
-    for cents in [1_501, 1_502] {
+    for cents in [1_801, 1_802] {
         let rt = in_folder(folder.path());
-        // The reminder of version 1 is overdue.
+        // The reminders of version 1 are overdue: `add_euros(3)`, and then `rename`.
         wait_until("it fires", || rt.get(Wallet::of(7).add_cents(0)).unwrap().1 == "Countess");
         assert_eq!(rt.get(Wallet::of(7).add_cents(1)).unwrap().0, cents);
     }

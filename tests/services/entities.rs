@@ -78,6 +78,31 @@ impl Session {
     }
 }
 
+/// Waits for a call to itself in the place that its key names.
+#[remote(entity)]
+struct Narcissus(String);
+
+#[remote]
+impl Narcissus {
+    fn new(place: String) -> Result<Self, TaskError> {
+        (place == "new").then(|| Narcissus::of(&place).touch().get()).transpose()?;
+        Ok(Self(place))
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        Narcissus::of(&self.0).touch().get().unwrap_err();
+    }
+
+    fn touch(&self) {}
+}
+
+#[remote]
+fn asks_late(folder: PathBuf) -> Result<u64, TaskError> {
+    hold(&folder);
+    Ok(Device::of(1).add(0).get()?.len() as u64)
+}
+
 #[remote]
 fn adds(device: DeviceHandle, reading: u64) -> Result<usize, TaskError> {
     Ok(device.add(reading).get()?.len())
@@ -125,6 +150,21 @@ both! {
         assert!(Device::options().try_remote(1).unwrap_err().to_string().contains("of(key)"));
     }
 
+    fn an_entity_that_waits_for_itself_gets_an_error(rt: Runtime) {
+        assert!(rt.get(Narcissus::of("new").touch()).unwrap_err().to_string().contains("cycle"));
+        let narcissus = Narcissus::of("stopping");
+        for _ in 0..2 {
+            rt.get((narcissus.touch(), narcissus.stop())).unwrap();
+        }
+    }
+
+    fn a_stop_holds_back_no_call_that_an_earlier_one_needs(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let (call, exit) = (Device::of(1).add(asks_late.remote(folder.path().to_owned())), Device::of(1).stop());
+        let_go(folder.path());
+        assert_eq!(rt.get((call, exit)).unwrap().0, [0, 1]);
+    }
+
     fn a_cancel_reaches_the_call_of_an_entity(rt: Runtime) {
         let call = Device::of(1).never();
         rt.get(Device::of(1).me()).unwrap();
@@ -153,6 +193,8 @@ both! {
         for _ in 0..200 {
             calls.push(Session::of(&log).touch());
             Session::of(&log).stop();
+            // Lets some of the stops find the entity idle.
+            calls.last().filter(|_| calls.len() % 3 == 0).map(|call| call.get().and(Session::of(&log).stop().get_timeout(Duration::ZERO)));
         }
         rt.get((calls, Session::of(&log).stop())).unwrap();
         let log = lines(&log);

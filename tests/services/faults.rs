@@ -158,6 +158,7 @@ impl Witness {
 
     fn testify(&mut self) -> u64 {
         append(&self.key.0.join("calls"), &format!("{} {}", self.key.1, self.activation));
+        append(&self.key.0.join("processes"), &std::process::id().to_string());
         self.count += 1;
         self.count
     }
@@ -197,6 +198,13 @@ fn all_answer(folder: &Path) {
     wait_until("each witness answers", || answering().len() as u64 == WITNESSES);
 }
 
+/// Waits until each of three hosts has a witness, so that the loss of any of them moves one.
+fn all_hosts_answer(folder: &Path) {
+    let latest = || lines(&folder.join("processes")).into_iter().rev().take(4 * WITNESSES as usize);
+    wait_until("each host has a witness", || latest().collect::<BTreeSet<_>>().len() == 3);
+    all_answer(folder);
+}
+
 /// The checker: no activation runs a call after a later one has, and no count is given twice. Returns the number of activations.
 fn check(folder: &Path) -> usize {
     let (mut latest, mut seen) = (BTreeMap::new(), BTreeSet::new());
@@ -218,7 +226,7 @@ fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
         let there = SchedulingStrategy::NodeAffinity { node: node.spec.id, soft: false };
         examines.options().scheduling_strategy(there).remote(folder.to_owned());
     }
-    all_answer(folder);
+    all_hosts_answer(folder);
     // Its workers continue, with their host and their caller.
     signal("-STOP", cluster.pids()[1]);
     wait_until("the node is declared dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));
@@ -252,7 +260,7 @@ fn no_entity_runs_twice_while_a_host_is_cut_off() {
         // The host that is cut off still reaches this storage.
         let rt = Runtime::builder().address(address).storage(crate::folder_url(data.path())).init().unwrap();
         (1..=3).for_each(|host| drop(examines.options().resource(&format!("host{host}"), 1).remote(folder.to_owned())));
-        all_answer(folder);
+        all_hosts_answer(folder);
         network.set_link(2, false);
         wait_until("the node is declared dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));
         all_answer(folder);

@@ -10,6 +10,7 @@ mod actors;
 mod durable;
 mod entities;
 mod faults;
+mod model;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]
 #[path = "../cluster/hosts/network.rs"]

@@ -113,7 +113,7 @@ mod postgres {
             };
             let mut server = Self { folder: tempfile::tempdir().unwrap(), programs, shell: None };
             if rustix::process::geteuid().is_root() {
-                std::os::unix::fs::chown(server.folder.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+                std::os::unix::fs::chown(server.folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
             }
             std::fs::set_permissions(server.folder.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
             assert!(server.shell("\"$0/initdb\" -N -A trust -U actinic -D data").status().unwrap().success());
@@ -126,7 +126,7 @@ mod postgres {
             shell.args(["-c", script]).arg(&self.programs).current_dir(self.folder.path());
             shell.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::null());
             if rustix::process::geteuid().is_root() {
-                shell.uid(NOBODY).gid(NOBODY);
+                shell.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
             }
             shell
         }
@@ -157,7 +157,7 @@ mod postgres {
     }
 
     /// PostgreSQL refuses to run as root.
-    const NOBODY: u32 = 65_534;
+    const UNPRIVILEGED: u32 = 65_534;
 
     #[test]
     fn state_survives_restarts_in_postgresql() {
@@ -192,6 +192,7 @@ struct Disk {
     epochs: BTreeMap<u16, u64>,
     rows: BTreeMap<(u16, Vec<u8>), Vec<u8>>,
     bytes: usize,
+    fails_next_scan: bool,
 }
 
 /// A store in memory that a test controls.
@@ -249,6 +250,9 @@ impl Storage for Controlled {
     }
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+        if self.with(|disk| std::mem::take(&mut disk.fails_next_scan)) {
+            return Err(StorageError::new("controlled", "the connection was reset"));
+        }
         let keys = (partition, keys.start.to_vec())..(partition, keys.end.to_vec());
         let rows: Vec<_> = self.with(|disk| {
             disk.rows.range(keys).take(limit).map(|((_, key), value)| (key.clone(), value.clone())).collect()
@@ -273,6 +277,7 @@ fn answers_and_messages_wait_for_a_write_that_they_share() {
 #[test]
 fn a_failing_store_fails_the_call_and_keeps_the_old_state() {
     let (store, rt) = Controlled::with_runtime("controlled:fails");
+    store.with(|disk| disk.fails_next_scan = true);
     rt.get(Account::of(1).deposit(1)).unwrap();
     store.with(|disk| disk.mode = Mode::Fails);
     let error = rt.get(Account::of(1).transfer(2, 100)).unwrap_err();

@@ -78,7 +78,10 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
     let chat = |request: HttpRequest, payload: Payload| async move {
         let topic = Topic::<String>::new("chat");
         let subscription = topic.subscribe_async().await.map_err(web::Error::from)?;
-        web::websocket(&request, payload, subscription, move |text| std::future::ready(drop(topic.publish(text))))
+        web::websocket(&request, payload, subscription, move |text| {
+            topic.publish(text);
+            std::future::ready(())
+        })
     };
     let stalls = |notes: Data<NotesHandle>| web::json(notes.add(endless.remote(NotesHandle::clone(&notes))));
     config

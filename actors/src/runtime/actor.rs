@@ -21,5 +21,5 @@ pub use cell::{
     is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Extras, Factory, Hooks, MethodInfo, Ran, StateLock,
 };
 pub use directory::Directory;
-pub use names::is_dropping_here;
+pub use names::{dropping_here, is_dropping_here};
 pub use timer::TimerHandle;

@@ -26,6 +26,7 @@ pub trait Services: Any + Send + Sync {
 pub struct ServicePort {
     pub services: OnceLock<Arc<dyn Services>>,
     is_draining: AtomicBool,
+    is_ending: AtomicBool,
 }
 
 impl ServicePort {
@@ -34,6 +35,16 @@ impl ServicePort {
     #[inline]
     pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::SeqCst)
+    }
+
+    /// Whether the shutdown has begun.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.is_ending.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn begin_shutdown(&self) {
+        self.is_ending.store(true, Ordering::SeqCst);
     }
 
     pub(super) fn begin_drain(&self) {

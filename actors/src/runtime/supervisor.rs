@@ -298,7 +298,11 @@ impl NodeSupervisor {
             SupervisorEvent::Exited(actor, exit) => self.core.on_exit(now, actor, exit, effects),
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, actor, reason, effects) {
-                    let why_now = || "a restart would fail in the same way".to_owned();
+                    let is_entity = self.node.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
+                    let why_now = || {
+                        if is_entity { "the next call tries again" } else { "a restart would fail in the same way" }
+                            .to_owned()
+                    };
                     self.kill_reasons.entry(actor).or_insert_with(why_now);
                 }
             }

@@ -5,12 +5,17 @@
 //! - After a request was rejected or lost, no other one is sent until all that were sent have an outcome. So a repetition never follows a
 //!   later request that still runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::entity::ledger::core::Floor;
 
 /// How often a request is repeated after the loss of its host. It may be the cause.
 const LOSSES_MAX: u32 = 5;
 /// The longest time for which a request waits for a host.
 pub(crate) const WAIT_MS_MAX: u64 = 120_000;
+
+/// A request counts as stuck if this many later ones were made.
+const STUCK_AFTER: u64 = 1_024;
 
 /// The outcome of an attempt, as far as it matters for the route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +34,6 @@ pub(crate) struct Abandoned<C> {
 
 struct Entry<C> {
     call: C,
-    may_repeat: bool,
     is_sent: bool,
     is_cancelled: bool,
     losses: u32,
@@ -48,13 +52,15 @@ pub(crate) struct RouteCore<C, R> {
     route: Option<R>,
     is_open: bool,
     calls: BTreeMap<u64, Entry<C>>,
+    /// The numbers of the requests that are sent again after a loss. Only these need receipts.
+    repeatable: BTreeSet<u64>,
     sent: usize,
     next: u64,
 }
 
 impl<C, R> Default for RouteCore<C, R> {
     fn default() -> Self {
-        Self { route: None, is_open: false, calls: BTreeMap::new(), sent: 0, next: 0 }
+        Self { route: None, is_open: false, calls: BTreeMap::new(), repeatable: BTreeSet::new(), sent: 0, next: 0 }
     }
 }
 
@@ -63,17 +69,22 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         self.calls.len()
     }
 
-    /// The lowest number that may still be sent.
-    pub(crate) fn floor(&self) -> u64 {
-        self.calls.keys().next().copied().unwrap_or(self.next)
+    /// The floor to send with a request.
+    pub(crate) fn floor(&self, number: u64) -> Floor {
+        Floor::of(number, self.repeatable.iter().map(|open| (*open, open + STUCK_AFTER < number)))
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Abandoned<C>> {
+        self.repeatable.remove(&number);
+        self.calls.remove(&number).map(Entry::abandoned)
     }
 
     /// Adds a request. Returns its number, and the route if it must be sent now.
     pub(crate) fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
         let (number, route) = (self.next, self.route.clone().filter(|_| self.is_open));
-        let entry =
-            Entry { call, may_repeat, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
+        let entry = Entry { call, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
         self.next += 1;
+        self.repeatable.extend(may_repeat.then_some(number));
         self.sent += usize::from(entry.is_sent);
         self.calls.insert(number, entry);
         (number, route)
@@ -85,22 +96,28 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         entry.is_sent = false;
         entry.losses += u32::from(attempted == Attempted::Lost);
         self.sent -= 1;
-        self.is_open &= attempted == Attempted::Answered;
+        // A host rejects a cancelled request that it has parked, although it may keep the partition.
+        self.is_open &= attempted == Attempted::Answered || (attempted == Attempted::Rejected && entry.is_cancelled);
         let is_repeated = match attempted {
             Attempted::Answered => false,
             Attempted::Rejected => !entry.is_cancelled,
-            Attempted::Lost => !entry.is_cancelled && entry.may_repeat && entry.losses <= LOSSES_MAX,
+            Attempted::Lost => !entry.is_cancelled && self.repeatable.contains(&number) && entry.losses <= LOSSES_MAX,
         };
         if is_repeated {
             None
         } else {
-            self.calls.remove(&number).map(Entry::abandoned)
+            self.remove(number)
         }
     }
 
     /// Whether requests wait for [`RouteCore::on_route`].
     pub(crate) fn needs_route(&self) -> bool {
         !self.is_open && self.sent == 0 && !self.calls.is_empty()
+    }
+
+    /// Whether a request is not sent.
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.calls.len() > self.sent
     }
 
     /// A host was found. Returns the requests to send, with their numbers.
@@ -122,7 +139,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         for (number, entry) in self.calls.iter_mut().filter(|(_, entry)| !entry.is_sent) {
             expired.extend((now_ms - *entry.waits_since_ms.get_or_insert(now_ms) > WAIT_MS_MAX).then_some(*number));
         }
-        expired.iter().filter_map(|number| self.calls.remove(number)).map(Entry::abandoned).collect()
+        expired.iter().filter_map(|number| self.remove(*number)).collect()
     }
 
     /// Returns the request if it waits here, or else the route on which it was sent. `None` if it has ended.
@@ -132,13 +149,13 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         if entry.is_sent {
             self.route.clone().map(Err)
         } else {
-            self.calls.remove(&number).map(Entry::abandoned).map(Ok)
+            self.remove(number).map(Ok)
         }
     }
 
     /// Removes all requests and the route.
     pub(crate) fn close(&mut self) -> Vec<Abandoned<C>> {
-        (self.route, self.is_open, self.sent) = (None, false, 0);
+        (self.route, self.is_open, self.sent, self.repeatable) = (None, false, 0, BTreeSet::new());
         std::mem::take(&mut self.calls).into_values().map(Entry::abandoned).collect()
     }
 }
@@ -162,7 +179,7 @@ mod tests {
         assert_eq!(core.on_attempt(1, Attempted::Rejected), None);
         assert!(!core.needs_route());
         assert!(core.on_attempt(0, Attempted::Answered).is_some());
-        assert_eq!((core.floor(), core.on_route(2)), (1, vec![(1, 'b'), (2, 'c'), (3, 'd')]));
+        assert_eq!((core.floor(3).limit(), core.on_route(2)), (1, vec![(1, 'b'), (2, 'c'), (3, 'd')]));
     }
 
     #[test]

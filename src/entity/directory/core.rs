@@ -44,7 +44,7 @@ pub(crate) struct Directory {
     pub(crate) members: Vec<Member>,
     pub(crate) owners: BTreeMap<u16, Owner>,
     generation: u64,
-    /// The latest jobs whose driver starts their hosts.
+    /// The latest jobs in which the driver starts the hosts.
     pub(crate) kept_jobs: BTreeSet<JobId>,
 }
 

@@ -3,9 +3,9 @@
 //! The life of a message (the transactional outbox and the idempotent receiver; Helland, *Life beyond Distributed Transactions*, 2007):
 //!
 //! 1. The sender's ledger gives it a number, and stores it in the outbox with the sender's new state.
-//! 2. After that write it is released. It carries a *floor*: the lowest number that the sender may still send to that partition.
+//! 2. After that write it is released. It carries a [`Floor`]: the numbers that the sender will not send to that partition again.
 //! 3. The receiver's ledger stores a receipt with the receiver's new state. It recognises a repetition by the receipt, or by a number
-//!    below the floor. It deletes receipts below the floor.
+//!    that a floor has closed. It deletes the receipts of closed numbers.
 //! 4. After that write the sender deletes the message.
 //!
 //! A caller in another process is a sender without an outbox. Its receipts contain the answers.
@@ -13,13 +13,17 @@
 //! Invariants:
 //! - The caller writes the changes in the order of the methods' calls.
 //! - Numbers grow from one epoch to the next.
-//! - The stored receipts of a sender always include one with its highest floor.
+//! - The stored receipts of a sender always include one with all its closed numbers.
+//! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
+
+mod floor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::floor::Floor;
 use crate::entity::rows::{self, Change, OUTBOX, PARTITIONS, RECEIPT, REMINDER};
 
 /// Milliseconds since 1970.
@@ -29,7 +33,7 @@ pub(crate) type UnixMs = u64;
 const NUMBER_BITS: u32 = 40;
 /// The first and the longest wait before a message is sent again.
 const RETRY_MS: (u64, u64) = (50, 60_000);
-/// After this many failures, about ten minutes, a message waits until its partition is opened again.
+/// After this many failures that it has caused itself, about ten minutes, a message waits until its partition is opened again.
 const ATTEMPTS_MAX: u32 = 20;
 /// The time for which the receipts of a silent caller are kept. It exceeds the time in which a caller repeats a call.
 const SESSION_MS: u64 = 600_000;
@@ -41,12 +45,12 @@ const BACKLOG_MAX: usize = 4_096;
 const BACKLOG_MS: u64 = 10;
 
 /// The identity of a message, by which its receiver recognises a repetition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Receipt {
     /// A partition, or the random id of a calling process.
     pub(crate) sender: u128,
     pub(crate) number: u64,
-    pub(crate) floor: u64,
+    pub(crate) floor: Floor,
 }
 
 impl Receipt {
@@ -72,7 +76,7 @@ pub(crate) struct Outgoing {
 
 #[derive(Default)]
 struct Sender {
-    floor: u64,
+    floor: Floor,
     /// `None` while the message runs.
     receipts: BTreeMap<u64, Option<Bytes>>,
     seen_at: UnixMs,
@@ -82,7 +86,21 @@ struct Message {
     partition: u16,
     message: Bytes,
     attempts: u32,
+    /// Whether it has failed, or waits behind one that has.
+    is_delayed: bool,
 }
+
+/// Why a message has no receipt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The entity, its host or the storage is not available. Any message to the entity would fail.
+    Unavailable,
+    /// The method has panicked, or the message does not fit it.
+    OfMessage,
+}
+
+/// Returns an id of the entity to which an encoded message goes.
+pub(crate) type ReceiverOf = fn(&[u8]) -> u128;
 
 #[derive(Default)]
 struct Outbox {
@@ -92,8 +110,10 @@ struct Outbox {
     messages: BTreeMap<u64, Message>,
     by_partition: BTreeSet<(u16, u64)>,
     retries: BTreeSet<(UnixMs, u64)>,
-    /// The number of messages that have failed at least once.
-    failing: usize,
+    /// The number of delayed messages.
+    delayed: usize,
+    /// For each unavailable entity: the message that is sent again, and those that wait for it.
+    held: BTreeMap<u128, (u64, BTreeSet<u64>)>,
 }
 
 struct Reminder {
@@ -101,10 +121,13 @@ struct Reminder {
     /// Zero if it fires once.
     period_ms: u64,
     message: Bytes,
+    /// The number of the message of its last tick in this epoch, or zero.
+    last_tick: u64,
 }
 
 pub(crate) struct LedgerCore {
     partition: u16,
+    receiver_of: ReceiverOf,
     senders: BTreeMap<u128, Sender>,
     next_expiry: UnixMs,
     outbox: Outbox,
@@ -114,9 +137,10 @@ pub(crate) struct LedgerCore {
 }
 
 impl LedgerCore {
-    pub(crate) fn new(partition: u16, epoch: u64, now: UnixMs) -> Self {
+    pub(crate) fn new(partition: u16, epoch: u64, now: UnixMs, receiver_of: ReceiverOf) -> Self {
         Self {
             partition,
+            receiver_of,
             senders: BTreeMap::new(),
             next_expiry: now + SESSION_MS,
             outbox: Outbox { next: epoch << NUMBER_BITS, ..Outbox::default() },
@@ -129,9 +153,10 @@ impl LedgerCore {
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         if let Some(key) = key.strip_prefix(RECEIPT) {
             let (sender, number) = (u128::from_be_bytes(*key.first_chunk()?), rows::number_of(key)?);
-            let (floor, answer) = value.split_first_chunk()?;
+            let (floor, answer) = Floor::from_bytes(value)?;
             let sender = self.senders.entry(sender).or_default();
-            (sender.floor, sender.seen_at) = (sender.floor.max(u64::from_be_bytes(*floor)), now);
+            sender.floor.merge(&floor);
+            sender.seen_at = now;
             sender.receipts.insert(number, Some(Bytes::copy_from_slice(answer)));
         } else if key.starts_with(OUTBOX) {
             let (partition, message) = value.split_first_chunk()?;
@@ -141,7 +166,10 @@ impl LedgerCore {
             let (period, message) = value.split_first_chunk()?;
             let (due, period_ms) = (u64::from_be_bytes(*due), u64::from_be_bytes(*period));
             let name = Bytes::copy_from_slice(key.strip_prefix(REMINDER)?);
-            self.insert_reminder(name, Reminder { due, period_ms, message: Bytes::copy_from_slice(message) });
+            self.insert_reminder(
+                name,
+                Reminder { due, period_ms, message: Bytes::copy_from_slice(message), last_tick: 0 },
+            );
         }
         Some(())
     }
@@ -149,13 +177,13 @@ impl LedgerCore {
     // --- receipts --------------------------------------------------------------------------------------------------
 
     /// A message is about to run. After [`Seen::Never`], [`LedgerCore::record`] or [`LedgerCore::forget`] follows.
-    pub(crate) fn begin(&mut self, receipt: Receipt, now: UnixMs) -> Seen {
+    pub(crate) fn begin(&mut self, receipt: &Receipt, now: UnixMs) -> Seen {
         let sender = self.senders.entry(receipt.sender).or_default();
         sender.seen_at = now;
         match sender.receipts.get(&receipt.number) {
             Some(Some(answer)) => Seen::Done(answer.clone()),
             Some(None) => Seen::Running,
-            None if receipt.number < sender.floor => Seen::Done(Bytes::new()),
+            None if sender.floor.is_closed(receipt.number) => Seen::Done(Bytes::new()),
             None => {
                 sender.receipts.insert(receipt.number, None);
                 Seen::Never
@@ -164,19 +192,30 @@ impl LedgerCore {
     }
 
     /// A message has had no effect, so a repetition runs.
-    pub(crate) fn forget(&mut self, receipt: Receipt) {
+    pub(crate) fn forget(&mut self, receipt: &Receipt) {
         self.senders.get_mut(&receipt.sender).map(|sender| sender.receipts.remove(&receipt.number));
     }
 
     /// A message has taken effect.
-    pub(crate) fn record(&mut self, receipt: Receipt, answer: Bytes, changes: &mut Vec<Change>) {
+    pub(crate) fn record(&mut self, receipt: &Receipt, answer: Bytes, changes: &mut Vec<Change>) {
         let (sender, id) = (self.senders.entry(receipt.sender).or_default(), receipt.sender.to_be_bytes());
-        sender.floor = sender.floor.max(receipt.floor);
-        if let Some(first) = sender.receipts.keys().next().copied().filter(|first| *first < sender.floor) {
-            sender.receipts = sender.receipts.split_off(&sender.floor);
-            changes.push(Change::Delete(rows::range(RECEIPT, &id, first..sender.floor)));
+        sender.floor.merge(&receipt.floor);
+        let (below, mut closed) = (sender.receipts.range(..sender.floor.limit()), None::<std::ops::Range<u64>>);
+        let below: Vec<u64> = below.map(|(number, _)| *number).collect();
+        // Consecutive receipts are deleted as one range.
+        let mut delete = |numbers: Option<_>| {
+            changes.extend(numbers.map(|numbers| Change::Delete(rows::range(RECEIPT, &id, numbers))))
+        };
+        for number in below {
+            if sender.floor.is_closed(number) {
+                sender.receipts.remove(&number);
+                closed = Some(closed.map_or(number, |numbers| numbers.start)..number + 1);
+            } else {
+                delete(closed.take());
+            }
         }
-        let value = [&sender.floor.to_be_bytes()[..], &answer].concat();
+        delete(closed);
+        let value = [&sender.floor.to_bytes()[..], &answer].concat();
         changes.push(Change::Put(rows::numbered(RECEIPT, &id, receipt.number), value));
         sender.receipts.insert(receipt.number, Some(answer));
     }
@@ -203,38 +242,77 @@ impl LedgerCore {
 
     /// Whether a message has no outcome of its first attempt.
     pub(crate) fn is_sending(&self) -> bool {
-        self.outbox.messages.len() > self.outbox.failing
+        self.outbox.messages.len() > self.outbox.delayed
     }
 
     /// The messages before `end` are stored. Returns those that were not sent, in their order.
     pub(crate) fn release(&mut self, end: u64) -> Vec<Outgoing> {
         let start = self.outbox.released.min(end);
         self.outbox.released = self.outbox.released.max(end);
-        self.outbox.messages.range(start..end).filter_map(|(number, _)| self.outgoing(*number)).collect()
+        let stored: Vec<u64> = self.outbox.messages.range(start..end).map(|(number, _)| *number).collect();
+        stored.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
+    }
+
+    fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
+        let Outbox { held, messages, .. } = &mut self.outbox;
+        let receiver =
+            messages.get(&number).filter(|_| !held.is_empty()).map(|message| (self.receiver_of)(&message.message));
+        let behind = receiver.and_then(|receiver| held.get_mut(&receiver)).filter(|(first, _)| *first < number);
+        let Some((_, waiting)) = behind else { return self.outgoing(number) };
+        waiting.insert(number);
+        self.outbox.mark_delayed(number);
+        None
     }
 
     fn outgoing(&self, number: u64) -> Option<Outgoing> {
         let Message { partition, message, .. } = self.outbox.messages.get(&number)?;
-        let (_, floor) = *self.outbox.by_partition.range((*partition, 0)..).next()?;
+        let open = self.outbox.by_partition.range((*partition, 0)..=(*partition, number));
+        let is_delayed = |number| self.outbox.messages.get(number).is_some_and(|message| message.is_delayed);
+        let floor = Floor::of(number, open.map(|(_, number)| (*number, is_delayed(number))));
         Some(Outgoing { receipt: Receipt { sender: self.partition.into(), number, floor }, message: message.clone() })
     }
 
-    /// The receiver has stored the receipt of a message.
-    pub(crate) fn on_delivered(&mut self, number: u64, changes: &mut Vec<Change>) {
+    /// The receiver has stored the receipt of a message. Returns the messages that have waited for it.
+    pub(crate) fn on_delivered(&mut self, number: u64, changes: &mut Vec<Change>) -> Vec<Outgoing> {
+        let released = self.stop_holding(number);
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
-            self.outbox.failing -= usize::from(message.attempts > 0);
+            self.outbox.delayed -= usize::from(message.is_delayed);
             changes.push(Change::delete(rows::numbered(OUTBOX, &[], number)));
         }
+        released.into_iter().filter_map(|number| self.outgoing(number)).collect()
     }
 
-    /// A message may have had no effect. Returns whether it is sent again in this epoch.
-    pub(crate) fn on_failed(&mut self, number: u64, now: UnixMs) -> bool {
-        let Some(message) = self.outbox.messages.get_mut(&number) else { return false };
-        self.outbox.failing += usize::from(message.attempts == 0);
-        message.attempts += 1;
-        let wait_ms = (RETRY_MS.0 << (message.attempts - 1).min(ATTEMPTS_MAX)).min(RETRY_MS.1);
-        message.attempts < ATTEMPTS_MAX && self.outbox.retries.insert((now + wait_ms, number))
+    /// Returns the messages that wait for this one.
+    fn stop_holding(&mut self, number: u64) -> BTreeSet<u64> {
+        let message = self.outbox.messages.get(&number).filter(|message| message.is_delayed);
+        let receiver = message.map(|message| (self.receiver_of)(&message.message));
+        let held =
+            receiver.filter(|receiver| self.outbox.held.get(receiver).is_some_and(|(first, _)| *first == number));
+        held.and_then(|receiver| self.outbox.held.remove(&receiver)).map(|(_, waiting)| waiting).unwrap_or_default()
+    }
+
+    /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
+    pub(crate) fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
+        self.outbox.mark_delayed(number);
+        let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
+        let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
+        if failure == Failure::Unavailable {
+            let (first, waiting) =
+                self.outbox.held.entry((self.receiver_of)(&message.message)).or_insert((number, BTreeSet::new()));
+            if *first < number {
+                waiting.insert(number);
+                return (true, Vec::new());
+            }
+            // Outcomes can arrive in any order. A planned retry of the former first message finds it waiting.
+            waiting.extend((*first != number).then(|| std::mem::replace(first, number)));
+        }
+        message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
+        let is_repeated = message.attempts < ATTEMPTS_MAX || failure == Failure::Unavailable;
+        if is_repeated {
+            self.outbox.retries.insert((now + (RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1), number));
+        }
+        (is_repeated, released.into_iter().filter_map(|number| self.outgoing(number)).collect())
     }
 
     // --- reminders -------------------------------------------------------------------------------------------------
@@ -250,7 +328,7 @@ impl LedgerCore {
     ) {
         let value = [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), &message].concat();
         changes.push(Change::Put([REMINDER, &name].concat(), value));
-        self.insert_reminder(name, Reminder { due, period_ms, message });
+        self.insert_reminder(name, Reminder { due, period_ms, message, last_tick: 0 });
     }
 
     fn insert_reminder(&mut self, name: Bytes, reminder: Reminder) {
@@ -282,7 +360,7 @@ impl LedgerCore {
     }
 
     fn has_backlog(&self) -> bool {
-        self.outbox.messages.len() - self.outbox.failing >= BACKLOG_MAX
+        self.outbox.messages.len() - self.outbox.delayed >= BACKLOG_MAX
     }
 
     /// Moves due reminders into the outbox, and deletes the receipts of silent callers. Returns the messages to send again.
@@ -290,19 +368,24 @@ impl LedgerCore {
         for _ in 0..FIRED_MAX {
             let first = self.due.first().filter(|(due, _)| *due <= now && !self.has_backlog());
             let Some(name) = first.map(|(_, name)| name.clone()) else { break };
-            let Some(Reminder { due, period_ms, message }) = self.remove_reminder(&name) else { break };
-            self.post(self.partition, message.clone(), changes);
-            match (now - due).checked_div(period_ms) {
-                // Missed ticks are skipped.
-                Some(missed) => self.remind(
-                    name,
-                    due.saturating_add((missed + 1).saturating_mul(period_ms)),
-                    period_ms,
-                    message,
-                    changes,
-                ),
-                None => changes.push(Change::delete([REMINDER, &name].concat())),
+            let Some(Reminder { due, period_ms, message, mut last_tick }) = self.remove_reminder(&name) else { break };
+            // A tick is skipped while the last one is not delivered.
+            if !self.outbox.messages.contains_key(&last_tick) {
+                last_tick = self.outbox.next;
+                self.post(self.partition, message.clone(), changes);
             }
+            let Some(missed) = (now - due).checked_div(period_ms) else {
+                changes.push(Change::delete([REMINDER, &name].concat()));
+                continue;
+            };
+            self.remind(
+                name.clone(),
+                due.saturating_add((missed + 1).saturating_mul(period_ms)),
+                period_ms,
+                message,
+                changes,
+            );
+            self.reminders.entry(name).and_modify(|reminder| reminder.last_tick = last_tick);
         }
         if now >= self.next_expiry {
             self.next_expiry = now + SESSION_MS;
@@ -318,14 +401,19 @@ impl LedgerCore {
         let mut numbers: Vec<u64> =
             std::mem::replace(&mut self.outbox.retries, later).into_iter().map(|(_, number)| number).collect();
         numbers.sort_unstable();
-        numbers.into_iter().filter_map(|number| self.outgoing(number)).collect()
+        numbers.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
     }
 }
 
 impl Outbox {
     fn insert(&mut self, number: u64, partition: u16, message: Bytes) {
         self.by_partition.insert((partition, number));
-        self.messages.insert(number, Message { partition, message, attempts: 0 });
+        self.messages.insert(number, Message { partition, message, attempts: 0, is_delayed: false });
+    }
+
+    fn mark_delayed(&mut self, number: u64) {
+        let message = self.messages.get_mut(&number);
+        self.delayed += usize::from(message.is_some_and(|message| !std::mem::replace(&mut message.is_delayed, true)));
     }
 }
 

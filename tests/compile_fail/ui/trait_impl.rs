@@ -1,7 +1,8 @@
-//! A trait's impl block cannot be a class.
+//! The methods of a trait's impl block need a receiver.
 
 use actinic::prelude::*;
 
+#[remote]
 struct Counter;
 
 #[remote]

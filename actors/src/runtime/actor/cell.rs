@@ -100,6 +100,10 @@ pub trait Call<A>: Task {
     fn run_shared(self: Arc<Self>, state: &A) -> Ran;
     /// Starts an `async` method. It holds the lock of the state until it ends, and fills its own result slot.
     fn start(self: Arc<Self>, state: StateLock<A>) -> BoxFuture<'static, ()>;
+    /// Whether a full mailbox accepts the call.
+    fn may_exceed_limit(&self) -> bool {
+        false
+    }
     /// Keeps the started method alive until the call ends, even if no waker refers to it.
     fn keep(&self, future: Arc<Inflight>);
 }
@@ -445,7 +449,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
         // Set before the call becomes visible. A refused call has no number.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
-        match inner.core.offer(call, caller, group, access, ready) {
+        let offered = match inner.core.is_full() && call.may_exceed_limit() {
+            true => inner.core.offer_beyond_limit(call, caller, group, access),
+            false => inner.core.offer(call, caller, group, access, ready),
+        };
+        match offered {
             Offer::Accepted { wake } => {
                 drop(inner);
                 if wake {

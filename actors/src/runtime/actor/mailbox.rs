@@ -332,6 +332,14 @@ impl<C> MailboxCore<C> {
         }
     }
 
+    /// As [`MailboxCore::offer`] for a call with ready arguments, even if the mailbox is full.
+    pub fn offer_beyond_limit(&mut self, call: C, caller: TaskId, group: usize, access: Access) -> Offer<C> {
+        let limit = std::mem::replace(&mut self.limit, usize::MAX);
+        let offered = self.offer(call, caller, group, access, true);
+        self.limit = limit;
+        offered
+    }
+
     /// A call was cancelled. If it still waits, it needs no exclusive access, so it delays no other call. Returns whether to queue a
     /// turn.
     pub fn on_cancelled(&mut self, sequence: u64, caller: TaskId, group: usize) -> bool {

@@ -49,6 +49,12 @@ pub fn is_dropping_here(actor: ActorId) -> bool {
     DROPPING.get() == Some(actor)
 }
 
+/// The actor of which this thread drops the state.
+#[must_use]
+pub fn dropping_here() -> Option<ActorId> {
+    DROPPING.get()
+}
+
 impl Engine {
     /// Waits until the former actor with this name has dropped its state. Its `Drop` may save what the next constructor loads.
     pub(super) fn wait_for_predecessor(self: &Arc<Self>, options: &ActorOptions) {

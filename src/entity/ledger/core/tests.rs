@@ -5,13 +5,15 @@ use super::*;
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A partition with a disk. Its state is the list of the messages that have taken effect.
+/// Changes, the end of the outbox, an effect, and the receipt to acknowledge.
+type Write = (Vec<Change>, u64, Option<Bytes>, Option<Receipt>);
+
 struct Node {
     core: LedgerCore,
     epoch: u64,
     disk: Rows,
     effects: Vec<Bytes>,
-    /// Writes that are not on the disk: changes, the end of the outbox, an effect, and the receipt to acknowledge.
-    unwritten: Vec<(Vec<Change>, u64, Option<Bytes>, Option<Receipt>)>,
+    unwritten: Vec<Write>,
 }
 
 fn apply(disk: &mut Rows, changes: Vec<Change>) {
@@ -24,7 +26,7 @@ fn apply(disk: &mut Rows, changes: Vec<Change>) {
 }
 
 fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
-    let mut core = LedgerCore::new(partition, epoch, 0);
+    let mut core = LedgerCore::new(partition, epoch, 0, |message| message[0].into());
     disk.iter().for_each(|(key, value)| core.load(key, value, 0).unwrap());
     core
 }
@@ -57,19 +59,21 @@ impl World {
             self.network.extend(node.core.release(end));
             let Some(receipt) = receipt else { continue };
             let (sender, mut changes) = (receipt.sender as usize, Vec::new());
-            match loses_answers {
-                true => drop(self.nodes[sender].core.on_failed(receipt.number, self.now)),
-                false => self.nodes[sender].core.on_delivered(receipt.number, &mut changes),
-            }
+            let core = &mut self.nodes[sender].core;
+            self.network.extend(match loses_answers {
+                true if receipt.number % 2 == 0 => core.on_failed(receipt.number, Failure::Unavailable, self.now).1,
+                true => core.on_failed(receipt.number, Failure::OfMessage, self.now).1,
+                false => core.on_delivered(receipt.number, &mut changes),
+            });
             self.append(sender, changes, None, None);
         }
     }
 
     fn deliver(&mut self, Outgoing { receipt, message }: Outgoing) {
         let (at, mut changes) = (usize::from(message[0]), Vec::new());
-        let is_new = self.nodes[at].core.begin(receipt, self.now) == Seen::Never;
+        let is_new = self.nodes[at].core.begin(&receipt, self.now) == Seen::Never;
         if is_new {
-            self.nodes[at].core.record(receipt, Bytes::new(), &mut changes);
+            self.nodes[at].core.record(&receipt, Bytes::new(), &mut changes);
         }
         self.append(at, changes, is_new.then_some(message), Some(receipt));
     }
@@ -134,18 +138,37 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
 
 #[test]
 fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
-    let (mut core, mut disk, caller) = (LedgerCore::new(0, 1, 0), Rows::new(), u128::MAX);
+    let (mut core, mut disk, caller) = (loaded(0, 1, &Rows::new()), Rows::new(), u128::MAX);
     for number in 0..100 {
-        let (receipt, mut changes) = (Receipt { sender: caller, number, floor: number.saturating_sub(1) }, Vec::new());
-        assert_eq!(core.begin(receipt, 0), Seen::Never);
-        assert_eq!(core.begin(receipt, 0), Seen::Running);
-        core.record(receipt, vec![number as u8].into(), &mut changes);
+        let (receipt, mut changes) = (
+            Receipt {
+                sender: caller,
+                number,
+                floor: Floor::of(
+                    number,
+                    [(3, true), (number.saturating_sub(1), false)]
+                        .into_iter()
+                        .filter(|(open, _)| *open == 3 && number > 4 || *open + 1 == number),
+                ),
+            },
+            Vec::new(),
+        );
+        assert_eq!(core.begin(&receipt, 0), Seen::Never);
+        assert_eq!(core.begin(&receipt, 0), Seen::Running);
+        core.record(&receipt, vec![number as u8].into(), &mut changes);
         apply(&mut disk, changes);
     }
-    assert_eq!(disk.len(), 2);
+    // Those of the last two calls, and of call 3, which is still open.
+    assert_eq!(disk.len(), 3);
     let mut core = loaded(0, 2, &disk);
-    assert_eq!(core.begin(Receipt { sender: caller, number: 99, floor: 0 }, 0), Seen::Done(vec![99].into()));
-    assert_eq!(core.begin(Receipt { sender: caller, number: 5, floor: 0 }, 0), Seen::Done(Bytes::new()));
+    assert_eq!(
+        core.begin(&Receipt { sender: caller, number: 99, floor: Floor::default() }, 0),
+        Seen::Done(vec![99].into())
+    );
+    assert_eq!(
+        core.begin(&Receipt { sender: caller, number: 5, floor: Floor::default() }, 0),
+        Seen::Done(Bytes::new())
+    );
     let mut changes = Vec::new();
     core.on_time(SESSION_MS, &mut changes);
     apply(&mut disk, changes);
@@ -154,26 +177,40 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
 
 #[test]
 fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
-    let (mut core, mut changes) = (LedgerCore::new(0, 1, 0), Vec::new());
+    let (mut core, mut changes) = (loaded(0, 1, &Rows::new()), Vec::new());
     core.remind("a".into(), 50, 0, "early".into(), &mut changes);
     core.remind("a".into(), 100, 30, "tick".into(), &mut changes);
     assert_eq!(core.next_due(0), 100);
     core.on_time(200, &mut changes);
     assert_eq!(core.release(core.outbox_end()).len(), 1);
-    assert_eq!(core.next_due(200), 220);
+    core.on_time(220, &mut changes);
+    assert_eq!((core.outbox_len(), core.next_due(220)), (1, 250));
     let mut disk = Rows::new();
     apply(&mut disk, changes);
-    assert_eq!(loaded(0, 2, &disk).next_due(200), 220);
+    assert_eq!(loaded(0, 2, &disk).next_due(220), 250);
 }
 
 #[test]
 fn a_failing_message_is_retried_a_bounded_number_of_times() {
-    let mut core = LedgerCore::new(0, 1, 0);
+    let mut core = loaded(0, 1, &Rows::new());
     core.post(1, "poison".into(), &mut Vec::new());
     let (number, mut now, mut attempts) = (core.release(core.outbox_end())[0].receipt.number, 0, 1);
-    while core.on_failed(number, now) {
+    while core.on_failed(number, Failure::OfMessage, now).0 {
         now += RETRY_MS.1;
         attempts += core.on_time(now, &mut Vec::new()).len();
     }
     assert_eq!((attempts, core.outbox_len(), core.is_sending()), (ATTEMPTS_MAX as usize, 1, false));
+}
+
+#[test]
+fn messages_wait_in_order_for_an_unavailable_entity() {
+    let mut core = loaded(0, 1, &Rows::new());
+    let texts = |sent: &[Outgoing]| sent.iter().map(|outgoing| outgoing.message.clone()).collect::<Vec<_>>();
+    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    let first = core.release(core.outbox_end());
+    first.iter().rev().for_each(|sent| assert!(core.on_failed(sent.receipt.number, Failure::Unavailable, 0).0));
+    ["a3", "b1"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    assert_eq!(texts(&core.release(core.outbox_end())), ["b1"]);
+    assert_eq!(texts(&core.on_time(RETRY_MS.1, &mut Vec::new())), ["a1"]);
+    assert_eq!(texts(&core.on_delivered(first[0].receipt.number, &mut Vec::new())), ["a2", "a3"]);
 }

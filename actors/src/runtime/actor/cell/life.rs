@@ -193,7 +193,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let stopping = stopping.filter(|_| !self.signals.has_crashed.load(Ordering::Relaxed));
         names::dropping(self.id, || {
             if let Some((stopping, state)) = stopping.zip(state.as_mut()) {
-                panics::contain("the hook `stopping`", || stopping(state));
+                if let Err(Panic { message, location }) = panics::catch(|| stopping(state)) {
+                    tracing::error!(actor = %self.label, message, location, "the hook `stopping` panicked");
+                    // No caller gets this error, and the events of a worker have no subscriber.
+                    if !tracing::dispatcher::has_been_set() {
+                        eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label);
+                    }
+                }
             }
             panics::contain_drop(state);
         });
