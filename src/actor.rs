@@ -369,6 +369,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Ends the actor in order: it refuses further calls with `ActorDied`, completes those that it has accepted, and runs its hook
     /// `stopping`. It does not restart. The result is ready when the state is dropped, and tells how the actor has ended.
     ///
+    /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
+    ///
     /// The earlier calls of this caller are accepted. An entity refuses no call: it is passivated as soon as none waits or runs.
     pub fn stop(&self) -> ObjectRef<Exit> {
         match self.place() {

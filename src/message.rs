@@ -14,7 +14,7 @@
 //! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
 
 mod host;
-mod lives;
+pub(crate) mod lives;
 pub(crate) mod proxy;
 pub(crate) mod reference;
 mod spawn;

@@ -17,21 +17,33 @@ use actinic_actors::{
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 use slab::Slab;
+use tokio::sync::watch;
 
 use crate::{
-    actor::timers::NamedTimers, entity::system::EntitySystem, message::reference::Forwarders, object_ref::ObjectRef,
+    actor::timers::NamedTimers,
+    entity::system::EntitySystem,
+    message::{lives::LocalActors, reference::Forwarders},
+    object_ref::ObjectRef,
 };
 
 /// Stops an actor, and returns its watch. `None` if it has ended.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
+
+struct Stop {
+    /// The number of the actor's creation.
+    number: u64,
+    is_supervised: bool,
+    stopper: Stopper,
+}
 
 pub(crate) struct Services {
     node: Weak<Engine>,
     pub(crate) entities: EntitySystem,
     pub(crate) timers: NamedTimers,
     pub(crate) forwarders: Forwarders,
-    /// The actors that a drain stops one by one, each with the number of its creation.
-    stoppers: Mutex<BTreeMap<ActorId, (u64, Stopper)>>,
+    pub(crate) local_actors: LocalActors,
+    /// The actors that a drain stops one by one.
+    stoppers: Mutex<BTreeMap<ActorId, Stop>>,
     next_stopper: AtomicU64,
     /// Calls that wait for events without end. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
@@ -39,6 +51,8 @@ pub(crate) struct Services {
     pub(crate) requests: Mutex<Vec<Arc<AtomicUsize>>>,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
+    /// Whether the runtime has ended.
+    pub(crate) has_ended: watch::Sender<bool>,
 }
 
 impl Services {
@@ -51,21 +65,28 @@ impl Services {
                 entities: EntitySystem::default(),
                 timers: NamedTimers::default(),
                 forwarders: Forwarders::default(),
+                local_actors: LocalActors::default(),
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
                 requests: Mutex::default(),
                 local_names: Mutex::default(),
+                has_ended: watch::Sender::new(false),
             })
         });
         (&**services as &dyn Any).downcast_ref().expect("invariant: only this function sets the services")
     }
 
     /// A drain stops this actor in its turn. Returns the callback for its death.
-    pub(crate) fn stop_in_order(node: &Arc<Engine>, actor: ActorId, stopper: Stopper) -> impl FnOnce(Exit) + Send {
+    pub(crate) fn stop_in_order(
+        node: &Arc<Engine>,
+        actor: ActorId,
+        is_supervised: bool,
+        stopper: Stopper,
+    ) -> impl FnOnce(Exit) + Send {
         let services = Self::of(node);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
-        services.stoppers.lock().insert(actor, (number, stopper));
+        services.stoppers.lock().insert(actor, Stop { number, is_supervised, stopper });
         let node = Arc::downgrade(node);
         move |_| {
             let stopper = node.upgrade().and_then(|node| Self::of(&node).stoppers.lock().remove(&actor));
@@ -73,24 +94,26 @@ impl Services {
         }
     }
 
-    /// The stoppers in reverse order of the supervision tree. Actors outside of it come first, the latest first.
+    /// The stoppers of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
     fn stop_order(&self, node: &Engine) -> Vec<Stopper> {
-        let mut stoppers = std::mem::take(&mut *self.stoppers.lock());
-        let mut order: Vec<_> = node.supervisor.start_order().iter().filter_map(|id| stoppers.remove(id)).collect();
-        let mut others: Vec<_> = stoppers.into_values().collect();
-        others.sort_by_key(|(number, _)| *number);
-        // On a cluster, the tree lacks the children of the root. They take their places by the time of their creation.
+        let mut stops = std::mem::take(&mut *self.stoppers.lock());
+        let mut tree = node.supervisor.start_order();
+        tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
+        let mut order: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();
+        let mut others: Vec<_> = stops.into_values().collect();
+        others.sort_by_key(|stop| stop.number);
         let mut merged = Vec::with_capacity(order.len() + others.len());
-        while let Some((number, _)) = order.last() {
-            let is_later = others.last().is_some_and(|(other, _)| other > number);
+        while let Some(last) = order.last() {
+            let is_later = others.last().is_some_and(|other| other.number > last.number);
             merged.extend(if is_later { others.pop() } else { order.pop() });
         }
-        merged.into_iter().chain(others.into_iter().rev()).map(|(_, stopper)| stopper).collect()
+        merged.into_iter().chain(others.into_iter().rev()).map(|stop| stop.stopper).collect()
     }
 }
 
 impl services::Services for Services {
     fn on_drain(&self, until: Option<Instant>) -> bool {
+        self.local_actors.begin_drain();
         let polls: Vec<_> = self.polls.lock().iter().filter_map(|(_, poll)| poll.upgrade()).collect();
         for poll in &polls {
             cancel::cancel(poll);
@@ -104,11 +127,15 @@ impl services::Services for Services {
     fn stop_actors(&self, until: Option<Instant>) -> bool {
         let Some(node) = self.node.upgrade() else { return true };
         let _entered = context::enter(&node);
+        // An Actix address can get messages without end, so half of the time is left for the stops.
+        let now = Instant::now();
+        self.local_actors.settle(&node, until.map(|until| now + until.saturating_duration_since(now) / 2));
         let has_stopped = |stopper: &Stopper| stopper().is_none_or(|exit| exit.get_until(until).is_ok());
         self.stop_order(&node).iter().all(has_stopped) && self.entities.drain(&node, until)
     }
 
     fn shut_down(&self, until: Instant) {
+        self.has_ended.send_replace(true);
         self.entities.shut_down(until);
         let left = std::mem::take(&mut *self.stoppers.lock());
         actinic_actors::panics::contain_drop(left);

@@ -45,7 +45,11 @@ mod extract;
 mod requests;
 mod streams;
 
-use std::{future::Future, pin::pin, time::Duration};
+use std::{
+    future::Future,
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use actinic_actors::core_worker::CoreWorker;
 use actix_web::{
@@ -62,6 +66,9 @@ pub use self::{
     streams::{events, values, websocket},
 };
 use crate::{AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind};
+
+/// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.
+const CLOSE_MIN: Duration = Duration::from_secs(2);
 
 /// The result of a handler.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -174,7 +181,7 @@ pub async fn termination() {
 }
 
 /// Runs a server until `stop` completes. Then it [drains](Runtime::drain) the runtime within `timeout`, and stops the server. Meanwhile
-/// accepted requests complete, and new ones get status 503. Returns whether the drain was complete.
+/// accepted requests complete, and new ones get status 503. Returns whether the drain was complete, and all connections have closed, in time.
 ///
 /// Build the server with `disable_signals()`.
 ///
@@ -189,12 +196,15 @@ pub async fn serve(
     let handle = server.handle();
     let drain = async move {
         stop.await;
+        let began = Instant::now();
         let is_drained = tokio::task::spawn_blocking(move || rt.drain(timeout)).await.unwrap_or(false);
         drop(handle.stop(is_drained));
-        is_drained
+        (is_drained, timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN))
     };
     match future::select(server, pin!(drain)).await {
         Either::Left((ended, _)) => ended.map(|()| false),
-        Either::Right((is_drained, server)) => server.await.map(|()| is_drained),
+        Either::Right(((is_drained, left), server)) => {
+            tokio::time::timeout(left, server).await.map_or(Ok(false), |ended| ended.map(|()| is_drained))
+        }
     }
 }

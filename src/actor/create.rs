@@ -103,8 +103,9 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
                 }
             }
         }
-        let stops_in_order = creation.options.lifetime == Lifetime::Job
-            && (creation.options.supervisor.is_some() || A::HOOKS.stopping.is_some());
+        let is_supervised = creation.options.supervisor.is_some();
+        let stops_in_order =
+            creation.options.lifetime == Lifetime::Job && (is_supervised || A::HOOKS.stopping.is_some());
         let (parent, task) = context::next_child(node);
         let handle = match CoreWorker::of(node).filter(|_| !creation.is_in_process && !A::IS_IN_PROCESS) {
             Some(core) => remote::create::<A>(&core, thread, (parent, task), args, &creation)?,
@@ -112,7 +113,7 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         };
         let id = ActorId::of_creation(task);
         if (stops_in_order || parent != node.driver.id()) && handle.raw().id() == Ok(id) {
-            on_created(node, id, handle.raw(), stops_in_order);
+            on_created(node, id, handle.raw(), stops_in_order, is_supervised);
         }
         Ok(handle)
     })?
@@ -138,7 +139,13 @@ fn check<A: ActorClass>(creation: &Creation<A>) -> Result<()> {
 }
 
 /// Connects a new actor to the hook of its parent, and to the drain.
-fn on_created<A: ActorClass>(node: &Arc<Engine>, id: ActorId, handle: &ActorHandle<A>, stops_in_order: bool) {
+fn on_created<A: ActorClass>(
+    node: &Arc<Engine>,
+    id: ActorId,
+    handle: &ActorHandle<A>,
+    stops_in_order: bool,
+    is_supervised: bool,
+) {
     let kind = context::current_task().map(|task| task.head().kind);
     if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
         if let Some(on_child_death) = node.actors.get(parent).and_then(AnyActor::child_watcher) {
@@ -147,7 +154,12 @@ fn on_created<A: ActorClass>(node: &Arc<Engine>, id: ActorId, handle: &ActorHand
     }
     if stops_in_order {
         let weak = handle.downgrade();
-        handle.on_death(Services::stop_in_order(node, id, Arc::new(move || Some(weak.upgrade()?.stop()))));
+        handle.on_death(Services::stop_in_order(
+            node,
+            id,
+            is_supervised,
+            Arc::new(move || Some(weak.upgrade()?.stop())),
+        ));
     }
 }
 

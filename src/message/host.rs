@@ -10,7 +10,8 @@
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::RefCell,
+    collections::VecDeque,
     future::Future,
     pin::Pin,
     rc::Rc,
@@ -18,18 +19,19 @@ use std::{
         atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
         Arc, Weak,
     },
-    task::{Context as TaskContext, Poll, Wake, Waker},
+    task::{Context as TaskContext, Poll},
 };
 
 use actinic_actors::{
     error::TaskErrorKind,
     panics::{self, Panic},
-    runtime::{context, engine::Engine},
+    runtime::{actor::AnyActor, context, engine::Engine},
 };
 use actix::{
-    dev::{channel, AsyncContextParts, ContextFut, ContextParts, Mailbox},
+    dev::{channel, AsyncContextParts, ContextFut, ContextParts, Envelope, EnvelopeProxy, Mailbox},
     prelude::*,
 };
+use futures::StreamExt;
 use parking_lot::Mutex;
 
 use super::lives::{Lives, Wanted};
@@ -37,6 +39,8 @@ use crate::{error::Result, runtime::running};
 
 /// The default capacity of a mailbox in Actix.
 const MAILBOX_DEFAULT: usize = 16;
+/// The number of messages after which a host lets the other actors of its arbiter run.
+const MESSAGES_PER_POLL: usize = 256;
 
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
@@ -75,7 +79,9 @@ impl<A> Hosting<A> {
     }
 
     pub(super) fn on_answer_ended(&self) {
-        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1 && self.lives.is_closing() {
+        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1
+            && (self.lives.is_closing() || self.lives.is_probed.load(Ordering::SeqCst))
+        {
             self.lives.host.wake();
         }
     }
@@ -165,7 +171,7 @@ where
     let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
-        let mailbox = Rc::new(RefCell::new(Mailbox::new(receiver)));
+        let mailbox = Rc::new(RefCell::new(Inbox { receiver, accepted: None }));
         actix::spawn(Host { hosting: ours, mailbox, life: None, next_life: 0, has_one_life, end, _thread: thread });
     });
     (Addr::new(sender), hosting)
@@ -185,7 +191,7 @@ impl Drop for End {
 
 struct Host<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
-    mailbox: Rc<RefCell<Mailbox<A>>>,
+    mailbox: Rc<RefCell<Inbox<A>>>,
     life: Option<Life<A>>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
@@ -197,15 +203,15 @@ struct Host<A: Actor<Context = Context<A>>> {
 
 struct Life<A: Actor<Context = Context<A>>> {
     context: ContextFut<A, Context<A>>,
-    /// Dropped with the item that takes messages, which ends when there is no address left. Set while a closed actor has no message.
-    taking: std::rc::Weak<Cell<bool>>,
+    /// Dropped with the item that takes messages, which ends when there is no address left.
+    taking: std::rc::Weak<()>,
 }
 
 impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Creates the state and its context.
     fn begin(&self) -> Result<Life<A>, Panic> {
         let mut context = Context::new();
-        *context.parts() = ContextParts::new(self.mailbox.borrow().sender_producer());
+        *context.parts() = ContextParts::new(self.mailbox.borrow().receiver.sender_producer());
         let state = panics::catch(|| {
             let mut state = (self.hosting.factory)();
             if self.hosting.restarts() > 0 {
@@ -222,12 +228,15 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     }
 
     fn take_messages(&self, life: &mut Life<A>) {
-        let taking = Rc::new(Cell::new(false));
+        let taking = Rc::new(());
         life.taking = Rc::downgrade(&taking);
         life.context.ctx().spawn(TakeMessages {
             mailbox: self.mailbox.clone(),
             lives: self.hosting.lives.clone(),
-            is_empty: taking,
+            life: self.hosting.restarts(),
+            // The proxy of an actor from a value waits for the message that it has passed on.
+            proxy: self.hosting.lives.proxy().filter(|_| !self.has_one_life).as_ref().map(Arc::downgrade),
+            _taking: taking,
         });
     }
 
@@ -245,7 +254,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 return Poll::Ready(());
             }
             // The actor may have created an address of itself after the last one was dropped.
-            if life.taking.strong_count() > 0 || !self.mailbox.borrow().connected() {
+            if life.taking.strong_count() > 0 || !self.mailbox.borrow().receiver.connected() {
                 return Poll::Pending;
             }
             self.take_messages(&mut life);
@@ -270,7 +279,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         tracing::warn!(actor, reason = self.hosting.crash_of(self.hosting.restarts()), "an actor has crashed");
         self.end.has_crashed = self.has_one_life;
         // Without an address, messages may still be waiting. Each life that handles one makes progress.
-        !self.has_one_life && (self.mailbox.borrow().connected() || self.hosting.handled.load(Ordering::Relaxed) > 0)
+        !self.has_one_life
+            && (self.mailbox.borrow().receiver.connected() || self.hosting.handled.load(Ordering::Relaxed) > 0)
     }
 
     /// Ends the current life, which has not crashed, with its hooks `stopping` and `stopped`.
@@ -288,11 +298,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         panics::contain_drop(life);
     }
 
-    /// Whether the actor was closed, and has answered all its messages.
-    fn is_drained(&self) -> bool {
-        let has_taken_all =
-            self.life.as_ref().is_some_and(|life| life.taking.upgrade().is_none_or(|is_empty| is_empty.get()));
-        self.hosting.lives.is_closing() && has_taken_all && self.hosting.unanswered.load(Ordering::Relaxed) == 0
+    /// Whether the actor has no message, and has answered all.
+    fn is_idle(&mut self) -> bool {
+        let is_waiting = self.life.as_mut().is_some_and(|life| life.context.ctx().waiting());
+        !is_waiting && self.mailbox.borrow().is_empty() && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
     fn prepare_life(&mut self, number: u32) {
@@ -303,6 +312,36 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         self.hosting.handled.store(0, Ordering::Relaxed);
         self.hosting.answered.store(false, Ordering::Relaxed);
     }
+
+    /// Runs the lives that the proxy permits. Ready when the actor has ended.
+    fn run(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
+        loop {
+            let wanted = self.hosting.lives.wanted();
+            let has_crashed = self.hosting.crashed.load(Ordering::Relaxed);
+            if wanted != Wanted::Life(self.hosting.restarts()) && !has_crashed {
+                self.stop_life(cx);
+            }
+            match wanted {
+                _ if self.life.is_some() => {}
+                Wanted::Life(number) if number >= self.next_life => self.prepare_life(number),
+                Wanted::Life(_) | Wanted::Wait => return Poll::Pending,
+                Wanted::End => return Poll::Ready(()),
+            }
+            let crash = match self.poll_life(cx) {
+                Ok(Poll::Ready(())) => return Poll::Ready(()),
+                Ok(Poll::Pending) if self.hosting.crashed.load(Ordering::Relaxed) => None,
+                Ok(Poll::Pending) if self.hosting.lives.is_closing() && self.is_idle() => {
+                    self.stop_life(cx);
+                    return Poll::Ready(());
+                }
+                Ok(Poll::Pending) => return Poll::Pending,
+                Err(panic) => Some(panic),
+            };
+            if !self.on_crash(crash) {
+                return Poll::Ready(());
+            }
+        }
+    }
 }
 
 impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
@@ -311,78 +350,79 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = self.get_mut();
         this.hosting.lives.host.register(cx.waker());
-        loop {
-            let wanted = this.hosting.lives.wanted();
-            let has_crashed = this.hosting.crashed.load(Ordering::Relaxed);
-            if wanted != Wanted::Life(this.hosting.restarts()) && !has_crashed {
-                this.stop_life(cx);
-            }
-            match wanted {
-                _ if this.life.is_some() => {}
-                Wanted::Life(number) if number >= this.next_life => this.prepare_life(number),
-                Wanted::Life(_) | Wanted::Wait => return Poll::Pending,
-                Wanted::End => return Poll::Ready(()),
-            }
-            let crash = match this.poll_life(cx) {
-                Ok(Poll::Ready(())) => return Poll::Ready(()),
-                Ok(Poll::Pending) if this.hosting.crashed.load(Ordering::Relaxed) => None,
-                Ok(Poll::Pending) if this.is_drained() => {
-                    this.stop_life(cx);
-                    return Poll::Ready(());
-                }
-                Ok(Poll::Pending) => return Poll::Pending,
-                Err(panic) => Some(panic),
-            };
-            if !this.on_crash(crash) {
-                return Poll::Ready(());
-            }
+        let polled = this.run(cx);
+        if this.hosting.lives.is_probed.load(Ordering::SeqCst) && this.is_idle() {
+            this.hosting.lives.is_probed.store(false, Ordering::SeqCst);
         }
+        polled
     }
 }
 
-/// Remembers that a waker was used.
-struct Woken(AtomicBool, Waker);
+/// The messages of all lives of an actor.
+struct Inbox<A: Actor> {
+    receiver: channel::AddressReceiver<A>,
+    /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
+    accepted: Option<VecDeque<Envelope<A>>>,
+}
 
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-        self.1.wake_by_ref();
+impl<A: Actor> Inbox<A> {
+    fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
+        match self.receiver.poll_next_unpin(cx) {
+            Poll::Ready(message) => message,
+            Poll::Pending => None,
+        }
+    }
+
+    fn next(&mut self, is_closing: bool, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
+        if !is_closing {
+            return self.receive(cx);
+        }
+        let received: VecDeque<_> = std::iter::from_fn(|| self.receive(cx)).collect();
+        self.accepted.get_or_insert(received).pop_front()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.accepted.as_ref().map_or_else(|| self.receiver.is_empty(), VecDeque::is_empty)
     }
 }
 
 /// Takes messages from the mailbox of the host, within the context of a life.
 struct TakeMessages<A: Actor<Context = Context<A>>> {
-    mailbox: Rc<RefCell<Mailbox<A>>>,
+    mailbox: Rc<RefCell<Inbox<A>>>,
     lives: Arc<Lives>,
-    is_empty: Rc<Cell<bool>>,
+    life: u32,
+    proxy: Option<Weak<dyn AnyActor>>,
+    _taking: Rc<()>,
 }
 
 impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
-        let mut mailbox = self.mailbox.borrow_mut();
-        loop {
+        let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
+        for _ in 0..MESSAGES_PER_POLL {
+            // The proxy is taken down at once. The change of its permit follows, and wakes the host.
+            if ctx.waiting()
+                || proxy.as_ref().is_some_and(|proxy| proxy.is_taken_down())
+                || !self.lives.is_permitted(self.life)
+            {
+                return Poll::Pending;
+            }
             // Read first, so that messages from before the last address was dropped are taken below.
-            let is_closing = self.lives.is_closing();
-            if !mailbox.connected() || is_closing {
-                // A mailbox with many messages is not emptied at once. It wakes its task then.
-                let woken = Arc::new(Woken(AtomicBool::new(false), cx.waker().clone()));
-                mailbox.poll(state, ctx, &mut TaskContext::from_waker(&woken.clone().into()));
-                let is_empty = !ctx.waiting() && !woken.0.load(Ordering::Relaxed);
-                // Without this item the context would stop before the answers of the closed actor are complete.
-                self.is_empty.set(is_empty && is_closing);
-                return if is_empty && !is_closing { Poll::Ready(()) } else { Poll::Pending };
-            }
-            mailbox.poll(state, ctx, cx);
-            if ctx.waiting() {
-                return Poll::Pending;
-            }
-            // If the last address is dropped after this, it wakes the task. An address that was dropped while a message was handled
-            // may not have.
-            if mailbox.connected() {
-                return Poll::Pending;
+            let (is_connected, is_closing) = (mailbox.receiver.connected(), self.lives.is_closing());
+            match mailbox.next(is_closing, cx) {
+                Some(mut message) => {
+                    self.lives.taken.store(self.lives.taken.load(Ordering::Relaxed) + 1, Ordering::Release);
+                    message.handle(state, ctx);
+                }
+                // Without this item the context would stop before the answers of a closed actor are complete.
+                None if !is_connected && !is_closing => return Poll::Ready(()),
+                // An address that was dropped before the receiver had the waker has not woken it.
+                None if is_connected == mailbox.receiver.connected() => return Poll::Pending,
+                None => {}
             }
         }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 }

@@ -2,17 +2,21 @@
 
 use std::{
     any::Any,
+    collections::BTreeMap,
     sync::{
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
         Arc, OnceLock, Weak,
     },
+    time::Instant,
 };
 
 use actinic_actors::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
+    context,
     engine::Engine,
-    shutdown::wait_until,
+    shutdown::{let_all_end, wait_until},
 };
+use actinic_gcs::ActorId;
 use actix::ArbiterHandle;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -47,6 +51,19 @@ struct State {
     handle: Option<ActixActorHandle>,
 }
 
+impl State {
+    fn wanted(&self) -> Wanted {
+        match self {
+            Self { must_end: true, .. } => Wanted::End,
+            Self { is_permitted: false, .. } => Wanted::Wait,
+            Self { permits, .. } => Wanted::Life(permits.saturating_sub(1)),
+        }
+    }
+}
+
+/// In `Lives::permitted`, while no life may run.
+const NO_LIFE: u32 = u32::MAX;
+
 pub struct Lives {
     pub(super) type_name: &'static str,
     pub(super) arbiter: ArbiterHandle,
@@ -56,6 +73,14 @@ pub struct Lives {
     crash: Mutex<Option<Crash>>,
     /// Whether the actor refuses new messages, and ends after the accepted ones.
     is_closing: AtomicBool,
+    /// The number of the life that `state` permits, for a check before each message.
+    permitted: AtomicU32,
+    /// Whether the runtime is being drained.
+    is_draining: AtomicBool,
+    /// Set by a drain. The host clears it when it has no message, and has answered all.
+    pub(super) is_probed: AtomicBool,
+    /// The number of messages that all lives have taken.
+    pub(super) taken: AtomicU64,
     pub(super) host: AtomicWaker,
     /// For a lookup by name: a function that returns the reference to the actor.
     pub(super) reference: OnceLock<Box<dyn Any + Send + Sync>>,
@@ -71,13 +96,21 @@ impl Lives {
             state: Mutex::default(),
             crash: Mutex::default(),
             is_closing,
+            permitted: AtomicU32::new(NO_LIFE),
+            is_draining: AtomicBool::new(false),
+            is_probed: AtomicBool::new(false),
+            taken: AtomicU64::new(0),
             host,
             reference,
         })
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.state.lock());
+        let mut state = self.state.lock();
+        change(&mut state);
+        let permitted = if let Wanted::Life(life) = state.wanted() { life } else { NO_LIFE };
+        self.permitted.store(permitted, Ordering::Release);
+        drop(state);
         self.host.wake();
     }
 
@@ -92,7 +125,7 @@ impl Lives {
         }
         state.handle = Some(handle);
         drop(state);
-        self.host.wake();
+        self.change(|_| {});
     }
 
     /// A life of the proxy begins.
@@ -121,12 +154,23 @@ impl Lives {
         self.is_closing.load(Ordering::Acquire)
     }
 
+    /// Whether the actor accepts a message from this thread.
+    pub(super) fn is_open(&self) -> bool {
+        let is_refused = |thread: &context::ThreadState| thread.is_refused_by_drain(context::current_id(&thread.node));
+        let is_drained = self.is_draining.load(Ordering::Relaxed) && context::with_thread(is_refused).unwrap_or(true);
+        !is_drained && !self.is_closing()
+    }
+
     pub(super) fn wanted(&self) -> Wanted {
-        match &*self.state.lock() {
-            State { must_end: true, .. } => Wanted::End,
-            State { is_permitted: false, .. } => Wanted::Wait,
-            State { permits, .. } => Wanted::Life(permits.saturating_sub(1)),
-        }
+        self.state.lock().wanted()
+    }
+
+    pub(super) fn is_permitted(&self, life: u32) -> bool {
+        self.permitted.load(Ordering::Acquire) == life
+    }
+
+    pub(super) fn proxy(&self) -> Option<Arc<dyn AnyActor>> {
+        self.state.lock().proxy.as_ref().and_then(Weak::upgrade)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -156,8 +200,8 @@ impl Lives {
     /// Ends the life of the proxy that has permitted the crashed one.
     pub(super) fn report_crash(&self) {
         let mut crash = self.crash.lock();
-        let proxy = || self.state.lock().proxy.as_ref().and_then(Weak::upgrade);
-        let Some((Crash { life, reason, has_served }, proxy)) = crash.take().and_then(|crash| Some((crash, proxy()?)))
+        let Some((Crash { life, reason, has_served }, proxy)) =
+            crash.take().and_then(|crash| Some((crash, self.proxy()?)))
         else {
             return;
         };
@@ -170,5 +214,39 @@ impl Lives {
             }
             proxy.crash(reason);
         }
+    }
+}
+
+/// The plain actors of a runtime that come from a factory. The engine does not see their messages.
+#[derive(Default)]
+pub(crate) struct LocalActors(pub(super) Mutex<BTreeMap<ActorId, Arc<Lives>>>);
+
+impl LocalActors {
+    fn all(&self) -> Vec<Arc<Lives>> {
+        self.0.lock().values().cloned().collect()
+    }
+
+    /// Refuses further messages from the threads of the program.
+    pub(crate) fn begin_drain(&self) {
+        self.all().iter().for_each(|lives| lives.is_draining.store(true, Ordering::Relaxed));
+    }
+
+    /// Waits until these actors and all tasks are idle at the same time, but not after `until`.
+    pub(crate) fn settle(&self, node: &Engine, until: Option<Instant>) {
+        let taken = |all: &[Arc<Lives>]| all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>();
+        let probe = |all: &[Arc<Lives>]| {
+            for lives in all {
+                lives.is_probed.store(true, Ordering::SeqCst);
+                lives.host.wake();
+            }
+            all.iter().all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
+        };
+        wait_until(until, || {
+            let all = self.all();
+            let before = taken(&all);
+            // The second probe makes each actor take the messages that were sent after its first one.
+            all.is_empty()
+                || (probe(&all) && let_all_end(node, until) && probe(&self.all()) && taken(&self.all()) == before)
+        });
     }
 }

@@ -44,7 +44,7 @@ impl<A: Actor> Hosted<A> {
     }
 
     fn is_open(&self) -> bool {
-        !self.hosting.lives.is_closing()
+        self.hosting.lives.is_open()
     }
 }
 
@@ -204,7 +204,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         Ok(address.recipient())
     }
 
-    /// Ends the actor in order: it refuses further messages of its references, answers the accepted ones, and runs `stopping` and `stopped`.
+    /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
     /// The result is ready after that.
     ///
     /// An actor from a value does not wait for the futures that its handlers have returned.

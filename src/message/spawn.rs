@@ -118,6 +118,7 @@ where
     }) as Lookup<A>));
     let (may_exist, is_detached) =
         (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Detached);
+    let is_supervised = options.creation.options.supervisor.is_some();
     let creation = Creation { is_in_process: true, ..options.creation };
     let proxy = try_create::<ActixActor>((Arg::Value(Source::Here(lives.clone().into())),), creation)
         .inspect_err(|_| lives.end())?;
@@ -133,9 +134,12 @@ where
     }
     let (weak, closed) = (proxy.downgrade(), lives.clone());
     let stopper = Arc::new(move || Some(super::reference::close(&closed, &weak.upgrade()?)));
-    let (on_death, kept) = (Services::stop_in_order(&node, proxy.id()?, stopper), is_detached.then(|| address.clone()));
+    let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
+    let (on_death, weak_node) = (Services::stop_in_order(&node, id, is_supervised, stopper), Arc::downgrade(&node));
+    Services::of(&node).local_actors.0.lock().insert(id, lives.clone());
     proxy.on_death(move |exit| {
         lives.end();
+        weak_node.upgrade().map(|node| Services::of(&node).local_actors.0.lock().remove(&id));
         drop(kept);
         on_death(exit);
     });
@@ -195,13 +199,19 @@ where
     };
     let (may_exist, ends_with_job) =
         (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Job);
+    let is_supervised = options.creation.options.supervisor.is_some();
     let proxy = try_create::<ActixActor>((Arg::Value(source),), options.creation)?;
     if may_exist {
         return reference_to(proxy);
     }
     if ends_with_job {
         let (node, weak) = (context::with_thread(|thread| thread.node.clone())?, proxy.downgrade());
-        proxy.on_death(Services::stop_in_order(&node, proxy.id()?, Arc::new(move || Some(weak.upgrade()?.stop()))));
+        proxy.on_death(Services::stop_in_order(
+            &node,
+            proxy.id()?,
+            is_supervised,
+            Arc::new(move || Some(weak.upgrade()?.stop())),
+        ));
     }
     Ok(ActorRef { proxy, hosted: None })
 }

@@ -210,7 +210,7 @@ fn job_row(info: &JobInfo, tasks: Option<&FunctionRow>, now_us: Option<u64>) -> 
 fn death_of_actor(death: &ActorDeath) -> (String, bool) {
     match death {
         ActorDeath::Killed => ("it was killed".to_owned(), false),
-        ActorDeath::Exited => ("it has ended itself".to_owned(), false),
+        ActorDeath::Exited => ("it was stopped, or has ended itself".to_owned(), false),
         ActorDeath::OutOfScope => ("no handle to it was left".to_owned(), false),
         ActorDeath::JobFinished => ("its job has ended".to_owned(), false),
         ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message } => (message.clone(), true),

@@ -16,7 +16,7 @@ use super::{Batch, Location, Page, Role, Storage, StorageError};
 
 /// The longest wait for the write lock, which other processes of a cluster may hold.
 const BUSY_MAX: Duration = Duration::from_secs(10);
-/// The number of idle connections for reads.
+/// The number of connections for reads.
 const READERS_MAX: usize = 8;
 /// The size after which a page of a scan ends.
 const PAGE_BYTES_MAX: usize = 4 << 20;
@@ -35,7 +35,8 @@ const WRITER: &str = "PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRA
 
 pub(super) struct Folder {
     database: PathBuf,
-    readers: Mutex<Vec<Connection>>,
+    /// Each is opened at its first use.
+    readers: [Mutex<Option<Connection>>; READERS_MAX],
     writer: Mutex<Connection>,
     /// Locked while the store is open: exclusively by an embedded runtime.
     _lock: File,
@@ -125,7 +126,7 @@ impl Folder {
             }
         }
         writer.execute_batch(WRITER).map_err(|error| failed(&error))?;
-        Ok(Self { database, readers: Mutex::default(), writer: Mutex::new(writer), _lock: lock })
+        Ok(Self { database, readers: Default::default(), writer: Mutex::new(writer), _lock: lock })
     }
 
     fn write<T>(&self, change: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, StorageError> {
@@ -173,8 +174,9 @@ impl Storage for Folder {
 
     fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
         let read = || {
-            let idle = self.readers.lock().pop();
-            let reader = idle.map_or_else(|| connect(&self.database), Ok)?;
+            let idle = self.readers.iter().find_map(Mutex::try_lock);
+            let mut place = idle.unwrap_or_else(|| self.readers[usize::from(partition) % READERS_MAX].lock());
+            let reader = place.take().map_or_else(|| connect(&self.database), Ok)?;
             let (mut page, mut bytes) = (Page::default(), 0);
             {
                 let mut select = reader.prepare_cached(
@@ -191,10 +193,7 @@ impl Storage for Folder {
                     page.rows.push((key, value));
                 }
             }
-            let mut readers = self.readers.lock();
-            if readers.len() < READERS_MAX {
-                readers.push(reader);
-            }
+            *place = Some(reader);
             Ok(page)
         };
         read().map_err(|error: rusqlite::Error| failed(&self.database, error))

@@ -33,6 +33,8 @@ const TIMEOUT_HEADER: &str = "request-timeout";
 ///   `Request-Timeout`, in seconds.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
 ///
+/// A call from another thread, as in `web::block`, is not part of its request, so a drain refuses it.
+///
 /// A request ends here when its handler has returned. The body of a stream can follow later.
 #[derive(Clone)]
 pub struct Requests {

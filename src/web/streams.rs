@@ -4,9 +4,11 @@ use std::{
     convert::Infallible,
     future::{Future, IntoFuture},
     pin::pin,
+    task::Poll,
     time::Duration,
 };
 
+use actinic_actors::runtime::context;
 use actix_web::{
     http::header,
     web::{Bytes, Payload},
@@ -20,7 +22,7 @@ use futures::{
 use serde::Serialize;
 
 use super::Error;
-use crate::{Data, ObjectRefStream, TaskError};
+use crate::{services::Services, Data, ObjectRefStream, TaskError};
 
 /// The longest silence towards a client. A write shows whether it has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -32,6 +34,22 @@ pub fn values<T: Data>(stream: ObjectRefStream<T>) -> impl Stream<Item = Result<
     StreamExt::then(stream, IntoFuture::into_future)
 }
 
+/// Ends a stream when it has no value, and the runtime of this thread has ended.
+fn until_shutdown<S: Stream>(values: S) -> impl Stream<Item = S::Item> {
+    let has_ended = context::with_thread(|thread| Services::of(&thread.node).has_ended.subscribe());
+    let mut shutdown = Box::pin(async move {
+        match has_ended {
+            Ok(mut has_ended) => drop(has_ended.wait_for(|has_ended| *has_ended).await),
+            Err(_) => std::future::pending().await,
+        }
+    });
+    let mut values = Box::pin(values);
+    stream::poll_fn(move |cx| match values.poll_next_unpin(cx) {
+        Poll::Pending => shutdown.as_mut().poll(cx).map(|()| None),
+        ready => ready,
+    })
+}
+
 /// The JSON text of a value, or else of its error.
 fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, String> {
     let unencodable = |error: serde_json::Error| Error(crate::Error::Io(error.into())).body();
@@ -39,11 +57,11 @@ fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, Strin
 }
 
 /// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
-/// The stream is dropped when the client leaves.
+/// The stream is dropped when the client leaves, or the runtime ends.
 ///
 /// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
 pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
-    let events = stream::unfold(Box::pin(values), |mut values| async move {
+    let events = stream::unfold(Box::pin(until_shutdown(values)), |mut values| async move {
         let event = match tokio::time::timeout(KEEP_ALIVE, values.next()).await {
             Err(_) => ":\n\n".to_owned(),
             Ok(item) => text(item?).map_or_else(
@@ -61,7 +79,7 @@ pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T,
 }
 
 /// Accepts a WebSocket. It sends each value as a JSON text, and each error as the body of an [`Error`]. It awaits `on_text` for each text of
-/// the client, which has at most 1 MiB. The socket closes when the stream ends, and the stream is dropped when the client leaves.
+/// the client, which has at most 1 MiB. The socket closes when the stream or the runtime ends, and the stream is dropped when the client leaves.
 ///
 /// # Errors
 /// If the request is no WebSocket handshake.
@@ -75,6 +93,7 @@ pub fn websocket<T: Serialize, E: Into<Error>, F: Future<Output = ()>>(
     let incoming =
         incoming.max_frame_size(MESSAGE_BYTES_MAX).aggregate_continuations().max_continuation_size(MESSAGE_BYTES_MAX);
     let (mut sender, closer) = (session.clone(), session.clone());
+    let values = until_shutdown(values);
     let send = async move {
         let mut values = pin!(values);
         loop {

@@ -1,6 +1,9 @@
 //! Plain Actix actors with the names, the supervision and the placement of class actors.
 
-use std::sync::mpsc;
+use std::sync::{
+    atomic::{AtomicU64, Ordering},
+    mpsc,
+};
 
 use actinic::{
     prelude::*,
@@ -12,7 +15,7 @@ use actix::{Actor, ActorContext, Context, Handler, Message, Recipient, ResponseF
 use futures::executor::block_on;
 use serde::{Deserialize, Serialize};
 
-use crate::{both, wait_until, Notes};
+use crate::{both, processes::PATIENCE, wait_until, Notes};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum {
@@ -88,6 +91,30 @@ impl Handler<Await> for Sum {
     }
 }
 
+/// Reports the start of its handler, which then waits until the other channel is closed.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Hold(mpsc::Sender<()>, mpsc::Receiver<()>);
+
+#[remote_message]
+impl Handler<Hold> for Sum {
+    type Result = ();
+
+    fn handle(&mut self, Hold(started, release): Hold, _ctx: &mut Context<Self>) {
+        started.send(()).unwrap();
+        release.recv().unwrap_err();
+    }
+}
+
+/// An actor within a handler, which returns when the sender is dropped.
+fn held(factory: impl Fn() -> Sum + Send + Sync + 'static) -> (ActorRef<Sum>, mpsc::Sender<()>) {
+    let ((started, has_started), (release, released)) = (mpsc::channel(), mpsc::channel());
+    let sum = spawn_actor_with(SpawnOptions::new().name("held").own_thread(), factory).unwrap();
+    sum.do_send(Hold(started, released));
+    has_started.recv().unwrap();
+    (sum, release)
+}
+
 #[remote]
 async fn adds(sum: ActorRef<Sum>, number: u64) -> u64 {
     let found = Runtime::current().unwrap().get_actor_ref::<Sum>("sum").unwrap();
@@ -100,6 +127,44 @@ fn add(sum: &ActorRef<Sum>, number: u64) -> u64 {
 }
 
 both! {
+    fn a_kill_or_a_restart_interrupts_the_mailbox(rt: Runtime) {
+        let (sum, release) = held(Sum::default);
+        let before = sum.send(Add(1));
+        sum.handle().kill();
+        let after = sum.send(Add(1));
+        drop(release);
+        assert!([before, after].map(block_on).iter().all(|answer| matches!(answer, Err(AskError::Gone { .. }))));
+
+        let lives = AtomicU64::new(0);
+        let (sum, release) = held(move || Sum { value: lives.fetch_add(100, Ordering::SeqCst), ..Sum::default() });
+        let waiting = sum.send(Add(1));
+        // A restart has no effect until the proxy has started, which a lookup waits for.
+        rt.get_actor_ref::<Sum>("held").unwrap().handle().restart();
+        drop(release);
+        assert_eq!(block_on(waiting).unwrap(), 101);
+    }
+
+    fn a_stop_ends_despite_a_flood_from_a_recipient(rt: Runtime) {
+        let sum = spawn_actor(Sum::default).unwrap();
+        // Each message causes the next one.
+        block_on(sum.send(Subscribe(sum.recipient().unwrap()))).unwrap();
+        sum.do_send(Add(0));
+        assert_eq!(rt.get_timeout(sum.stop(), PATIENCE).unwrap(), Exit::Normal);
+    }
+
+    fn a_drain_waits_for_messages_between_actix_actors(rt: Runtime) {
+        let ((first, release), (stopped, value)) = (held(Sum::default), mpsc::channel());
+        let second = spawn_actor(move || Sum { stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();
+        first.do_send(Subscribe(second.recipient().unwrap()));
+        (0..10).for_each(|_| first.do_send(Add(1)));
+        let own = rt.clone();
+        let drain = std::thread::spawn(move || own.drain(PATIENCE));
+        wait_until("the program is refused", || second.try_send(Add(0)).is_err());
+        drop(release);
+        assert!(drain.join().unwrap());
+        assert_eq!(value.recv().unwrap(), 10);
+    }
+
     fn a_stop_waits_for_futures_and_overrules_the_hook(rt: Runtime) {
         let ((stopped, value), (sender, receiver)) = (mpsc::channel(), futures::channel::oneshot::channel());
         let sum = spawn_actor(move || Sum { value: 77, stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();

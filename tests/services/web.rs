@@ -97,6 +97,7 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
         .route("/notes", get().to(|notes: Data<NotesHandle>| web::json(notes.all())))
         .route("/count", get().to(|| async { web::events(web::values(counts.remote(3))) }))
         .route("/chat", get().to(chat))
+        .route("/silence", get().to(|| async { web::events(futures::stream::pending::<Result<(), web::Error>>()) }))
         .route("/namespace", get().to(|rt: Runtime| async move { Json(rt.namespace().to_owned()) }));
 }
 
@@ -192,6 +193,15 @@ both! {
         let_go(service.folder.path());
         assert_eq!((response(running).0, service.thread.take().unwrap().join().unwrap()), (200, true));
         assert_eq!(waiting.try_get(), Some(Ok(true)));
+    }
+
+    fn an_open_stream_ends_with_the_runtime(rt: Runtime) {
+        let mut service = Service::start(&rt);
+        let connection = service.send("/silence", "");
+        connection.peek(&mut [0]).unwrap();
+        drop(service.stop.take());
+        assert!(response(connection).2.ends_with("0\r\n\r\n"), "the body is complete");
+        assert!(service.thread.take().unwrap().join().unwrap());
     }
 
     fn streams_reach_the_client_as_events_and_over_a_websocket(rt: Runtime) {

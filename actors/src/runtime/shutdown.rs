@@ -113,7 +113,7 @@ pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
 }
 
 /// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
-pub(crate) fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
+pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     wait_until(until, || {
         let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));

@@ -64,7 +64,8 @@ fn resident_bytes() -> u64 {
 fn main() -> Outcome {
     let (flags, chosen): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument == "--quick");
-    let sections: [(&str, fn(Scale) -> Outcome); 5] = [
+    type Section = fn(Scale) -> Outcome;
+    let sections: [(&str, Section); 5] = [
         ("activations", entities::activations),
         ("calls", entities::calls),
         ("durable", durable::calls),

@@ -487,7 +487,8 @@ impl ActorManagerCore {
         record.ended_in_host = true;
         let (reason, exit) = record.ties.verdict.as_deref().cloned().unwrap_or_else(|| (reason.to_owned(), exit));
         let death = match &exit {
-            Exit::Normal => death_of(record.drain),
+            Exit::Normal if record.drain => ActorDeath::OutOfScope,
+            Exit::Normal => ActorDeath::Exited,
             Exit::Killed => ActorDeath::Killed,
             Exit::Failed(message) => ActorDeath::RestartsSpent { message: message.clone() },
         };

@@ -251,11 +251,16 @@ impl TakeoverCore {
 fn dead(death: Option<&ActorDeath>) -> ActorStatus {
     let reason = match death {
         Some(ActorDeath::Killed) => "it was killed",
+        Some(ActorDeath::Exited) => "it was stopped",
         Some(ActorDeath::CreationFailed { message } | ActorDeath::RestartsSpent { message }) => message,
         Some(ActorDeath::OwnerDied) => "its managing node was lost during its creation",
         _ => "it ended long ago, or was never created",
     };
-    let exit = if death == Some(&ActorDeath::Killed) { Exit::Killed } else { Exit::Failed(reason.to_owned()) };
+    let exit = match death {
+        Some(ActorDeath::Killed) => Exit::Killed,
+        Some(ActorDeath::Exited) => Exit::Normal,
+        _ => Exit::Failed(reason.to_owned()),
+    };
     ActorStatus::Dead { reason: reason.to_owned(), exit, host_answers: false }
 }
 

@@ -171,6 +171,8 @@ pub trait AnyActor: Send + Sync {
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
     fn is_ending(&self) -> bool;
+    /// Whether the current life must start no further call: it has crashed, or is being restarted or ended. It takes no lock.
+    fn is_taken_down(&self) -> bool;
     /// No further call starts, since the actor is about to end.
     fn refuse_calls(&self);
     /// Ends the actor now, whatever its restart policy.

@@ -523,6 +523,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         inner.core.is_ending() || (self.is_built_once() && inner.core.phase() == ActorPhase::Crashed)
     }
 
+    fn is_taken_down(&self) -> bool {
+        self.signals.is_taken_down()
+    }
+
     fn refuse_calls(&self) {
         let mut inner = self.inner.lock();
         inner.core.kill();
