@@ -118,10 +118,9 @@ impl services::Services for Services {
         for poll in &polls {
             cancel::cancel(poll);
         }
-        let flushed = Arc::new(());
-        self.forwarders.flush(None, flushed.clone());
+
         let has_requests = || self.requests.lock().iter().any(|open| open.load(Ordering::SeqCst) > 0);
-        wait_until(until, || Arc::strong_count(&flushed) == 1 && !has_requests())
+        self.forwarders.wait_for_all(until) && wait_until(until, || !has_requests())
     }
 
     fn stop_actors(&self, until: Option<Instant>) -> bool {
@@ -129,7 +128,11 @@ impl services::Services for Services {
         let _entered = context::enter(&node);
         // An Actix address can get messages without end, so half of the time is left for the stops.
         let now = Instant::now();
-        self.local_actors.settle(&node, until.map(|until| now + until.saturating_duration_since(now) / 2));
+        self.local_actors.settle(
+            &node,
+            &self.forwarders,
+            until.map(|until| now + until.saturating_duration_since(now) / 2),
+        );
         let has_stopped = |stopper: &Stopper| stopper().is_none_or(|exit| exit.get_until(until).is_ok());
         self.stop_order(&node).iter().all(has_stopped) && self.entities.drain(&node, until)
     }

@@ -10,7 +10,7 @@
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::VecDeque,
     future::Future,
     pin::Pin,
@@ -203,8 +203,9 @@ struct Host<A: Actor<Context = Context<A>>> {
 
 struct Life<A: Actor<Context = Context<A>>> {
     context: ContextFut<A, Context<A>>,
-    /// Dropped with the item that takes messages, which ends when there is no address left.
-    taking: std::rc::Weak<()>,
+    /// Dropped with the item that takes messages, which ends when there is no address left. Set if the last poll has found no message,
+    /// which it cannot during a `ctx.wait`.
+    taking: std::rc::Weak<Cell<bool>>,
 }
 
 impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
@@ -228,7 +229,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     }
 
     fn take_messages(&self, life: &mut Life<A>) {
-        let taking = Rc::new(());
+        let taking = Rc::new(Cell::new(false));
         life.taking = Rc::downgrade(&taking);
         life.context.ctx().spawn(TakeMessages {
             mailbox: self.mailbox.clone(),
@@ -236,7 +237,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             life: self.hosting.restarts(),
             // The proxy of an actor from a value waits for the message that it has passed on.
             proxy: self.hosting.lives.proxy().filter(|_| !self.has_one_life).as_ref().map(Arc::downgrade),
-            _taking: taking,
+            is_empty: taking,
         });
     }
 
@@ -250,6 +251,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             if self.hosting.crashed.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
+            life.taking.upgrade().inspect(|is_empty| is_empty.set(false));
             if Pin::new(&mut life.context).poll(cx).is_ready() {
                 return Poll::Ready(());
             }
@@ -299,8 +301,9 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     }
 
     /// Whether the actor has no message, and has answered all.
-    fn is_idle(&mut self) -> bool {
-        let is_waiting = self.life.as_mut().is_some_and(|life| life.context.ctx().waiting());
+    fn is_idle(&self) -> bool {
+        let is_waiting =
+            self.life.as_ref().and_then(|life| life.taking.upgrade()).is_some_and(|is_empty| !is_empty.get());
         !is_waiting && self.mailbox.borrow().is_empty() && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
@@ -377,7 +380,11 @@ impl<A: Actor> Inbox<A> {
         if !is_closing {
             return self.receive(cx);
         }
-        let received: VecDeque<_> = std::iter::from_fn(|| self.receive(cx)).collect();
+        let limit = if self.accepted.is_some() { MESSAGES_PER_POLL } else { usize::MAX };
+        let received: VecDeque<_> = std::iter::from_fn(|| self.receive(cx)).take(limit).collect();
+        if received.len() == limit {
+            cx.waker().wake_by_ref();
+        }
         self.accepted.get_or_insert(received).pop_front()
     }
 
@@ -392,7 +399,7 @@ struct TakeMessages<A: Actor<Context = Context<A>>> {
     lives: Arc<Lives>,
     life: u32,
     proxy: Option<Weak<dyn AnyActor>>,
-    _taking: Rc<()>,
+    is_empty: Rc<Cell<bool>>,
 }
 
 impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
@@ -400,6 +407,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
 
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
+        self.is_empty.set(false);
         for _ in 0..MESSAGES_PER_POLL {
             // The proxy is taken down at once. The change of its permit follows, and wakes the host.
             if ctx.waiting()
@@ -418,7 +426,10 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
                 // Without this item the context would stop before the answers of a closed actor are complete.
                 None if !is_connected && !is_closing => return Poll::Ready(()),
                 // An address that was dropped before the receiver had the waker has not woken it.
-                None if is_connected == mailbox.receiver.connected() => return Poll::Pending,
+                None if is_connected == mailbox.receiver.connected() => {
+                    self.is_empty.set(true);
+                    return Poll::Pending;
+                }
                 None => {}
             }
         }

@@ -21,7 +21,7 @@ use actix::ArbiterHandle;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use super::proxy::ActixActorHandle;
+use super::{proxy::ActixActorHandle, reference::Forwarders};
 
 /// What the host must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,8 +231,8 @@ impl LocalActors {
         self.all().iter().for_each(|lives| lives.is_draining.store(true, Ordering::Relaxed));
     }
 
-    /// Waits until these actors and all tasks are idle at the same time, but not after `until`.
-    pub(crate) fn settle(&self, node: &Engine, until: Option<Instant>) {
+    /// Waits until these actors, the forwarders and all tasks are idle at the same time, but not after `until`.
+    pub(crate) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
         let taken = |all: &[Arc<Lives>]| all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>();
         let probe = |all: &[Arc<Lives>]| {
             for lives in all {
@@ -245,8 +245,11 @@ impl LocalActors {
             let all = self.all();
             let before = taken(&all);
             // The second probe makes each actor take the messages that were sent after its first one.
-            all.is_empty()
-                || (probe(&all) && let_all_end(node, until) && probe(&self.all()) && taken(&self.all()) == before)
+            probe(&all)
+                && forwarders.wait_for_all(until)
+                && let_all_end(node, until)
+                && probe(&self.all())
+                && taken(&self.all()) == before
         });
     }
 }

@@ -9,10 +9,11 @@ use std::{
     marker::PhantomData,
     pin::Pin,
     sync::{Arc, Weak},
+    time::Instant,
 };
 
 use actinic_actors::{
-    runtime::{context, engine::Engine},
+    runtime::{context, engine::Engine, shutdown::wait_until},
     supervision::Exit,
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -205,7 +206,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 
     /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
-    /// The result is ready after that.
+    /// The result is ready after that. The messages of an `Addr` or a `Recipient` are refused once the running handler has returned.
     ///
     /// An actor from a value does not wait for the futures that its handlers have returned.
     pub fn stop(&self) -> ObjectRef<Exit> {
@@ -264,8 +265,15 @@ type SendFlush = Arc<dyn Fn(Guard) + Send + Sync>;
 pub(crate) struct Forwarders(Mutex<BTreeMap<(ActorId, TaskId), SendFlush>>);
 
 impl Forwarders {
+    /// Returns whether all forwarders have passed on their present messages by `until`.
+    pub(crate) fn wait_for_all(&self, until: Option<Instant>) -> bool {
+        let flushed = Arc::new(());
+        self.flush(None, flushed.clone());
+        wait_until(until, || Arc::strong_count(&flushed) == 1)
+    }
+
     /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages.
-    pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
+    fn flush(&self, actor: Option<ActorId>, guard: Guard) {
         let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
         let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
         let chosen: Vec<_> = self.0.lock().range(keys).map(|(_, flush)| flush.clone()).collect();

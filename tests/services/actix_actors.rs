@@ -11,7 +11,10 @@ use actinic::{
     supervision::{Exit, Strategy},
     ActorRef, AskError, SpawnOptions,
 };
-use actix::{Actor, ActorContext, Context, Handler, Message, Recipient, ResponseFuture, Running, Supervised};
+use actix::{
+    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, ResponseFuture, Running,
+    Supervised, WrapFuture,
+};
 use futures::executor::block_on;
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +109,20 @@ impl Handler<Hold> for Sum {
     }
 }
 
+/// Its handler returns at once. The actor then waits for the channel, and takes its value.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Wait(futures::channel::oneshot::Receiver<u64>);
+
+#[remote_message]
+impl Handler<Wait> for Sum {
+    type Result = ();
+
+    fn handle(&mut self, Wait(value): Wait, ctx: &mut Context<Self>) {
+        ctx.wait(value.into_actor(self).map(|value, sum, _| sum.value = value.unwrap()));
+    }
+}
+
 /// An actor within a handler, which returns when the sender is dropped.
 fn held(factory: impl Fn() -> Sum + Send + Sync + 'static) -> (ActorRef<Sum>, mpsc::Sender<()>) {
     let ((started, has_started), (release, released)) = (mpsc::channel(), mpsc::channel());
@@ -142,6 +159,16 @@ both! {
         rt.get_actor_ref::<Sum>("held").unwrap().handle().restart();
         drop(release);
         assert_eq!(block_on(waiting).unwrap(), 101);
+    }
+
+    fn a_stop_lets_a_wait_of_the_context_end(rt: Runtime) {
+        let ((stopped, value), (sender, receiver)) = (mpsc::channel(), futures::channel::oneshot::channel());
+        let sum = spawn_actor(move || Sum { stopped: Some(stopped.clone()), ..Sum::default() }).unwrap();
+        block_on(sum.send(Wait(receiver))).unwrap();
+        let exit = sum.stop();
+        assert!(rt.get_timeout(&exit, Duration::from_millis(100)).unwrap_err().is_timeout());
+        sender.send(5).unwrap();
+        assert_eq!((rt.get(exit).unwrap(), value.recv().unwrap()), (Exit::Normal, 5));
     }
 
     fn a_stop_ends_despite_a_flood_from_a_recipient(rt: Runtime) {

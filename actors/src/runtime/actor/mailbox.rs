@@ -642,6 +642,11 @@ impl<C> MailboxCore<C> {
         (self.holders.ending, self.holders.killed) = (true, true);
     }
 
+    #[must_use]
+    pub fn is_killed(&self) -> bool {
+        self.holders.killed
+    }
+
     /// Whether the actor is dead or will end, whatever its holders and calls do.
     #[must_use]
     pub fn is_ending(&self) -> bool {

@@ -46,7 +46,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         {
             let inner = self.inner.lock();
             // The supervisor may have stopped the actor again.
-            self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating);
+            self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
         }
         if self.constructor.has_begun.swap(true, Ordering::Relaxed) {
             // What the constructor creates has other ids in each life.
