@@ -96,9 +96,9 @@ impl Member {
     /// Cancels a timer after its call has entered the mailbox.
     fn cancel_late(&self) -> bool {
         let me = MemberHandle::current().unwrap();
+        let waiting = me.load().unwrap().0;
         me.start_timer("late", Duration::ZERO, |me| me.note("late"));
-        wait_until("its call waits", || me.load().unwrap().0 > 0);
-        std::thread::sleep(Duration::from_millis(50));
+        wait_until("its call waits", || me.load().unwrap().0 > waiting);
         me.cancel_timer("late")
     }
 

@@ -177,6 +177,7 @@ async fn examines(folder: PathBuf) {
                 if let Ok(count) = witness.testify().await {
                     append(&folder.join("answers"), &format!("{number} {count}"));
                 }
+                // Limits the rate of calls, so that the files stay small.
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
