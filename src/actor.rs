@@ -28,7 +28,7 @@ use actinic_actors::{
     options::Lifetime,
     protocol::LinkedActor,
     runtime::{
-        actor::{ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
+        actor::{mailbox::ActorPhase, ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
         blocking,
         cluster_port::disconnected,
         context,
@@ -352,6 +352,18 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::Entity(_)) => false,
             Err(_) => true,
         }
+    }
+
+    /// Whether the constructor has succeeded and the actor takes calls, as far as this process knows. It is `false` during a restart or a
+    /// move. On a cluster, a process other than the creator learns of the start by its first call. An entity always counts as alive.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        !self.is_dead()
+            && match self.place() {
+                Ok(Place::Here(cell)) => cell.phase() == ActorPhase::Alive,
+                Ok(Place::There(remote)) => remote.is_alive(),
+                _ => true,
+            }
     }
 
     /// The id of the actor. It does not change when the actor restarts.

@@ -67,11 +67,20 @@ struct ClusterSettings {
     env: Vec<(String, String)>,
     log_to_driver: bool,
     max_lineage_bytes: u64,
+    priority: i32,
+    weight: u32,
 }
 
 impl Default for ClusterSettings {
     fn default() -> Self {
-        Self { address: None, env: Vec::new(), log_to_driver: true, max_lineage_bytes: LINEAGE_BYTES_MAX }
+        Self {
+            address: None,
+            env: Vec::new(),
+            log_to_driver: true,
+            max_lineage_bytes: LINEAGE_BYTES_MAX,
+            priority: 0,
+            weight: 1,
+        }
     }
 }
 
@@ -262,6 +271,20 @@ impl RuntimeBuilder {
         self
     }
 
+    /// The priority of this job on a cluster; 0 by default. A job with a greater number gets resources first. The tasks of other jobs
+    /// return their resources when they end; actors and placement groups keep theirs.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.cluster.priority = priority;
+        self
+    }
+
+    /// The weight of this job on a cluster; 1 by default. Jobs of one priority that wait for resources share each node in the ratio of their
+    /// weights. Zero is an invalid setting.
+    pub fn weight(mut self, weight: u32) -> Self {
+        self.cluster.weight = weight;
+        self
+    }
+
     /// Whether the program prints the output of its workers in a cluster (Ray's `log_to_driver`). The default is `true`.
     pub fn log_to_driver(mut self, prints: bool) -> Self {
         self.cluster.log_to_driver = prints;
@@ -291,6 +314,7 @@ impl RuntimeBuilder {
     /// If a setting is invalid, threads cannot be started, or the cluster cannot be reached.
     pub fn init(self) -> Result<Runtime> {
         cluster::play_role();
+        self.share()?;
         let address = self.cluster.address.clone().or_else(|| {
             let address = actinic_actors::environment::variable("ACTINIC_ADDRESS")?;
             Some(address.to_string_lossy().into_owned())
@@ -320,6 +344,12 @@ impl RuntimeBuilder {
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
         Ok(runtime)
+    }
+
+    fn share(&self) -> Result<actinic_actors::protocol::JobShare> {
+        let zero = || Error::Setting { name: "weight", value: "0".to_owned(), hint: "give 1 or more".to_owned() };
+        let weight = std::num::NonZeroU32::new(self.cluster.weight).ok_or_else(zero)?;
+        Ok(actinic_actors::protocol::JobShare { priority: self.cluster.priority, weight })
     }
 
     fn embed(self) -> Result<Runtime> {
@@ -352,6 +382,7 @@ impl RuntimeBuilder {
             namespace: self.namespace.clone().unwrap_or_default(),
             env,
             functions: functions.len() as u32,
+            share: self.share()?,
         };
         let connection = NodeConnection::driver(address, info)?;
         let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());

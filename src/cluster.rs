@@ -15,7 +15,7 @@ pub use actinic_actors::{
         credentials::NodeTls,
         error::NodeError,
         restart::{has_saved_node, MAJORITY_WAIT_MAX},
-        settings::{check_name, check_resource, check_text, NodeSettings},
+        settings::{check_name, check_resource, check_text, NodeSettings, WorkerLimits},
     },
     protocol::{
         hello::Caller,

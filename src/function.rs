@@ -141,6 +141,11 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
             return false;
         }
+        // The tasks of an actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
+        let hosts_actors = || actinic_actors::core_worker::CoreWorker::of(node).is_some_and(|core| core.hosts_actors());
+        if node.config.cluster.is_some() && !context::cpu().is_held() && hosts_actors() {
+            return false;
+        }
         let plain = cell.head.options.as_ref().is_none_or(|options| options.is_plain());
         plain && blocking::help_here(node, cell)
     }

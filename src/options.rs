@@ -25,6 +25,16 @@ macro_rules! units {
 
 units!(i8 i16 i32 i64 isize u8 u16 u32 u64 usize f32 f64);
 
+/// Adds a selector to the fallbacks of a strategy.
+#[doc(hidden)]
+pub fn add_fallback(strategy: &mut SchedulingStrategy, labels: &[(&str, &str)]) {
+    let selector = labels.iter().fold(LabelSelector::default(), |selector, (key, text)| selector.with(key, text));
+    match strategy {
+        SchedulingStrategy::LabelFallback(fallbacks) => fallbacks.push(selector),
+        _ => *strategy = SchedulingStrategy::LabelFallback(vec![selector]),
+    }
+}
+
 /// Converts a number of retries, as in Ray: -1 means no limit.
 #[doc(hidden)]
 pub fn retry_limit(times: impl Into<i64>) -> u32 {
@@ -88,6 +98,12 @@ macro_rules! __task_options {
             /// Runs the task on a node where the label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
             pub fn label_selector(mut self, key_: &str, text_: &str) -> Self {
                 self.options.labels = ::std::mem::take(&mut self.options.labels).with(key_, text_);
+                self
+            }
+            /// Labels that apply to the task if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
+            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy.
+            pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
+                $crate::options::add_fallback(&mut self.options.strategy, labels_);
                 self
             }
             /// Runs the task in a placement group: in one bundle, or with `None` in any.
@@ -218,6 +234,12 @@ macro_rules! __actor_options {
             /// Places the actor on a node where the label `key_` matches `text_`: `value`, `!value`, `in(a, b)` or `!in(a, b)`.
             pub fn label_selector(mut self, key_: &str, text_: &str) -> Self {
                 self.creation.options.labels = ::std::mem::take(&mut self.creation.options.labels).with(key_, text_);
+                self
+            }
+            /// Labels that apply to the actor if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
+            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy.
+            pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
+                $crate::options::add_fallback(&mut self.creation.options.strategy, labels_);
                 self
             }
             /// Places the actor in a placement group: in one bundle, or with `None` in any.

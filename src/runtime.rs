@@ -360,7 +360,11 @@ impl Runtime {
     /// # Errors
     /// As [`Runtime::get`], and `TimedOut`. The tasks continue then.
     pub fn get_timeout<G: Get>(&self, refs: G, timeout: Duration) -> Result<G::Value, TaskError> {
-        refs.get_until(blocking::deadline_after(timeout))
+        // The error of one reference has only the time that was left for it.
+        refs.get_until(blocking::deadline_after(timeout)).map_err(|error| match error.kind() {
+            crate::TaskErrorKind::TimedOut { .. } => crate::TaskErrorKind::TimedOut { waited: timeout }.into(),
+            _ => error,
+        })
     }
 
     /// Waits until `count` of `refs` are ready, or until the timeout (OSDI 2018, Table 1). Returns at most `count` references that

@@ -11,6 +11,7 @@ use std::{
 };
 
 use actinic_actors::{
+    protocol::DrainStep,
     runtime::{cancel, context, engine::Engine, services, shutdown::wait_until, task::Task},
     supervision::Exit,
 };
@@ -94,6 +95,13 @@ impl Services {
         }
     }
 
+    fn end_polls(&self) {
+        let polls: Vec<_> = self.polls.lock().iter().filter_map(|(_, poll)| poll.upgrade()).collect();
+        for poll in &polls {
+            cancel::cancel(poll);
+        }
+    }
+
     /// The stoppers of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
     fn stop_order(&self, node: &Engine) -> Vec<Stopper> {
         let mut stops = std::mem::take(&mut *self.stoppers.lock());
@@ -114,13 +122,17 @@ impl Services {
 impl services::Services for Services {
     fn on_drain(&self, until: Option<Instant>) -> bool {
         self.local_actors.begin_drain();
-        let polls: Vec<_> = self.polls.lock().iter().filter_map(|(_, poll)| poll.upgrade()).collect();
-        for poll in &polls {
-            cancel::cancel(poll);
-        }
-
+        self.end_polls();
+        self.node.upgrade().iter().for_each(|node| self.entities.begin_drain(node, until));
         let has_requests = || self.requests.lock().iter().any(|open| open.load(Ordering::SeqCst) > 0);
         self.forwarders.wait_for_all(until) && wait_until(until, || !has_requests())
+    }
+
+    fn on_drain_step(&self, step: DrainStep) -> bool {
+        if let Some(node) = self.node.upgrade().filter(|_| !self.polls.lock().is_empty()) {
+            node.call_back("the end of subscriptions", |node| Self::of(node).end_polls());
+        }
+        self.entities.on_drain_step(step)
     }
 
     fn stop_actors(&self, until: Option<Instant>) -> bool {

@@ -389,7 +389,9 @@ impl State {
     /// The rows with an id that begins with `id`.
     fn with_id<R: Listed>(&self, id: &str, query: StateQuery) -> Result<RowPage<R>> {
         if id.is_empty() || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(StateError::Refused(format!("'{id}' is not an id; ids are hexadecimal")));
+            return Err(StateError::Refused(format!(
+                "'{id}' is not an id, nor the name of a living actor; ids are hexadecimal"
+            )));
         }
         self.list(&query.filter(format!("id={id}")))
     }

@@ -589,3 +589,29 @@ fn tasks_that_use_the_control_store_keep_their_cpu() {
         assert!(rt.get(&all).unwrap().into_iter().all(|most| most <= 2));
     });
 }
+
+#[remote]
+struct Cruncher;
+
+#[remote]
+impl Cruncher {
+    fn new() -> Self {
+        Self
+    }
+
+    /// Returns its thread.
+    fn compute(&self) -> String {
+        let began = std::time::Instant::now();
+        while began.elapsed() < Duration::from_millis(2) {}
+        format!("{:?}", std::thread::current().id())
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn actors_that_compute_do_not_get_a_thread_each() {
+    let rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let calls: Vec<_> = (0..500).map(|_| Cruncher::remote().compute()).collect();
+    let threads: std::collections::BTreeSet<String> = rt.get(calls).unwrap().into_iter().collect();
+    assert!(threads.len() < 100, "{} threads", threads.len());
+}

@@ -29,6 +29,7 @@
 mod actor_addresses;
 pub mod actor_manager;
 pub mod address;
+mod cgroups;
 mod cluster_view;
 pub mod credentials;
 mod detect;
@@ -91,7 +92,7 @@ pub use self::{
     detect::machine_memory,
     error::NodeError,
     gcs_membership::GcsMembers,
-    settings::{check_name, check_resource, check_text, NodeSettings},
+    settings::{check_name, check_resource, check_text, NodeSettings, WorkerLimits},
 };
 use crate::{
     gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
@@ -126,6 +127,8 @@ pub struct NodeShared {
     sessions: NodeSessions,
     replicas: LocalReplicas,
     lifecycle: Lifecycle,
+    /// `None` if resources are only counted.
+    cgroups: Option<cgroups::Cgroups>,
 }
 
 impl NodeShared {
@@ -289,6 +292,7 @@ struct Connected {
     server: Arc<GcsServer>,
     gcs: RemoteGcs,
     replicas: LocalReplicas,
+    cgroups: Option<cgroups::Cgroups>,
 }
 
 /// Founds, joins or continues a cluster. For a restart, this changes the settings to those of the predecessor.
@@ -301,6 +305,13 @@ fn connect(settings: &mut NodeSettings, callers: &Callers) -> Result<Connected, 
     }
     check(settings)?;
     let id = restart.map_or_else(fresh_id, |(kept, predecessor)| kept.successor_id(predecessor));
+    let cgroups = settings
+        .limits
+        .cgroup
+        .as_deref()
+        .map(|root| cgroups::Cgroups::open(root, id))
+        .transpose()
+        .map_err(NodeError::Cgroup)?;
     let listen = settings.listen;
     let listener = TcpListener::bind(listen).map_err(|source| NodeError::Listen { address: listen, source })?;
     let bound = listener.local_addr()?;
@@ -336,7 +347,7 @@ fn connect(settings: &mut NodeSettings, callers: &Callers) -> Result<Connected, 
         kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
     }
     let replicas = LocalReplicas::new(&server, gcs_folder, kept, predecessor.map(|before| NodeId(before.node)));
-    Ok(Connected { id, address, folder, trusted, server, gcs, replicas })
+    Ok(Connected { id, address, folder, trusted, server, gcs, replicas, cgroups })
 }
 
 /// Connects a restarted node to the control store, which needs the return of other nodes, too.
@@ -352,7 +363,7 @@ fn reconnect(membership: &Membership, shards: Vec<Vec<String>>) -> Result<Remote
 fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
     settings.check().map_err(NodeError::Refused)?;
     let callers = Callers::default();
-    let Connected { id, address, folder, trusted, server, gcs, replicas } = connect(&mut settings, &callers)?;
+    let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } = connect(&mut settings, &callers)?;
     let (membership, token, given) = trusted;
     let (cluster, is_head) = (membership.cluster, settings.join.is_none());
     let head = settings.join.clone().unwrap_or_else(|| address.clone());
@@ -382,6 +393,7 @@ fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServe
         sessions: NodeSessions::default(),
         replicas,
         lifecycle: Lifecycle::begin(),
+        cgroups,
         router: Router::new(spec.id),
         spec,
         card,
@@ -421,7 +433,7 @@ async fn serve(
     let members = members::start(shared.clone(), Arbiter::current())?;
     let groups = gcs_membership::start(shared.clone())?;
     let fence = actix_rt::spawn(fence::keep(shared.clone()));
-    let memory = actix_rt::spawn(memory_monitor::keep(shared.clone(), settings.memory_threshold));
+    let memory = actix_rt::spawn(memory_monitor::keep(shared.clone(), settings.limits.memory_threshold));
     members::acquainted(&shared).await;
     shared.folder.publish(|| shared.card_now())?;
     let reported = ready(&shared.card);

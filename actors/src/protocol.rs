@@ -11,7 +11,7 @@
 //!
 //! Invariant: demands and loads are absolute values, never increments. A message that arrives late or twice does no harm.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
 
 use actinic_gcs::{
     spec::LabelSelector, ActorId, FunctionId, JobId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId, WorkerId,
@@ -196,6 +196,23 @@ pub struct JobCode {
     pub env: Vec<(String, String)>,
     /// Number of remote functions in the driver's executable. A worker with fewer was built from other code and exits.
     pub functions: u32,
+    #[serde(default)]
+    pub share: JobShare,
+}
+
+/// The claim of a job on resources that other jobs request, too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobShare {
+    /// A job with a greater number is served first.
+    pub priority: i32,
+    /// Jobs of one priority get resources in the ratio of their weights.
+    pub weight: NonZeroU32,
+}
+
+impl Default for JobShare {
+    fn default() -> Self {
+        Self { priority: 0, weight: NonZeroU32::MIN }
+    }
 }
 
 /// Addresses for direct connections to a process. If both are missing, nodes relay its messages.
@@ -642,10 +659,19 @@ pub enum Query {
     },
     /// Requests a reference to an actor of the receiver, if it lives. Pending calls are enough.
     FindActor(ActorId),
-    /// What the process still does for a job.
-    Work(JobId),
+    /// What the process still does for a job, with the step that the drain of its driver has reached.
+    Work(JobId, Option<DrainStep>),
     /// To the host of an actor: whether the actor has ended there, or will.
     HasEnded(ActorId),
+}
+
+/// The steps of `Runtime::drain` in which workers take part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DrainStep {
+    /// Repeating timers and reminders stop, and subscriptions end.
+    StopSources,
+    /// Idle entities are passivated, while all hosts still take the messages of their hooks.
+    Passivate,
 }
 
 /// What a process still does for a job.

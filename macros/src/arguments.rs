@@ -19,6 +19,7 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
     "retry_exceptions",
     "scheduling_strategy",
     "label_selector",
+    "fallback",
     "backpressure",
 ];
 
@@ -61,6 +62,7 @@ pub(crate) const OF_ACTORS: &[&str] = &[
     "overflow",
     "scheduling_strategy",
     "label_selector",
+    "fallback",
     "checkpoint_every",
     "replay_calls",
     "in_process",

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, io::Write as _, net::SocketAddr, path::PathBuf,
 
 use actinic::cluster::{
     ask, check_name, check_resource, check_text, drain_node, find, has_saved_node, node_of, run_folder, run_node,
-    spawn_node, Caller, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, IDLE_WORKER_TIMEOUT,
-    MAJORITY_WAIT_MAX,
+    spawn_node, Caller, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits,
+    IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
 };
 use actinic::{
     dashboard::{token_of, DashboardAccess, Permission},
@@ -274,11 +274,20 @@ struct Start {
     /// Runs the node in the foreground until `actinic stop`, Ctrl-C or SIGTERM. Otherwise it continues in a session of its own.
     #[arg(long)]
     block: bool,
+    #[command(flatten)]
+    limits: Limits,
+    #[command(flatten)]
+    observation: NodeObservation,
+}
+
+#[derive(Args)]
+struct Limits {
     /// The part of the memory of the machine (or cgroup) above which the node ends a worker.
     #[arg(long, default_value = "0.95", env = "ACTINIC_MEMORY_THRESHOLD", value_name = "0..1", value_parser = part)]
     memory_threshold: f64,
-    #[command(flatten)]
-    observation: NodeObservation,
+    /// A cgroup v2 that is delegated to this node. Each worker is then limited to the CPUs and the memory that its task or actor demands.
+    #[arg(long, value_name = "FOLDER")]
+    cgroup: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -449,7 +458,10 @@ fn begin(start: Start) -> Outcome {
         history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
         dashboard: start.observation.dashboard,
         gcs_replicas: start.gcs_replicas,
-        memory_threshold: start.memory_threshold,
+        limits: WorkerLimits {
+            memory_threshold: start.limits.memory_threshold,
+            cgroup: start.limits.cgroup.map(absolute).transpose()?,
+        },
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,
         attached: false,
         apart: false,

@@ -19,7 +19,7 @@ use actinic_actors::{
         restart::has_saved_node,
         settings::IDLE_WORKER_TIMEOUT,
         worker_pool::{Role, ROLE},
-        NodeError, NodeSettings, NodeTls,
+        NodeError, NodeSettings, NodeTls, WorkerLimits,
     },
     protocol::run_dir::NodeCard,
 };
@@ -314,7 +314,7 @@ impl Cluster {
             history_folder: self.settings.history_folder.clone(),
             dashboard: None,
             gcs_replicas: self.settings.gcs_replicas,
-            memory_threshold: self.settings.memory_threshold,
+            limits: WorkerLimits { memory_threshold: self.settings.memory_threshold, cgroup: None },
             idle_worker_timeout: self.settings.idle_worker_timeout,
             attached: true,
             apart: false,

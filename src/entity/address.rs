@@ -183,7 +183,9 @@ impl EntityRef {
     }
 
     pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
-        let started = match &self.timers {
+        let own = Activation::current().map(|(own, _)| own).filter(|own| own.address == self.address);
+        let own = own.map(|own| TimerOwner::Activation(Arc::downgrade(&own)));
+        let started = match own.as_ref().unwrap_or(&self.timers) {
             TimerOwner::Activation(activation) => {
                 activation.upgrade().map(|activation| activation.cell.clone().start_timer(period, repeat, tick))
             }

@@ -98,6 +98,10 @@ pub(super) fn deliver<M: Method>(
 ) {
     let message = Box::new(Received { input: Mutex::new(Some(input)), delivery: delivery.clone() });
     let cell = EntityCall::<M>::create(thread, activation, None, Some(message));
+    if activation.host.is_on_cluster() && !cell.kind.is_of_outbox() {
+        // The process of its caller counts it.
+        cell.head.keep_here();
+    }
     let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);
     offer(thread, activation.actor(), cell, false);
 }

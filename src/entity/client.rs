@@ -273,6 +273,11 @@ impl Client {
         sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
     }
 
+    /// Whether a request has no outcome.
+    pub(super) fn has_requests(&self) -> bool {
+        self.lanes.iter().any(|lane| lane.core.lock().len() > 0)
+    }
+
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.wake();

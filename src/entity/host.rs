@@ -464,19 +464,24 @@ impl Host {
 
     // --- the end ---------------------------------------------------------------------------------------------------
 
+    /// Whether changes or messages are under way.
+    pub(super) fn is_sending(&self) -> bool {
+        let is_sending = |partition: &Partition| partition.tenure().is_some_and(|tenure| tenure.is_sending());
+        self.partitions.iter().any(is_sending) || !self.journal.is_idle()
+    }
+
+    /// Passivates the idle entities, unless messages are under way. Returns whether nothing is left.
+    pub(super) fn passivate_idle(&self) -> bool {
+        if self.is_sending() {
+            return false;
+        }
+        self.partitions.iter().flat_map(Partition::activations).for_each(|activation| _ = activation.close_if_idle());
+        self.partitions.iter().all(Partition::is_empty) && !self.is_sending()
+    }
+
     /// Waits for the messages in the outboxes, and passivates all entities. Returns whether that is done by `until`.
     pub(super) fn drain(&self, until: Option<Instant>) -> bool {
-        let is_sending = |partition: &Partition| partition.tenure().is_some_and(|tenure| tenure.is_sending());
-        wait_until(until, || {
-            if self.partitions.iter().any(is_sending) || !self.journal.is_idle() {
-                return false;
-            }
-            self.partitions
-                .iter()
-                .flat_map(Partition::activations)
-                .for_each(|activation| _ = activation.close_if_idle());
-            self.partitions.iter().all(Partition::is_empty) && self.journal.is_idle()
-        })
+        wait_until(until, || self.passivate_idle())
     }
 
     /// Ends all activations now, and the threads after the queued changes. Waits for the threads, but not after `until`.

@@ -13,7 +13,10 @@ use actinic_actors::{
     core_worker::CoreWorker,
     error::TaskError,
     options::SchedulingStrategy,
-    runtime::{engine::Engine, shutdown::wait_until},
+    runtime::{
+        engine::Engine,
+        shutdown::{let_all_end, wait_until},
+    },
     supervision::Exit,
 };
 use actinic_gcs::NodeId;
@@ -138,15 +141,47 @@ impl Keeper {
         host
     }
 
-    /// The hosts of this job release their partitions and end. Returns whether they have by `until`.
+    /// If another job stays, the partitions move to its hosts: its calls would keep the hosts of this job busy. A move drops
+    /// kept replies, so the requests of this process get half of the time first.
+    pub(super) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>, has_requests: impl Fn() -> bool) {
+        let stays = |member: &Member| {
+            member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
+        };
+        if directory::read(node).is_ok_and(|directory| directory.members.iter().any(stays)) {
+            let now = Instant::now();
+            wait_until(until.map(|until| now + until.saturating_duration_since(now) / 2), || !has_requests());
+            self.is_closed.store(true, Ordering::Release);
+            self.leave(node);
+        }
+        // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
+        let hosts = self.hosts();
+        node.call_back("the drain of entities", move |node| {
+            hosts.iter().for_each(|host| drop(host.ping()));
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        });
+    }
+
+    fn hosts(&self) -> Vec<EntityHostHandle> {
+        self.hosts.lock().values().map(|started| started.host.clone()).collect()
+    }
+
+    fn leave(&self, node: &Engine) {
+        let is_own = |member: &&mut Member| member.job == node.config.job;
+        let _ = directory::update(node, |directory| {
+            directory.members.iter_mut().filter(is_own).for_each(|member| member.is_leaving = true)
+        });
+    }
+
+    /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
     pub(super) fn drain(&self, node: &Engine, until: Option<Instant>) -> bool {
+        node.actors.port.begin_passivation();
+        if !let_all_end(node, until) {
+            return false;
+        }
         self.is_closed.store(true, Ordering::Release);
-        let hosts: Vec<EntityHostHandle> = self.hosts.lock().values().map(|started| started.host.clone()).collect();
+        let hosts = self.hosts();
         wait_until(until, || {
-            let is_own = |member: &&mut Member| member.job == node.config.job;
-            let _ = directory::update(node, |directory| {
-                directory.members.iter_mut().filter(is_own).for_each(|member| member.is_leaving = true)
-            });
+            self.leave(node);
             hosts.iter().all(|host| host.is_dead())
         })
     }

@@ -156,6 +156,9 @@ impl EntityHost {
         self.member.admit(&mut self.member.gates[partition].lock(), request, delivery);
     }
 
+    /// Makes this process known to its caller.
+    fn ping(&mut self) {}
+
     fn cancel(&mut self, partition: u16, id: (u128, u64)) {
         let Some(open) = self.member.open.get(usize::from(partition)) else { return };
         let Some(delivery) = open.lock().get(&id).cloned().as_ref().and_then(Weak::upgrade) else { return };

@@ -8,6 +8,7 @@ use std::{
 
 use actinic_actors::{
     error::TaskError,
+    protocol::DrainStep,
     runtime::{context, engine::Engine, services::refused_by_drain, slot::Stored},
 };
 use parking_lot::Mutex;
@@ -124,6 +125,24 @@ impl EntitySystem {
     /// Starts the keeper of this process, if it has none.
     pub(super) fn keeper(&self, node: &Arc<Engine>) -> Result<(), TaskError> {
         self.keeper.get_or_init(|| Keeper::start(node, self.url(node))).as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+        if let Some(Ok(keeper)) = self.keeper.get() {
+            keeper.begin_drain(node, until, || self.has_requests());
+        }
+    }
+
+    /// Returns whether messages are under way, or entities are left that the step must passivate.
+    pub(crate) fn on_drain_step(&self, step: DrainStep) -> bool {
+        let host = self.hosted.lock().clone().filter(|host| !host.is_closed());
+        let is_busy =
+            |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.is_sending() };
+        host.is_some_and(is_busy) || self.has_requests()
+    }
+
+    fn has_requests(&self) -> bool {
+        matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if client.has_requests())
     }
 
     /// Passivates the entities of this runtime. Returns whether that is done by `until`.

@@ -18,7 +18,7 @@ impl State {
     /// # Errors
     /// If nothing has such an id. The event of a finished task may have been dropped.
     pub fn explain(&self, id: &str) -> Result<Vec<String>> {
-        let id = id.split(':').next().unwrap_or(id);
+        let (object, id) = (id, id.split(':').next().unwrap_or(id));
         let few = || StateQuery::new().limit(SUBJECTS_MAX);
         let tasks = self.with_id(id, few().sort("-attempt"))?;
         let mut lines: Vec<String> = tasks.rows.iter().map(about_task).collect();
@@ -45,6 +45,12 @@ impl State {
                 let detail = node.detail.map(|detail| format!("; waiting there: {detail}")).unwrap_or_default();
                 lines.push(format!("node {} has free: {}{detail}", node.id.short(), node.free));
             }
+        }
+        if lines.is_empty() {
+            // An object of `put` has no task.
+            let held = self.list::<super::ObjectRow>(&few().filter(format!("id={object}")))?.rows;
+            lines.extend(held.iter().map(|row| format!("object {} is ready, with {} bytes", row.id, row.size_bytes)));
+            lines.dedup();
         }
         if lines.is_empty() {
             return Err(not_found("task, actor or placement group", id, &tasks.warnings));

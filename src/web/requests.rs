@@ -12,6 +12,7 @@ use std::{
 };
 
 use actinic_actors::runtime::{
+    blocking,
     context::{self, Frame},
     engine::Engine,
     services::refused_by_drain,
@@ -69,10 +70,30 @@ where
     fn new_transform(&self, service: S) -> Self::Future {
         // This runs on the thread of the server that will handle the requests.
         context::attach_driver(&self.node);
+        actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.node).requests.lock().push(open.clone());
         future::ready(Ok(RequestsService { service, settings: self.clone(), open }))
     }
+}
+
+/// Starts the calls of all requests that are ready together, with one wake-up of a worker. The executor runs this task after them.
+async fn start_in_rounds() {
+    struct Leave;
+    impl Drop for Leave {
+        fn drop(&mut self) {
+            let _ = context::with_thread(|thread| thread.deferred_start.take());
+        }
+    }
+    let _leave = Leave;
+    poll_fn(|cx| {
+        let _ = context::with_thread(|thread| {
+            thread.deferred_start.borrow_mut().get_or_insert_with(|| cx.waker().clone());
+            blocking::start_submitted(thread);
+        });
+        Poll::Pending
+    })
+    .await
 }
 
 /// The service of [`Requests`] on one thread of a server.

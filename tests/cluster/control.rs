@@ -140,3 +140,42 @@ fn a_task_that_uses_too_much_memory_is_killed_alone() {
     let_go(folder.path());
     rt.get(&others).unwrap();
 }
+
+/// The CPUs that two computing threads get.
+#[remote]
+fn cpus_of_two_threads() -> f64 {
+    let began = std::time::Instant::now();
+    let compute = || {
+        while began.elapsed() < Duration::from_secs(3) {}
+        fs::read_to_string("/proc/thread-self/schedstat").unwrap().split(' ').next().unwrap().parse::<f64>().unwrap()
+    };
+    let threads =
+        std::thread::scope(|scope| [scope.spawn(compute), scope.spawn(compute)].map(|thread| thread.join().unwrap()));
+    threads.iter().sum::<f64>() / began.elapsed().as_nanos() as f64
+}
+
+#[remote]
+fn touches(bytes: usize) -> usize {
+    std::hint::black_box(vec![1_u8; bytes]).len()
+}
+
+#[test]
+fn a_cgroup_limits_the_cpus_and_the_memory_of_tasks() {
+    let Some(cgroup) = std::env::var_os("ACTINIC_TEST_CGROUP") else {
+        let why = "ACTINIC_TEST_CGROUP names no delegated cgroup v2";
+        return crate::skips::passed_over("a_cgroup_limits_the_cpus_and_the_memory_of_tasks", why);
+    };
+    let mut settings = crate::processes::node_settings(None, None);
+    (settings.limits.cgroup, settings.resources) = (Some(cgroup.into()), [("CPU".to_owned(), 1.0)].into());
+    let node = actinic::cluster::spawn_node(settings, None).unwrap();
+    let rt = connect(&node.card.address);
+    let cpus = rt.get(cpus_of_two_threads.options().num_cpus(0.25).remote()).unwrap();
+    println!("a task with 0.25 CPUs has used {cpus:.2}");
+    assert!(cpus < 0.35);
+    let within_50_mb = |bytes: usize| rt.get(touches.options().memory(50_000_000).max_retries(0).remote(bytes));
+    assert_eq!(within_50_mb(20_000_000), Ok(20_000_000));
+    let killed = within_50_mb(200_000_000).unwrap_err().to_string();
+    println!("{killed}");
+    assert!(killed.contains("more than its option `memory`"));
+    assert_eq!(rt.get(touches.remote(200_000_000)), Ok(200_000_000));
+}

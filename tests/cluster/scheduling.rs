@@ -38,6 +38,68 @@ fn labels_choose_a_task_s_node() {
     assert!([cluster.pids()[0], other.pid()].contains(&node_of(pid.options().scheduling_strategy(soft).remote())));
     let nowhere = pid.options().label_selector("zone", "c").remote();
     assert!(rt.get_timeout(&nowhere, Duration::from_millis(300)).unwrap_err().is_timeout());
+    let (missing, head, labelled) = ([("zone", "d")], [("zone", "!b")], [("zone", "b")]);
+    let in_zone = |zone| pid.options().label_selector("zone", zone);
+    assert_eq!(node_of(in_zone("c").fallback(&missing).fallback(&labelled).fallback(&head).remote()), other.pid());
+    assert_eq!(node_of(in_zone("c").fallback(&head).fallback(&labelled).remote()), cluster.pids()[0]);
+    assert_eq!(node_of(in_zone("b").fallback(&head).remote()), other.pid());
+}
+
+#[test]
+fn an_embedded_task_needs_a_fallback_without_labels() {
+    let rt = Runtime::builder().num_cpus(1).init().unwrap();
+    let in_zone = || pid.options().label_selector("zone", "a").fallback(&[("zone", "b")]);
+    assert!(matches!(rt.get(in_zone().remote()).unwrap_err().kind(), actinic::TaskErrorKind::Infeasible { .. }));
+    assert_eq!(rt.get(in_zone().fallback(&[]).remote()).unwrap(), std::process::id());
+}
+
+#[remote]
+struct Submitter;
+
+#[remote]
+impl Submitter {
+    fn new() -> Self {
+        Self
+    }
+
+    fn runs_its_task_itself(&self) -> bool {
+        pid.remote().get() == Ok(std::process::id())
+    }
+}
+
+#[test]
+fn the_tasks_of_an_actor_without_a_cpu_need_a_lease() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let (rt, submitter) = (connect(&cluster), Submitter::remote());
+    assert!((0..20).all(|_| rt.get(submitter.runs_its_task_itself()) == Ok(false)));
+}
+
+/// Computes for 20 ms. Returns its worker.
+#[remote]
+fn computes() -> u32 {
+    let began = std::time::Instant::now();
+    while began.elapsed() < Duration::from_millis(20) {
+        std::thread::yield_now();
+    }
+    std::process::id()
+}
+
+#[test]
+fn a_job_with_priority_takes_all_nodes_from_a_busy_one() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
+    let batch = connect(&cluster);
+    let backlog: Vec<_> = (0..20_000).map(|_| computes.remote()).collect();
+    wait_until("the first job has all CPUs", || {
+        backlog.iter().filter_map(|task| task.try_get()?.ok()).collect::<BTreeSet<_>>().len() >= 4
+    });
+    let urgent = Runtime::builder().address(cluster.address()).priority(1).init().unwrap();
+    let _entered = urgent.enter();
+    // These tasks end only if four of them run at the same time.
+    let together = tempfile::tempdir().unwrap();
+    let tasks: Vec<_> = (0..4).map(|_| meets.remote(together.path().to_owned(), 4)).collect();
+    assert_eq!(urgent.get(&tasks).unwrap().into_iter().collect::<BTreeSet<_>>().len(), 4);
+    assert!(backlog.iter().filter(|task| task.is_ready()).count() < 15_000);
+    batch.cancel(&backlog);
 }
 
 /// A chain of tasks that wait for each other in different processes, so that no task runs its own dependency.

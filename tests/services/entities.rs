@@ -208,6 +208,97 @@ both! {
         assert!(rt.drain(Duration::from_secs(100)));
         assert_eq!(lines(&log), ["started", "stopping"]);
     }
+
+    fn a_drain_delivers_what_entities_send_when_they_stop(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let log = logs.path().join("log");
+        rt.get((0..9).map(|number| Flusher::of((number, log.clone())).touch()).collect::<Vec<_>>()).unwrap();
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(lines(&log).len(), 9);
+    }
+
+    fn a_drain_waits_for_a_chain_of_messages(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let log = logs.path().join("log");
+        rt.get(Relay::of(0).tell().pass(log.clone(), 50)).unwrap();
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(lines(&log).len(), 51);
+    }
+
+    fn a_drain_ends_the_subscriptions_of_actors(rt: Runtime) {
+        let notes = Notes::remote();
+        let listening = Listener::remote().listen(&notes);
+        notes.wait_for(1);
+        assert!(rt.drain(Duration::from_secs(100)));
+        listening.get().unwrap();
+    }
+
+    fn an_entity_sets_its_timer_through_any_handle(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let log = logs.path().join("log");
+        rt.get(Relay::of(7).pass_later(log.clone())).unwrap();
+        wait_until("the timer fires", || lines(&log).len() == 1);
+    }
+}
+
+#[remote(entity)]
+struct Relay(u64);
+
+#[remote]
+impl Relay {
+    fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    fn pass(&mut self, log: PathBuf, hops: u64) {
+        append(&log, "passed");
+        if hops > 0 {
+            Relay::of(self.0 + 1).tell().pass(log, hops - 1);
+        }
+    }
+
+    fn pass_later(&mut self, log: PathBuf) {
+        Relay::of(self.0).start_timer("later", Duration::from_millis(10), move |me| me.pass(log.clone(), 0));
+    }
+}
+
+/// Reports its end to another entity, in one of three ways.
+#[remote(entity)]
+struct Flusher(u64, PathBuf);
+
+#[remote]
+impl Flusher {
+    fn new(key: (u64, PathBuf)) -> Self {
+        Self(key.0, key.1)
+    }
+
+    fn touch(&self) {}
+
+    #[hook]
+    fn stopping(&mut self) {
+        let (relay, log) = (Relay::of(self.0), self.1.clone());
+        match self.0 % 3 {
+            0 => drop(relay.tell().pass(log, 0)),
+            1 => drop(relay.pass(log, 0)),
+            _ => relay.pass(log, 0).get().unwrap(),
+        }
+    }
+}
+
+#[remote]
+struct Listener;
+
+#[remote]
+impl Listener {
+    fn new() -> Self {
+        Self
+    }
+
+    fn listen(&self, notes: NotesHandle) {
+        let mut news = actinic::topic::Topic::<u32>::new("news").subscribe().unwrap();
+        notes.add("subscribed");
+        while news.recv().is_ok() {}
+    }
 }
 
 #[test]

@@ -12,7 +12,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::{cluster::NodeSettings, prelude::*};
+use actinic::{
+    cluster::{NodeSettings, WorkerLimits},
+    prelude::*,
+};
 
 /// The time limit for events between processes. Isolated hosts take longest.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -101,7 +104,7 @@ pub(crate) fn node_settings(join: Option<&str>, token: Option<&str>) -> NodeSett
         history_folder: None,
         dashboard: None,
         gcs_replicas: 1,
-        memory_threshold: 1.0,
+        limits: WorkerLimits::NONE,
         idle_worker_timeout: Duration::from_secs(10),
         attached: true,
         apart: false,

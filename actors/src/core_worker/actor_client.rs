@@ -398,6 +398,12 @@ impl RemoteActor {
         self.inner.lock().core.is_ended()
     }
 
+    /// Whether calls can be sent to the actor now.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        matches!(self.inner.lock().core.place(), ActorStatus::Alive { .. })
+    }
+
     /// The last known status.
     pub(crate) fn place(&self) -> ActorStatus {
         self.inner.lock().core.place().clone()

@@ -88,6 +88,7 @@ pub struct DriverInfo {
     pub env: Vec<(String, String)>,
     /// The number of its remote functions.
     pub functions: u32,
+    pub share: crate::protocol::JobShare,
 }
 
 /// Length limit of the command line in the job's row, in characters.
@@ -116,8 +117,8 @@ impl NodeConnection {
         let cwd = std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned();
         let args: Vec<_> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let entrypoint: String = args.join(" ").chars().take(ENTRYPOINT_MAX).collect();
-        let DriverInfo { namespace, env, functions } = info;
-        let caller = Caller::Driver { exe, namespace, entrypoint, cwd, env, functions };
+        let DriverInfo { namespace, env, functions, share } = info;
+        let caller = Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share };
         first_to_answer(&nodes, |node| Self::open(&node.socket(), caller.clone(), true))
             .unwrap_or_else(|| Err(ConnectError::NoNode { address: address.to_owned(), here: String::new() }))
     }

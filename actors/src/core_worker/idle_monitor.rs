@@ -203,6 +203,12 @@ impl CoreWorker {
         true
     }
 
+    /// Whether this worker hosts actors. Its lease then has no CPU for tasks.
+    #[must_use]
+    pub fn hosts_actors(&self) -> bool {
+        self.receiver.is_for_actor()
+    }
+
     /// A thread is about to sleep until an object is ready.
     pub(super) fn lend_cpu_to_children(&self) {
         if self.is_driver || !self.submitter.needs_other_workers() {

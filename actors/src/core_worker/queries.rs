@@ -19,14 +19,14 @@ use crate::{
     core_worker::actor_client::RemoteActor,
     net::session::DELAY_MS_MAX,
     protocol::ActorStatus,
-    protocol::{ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
+    protocol::{DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
     runtime::{blocking, cancel, explain::explain, slot::Latch, task::TaskState, task_registry},
 };
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
 fn time_limit(query: Query) -> Duration {
     match query {
-        Query::Ready | Query::Explain(_) | Query::Work(_) | Query::HasEnded(_) => Duration::from_secs(2),
+        Query::Ready | Query::Explain(_) | Query::Work(..) | Query::HasEnded(_) => Duration::from_secs(2),
         // Without the answer, the caller would get a wrong result.
         Query::Cancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => Duration::from_millis(DELAY_MS_MAX),
     }
@@ -166,10 +166,12 @@ impl CoreWorker {
         engine.actors.get(actor).is_none_or(|cell| engine.has_ended(&*cell))
     }
 
-    fn work_for(&self, job: JobId) -> WorkReport {
+    fn work_for(&self, job: JobId, step: Option<DrainStep>) -> WorkReport {
         let Some(node) = self.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
-        let stats = node.stats();
-        let is_busy = task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
+        let (stats, port) = (node.stats(), &node.actors.port);
+        step.iter().for_each(|_| port.begin_drain());
+        let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
+            || task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
             || node.actors.has_ending();
         WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known: self.peers.processes() }
@@ -178,25 +180,26 @@ impl CoreWorker {
     /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have
     /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
     pub(super) fn work_elsewhere(self: &Arc<Self>) -> Option<u64> {
-        let job = self.engine()?.config.job;
-        if self.actors.has_ending() {
-            return None;
-        }
-        let own = self.work_for(job);
+        let engine = self.engine()?;
+        let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.is_driver()));
+        let own = self.work_for(job, step);
+        // A busy process does not end the round, since all others must get the step.
+        let mut is_busy = self.actors.has_ending();
         let (mut asked, mut next) = (BTreeSet::from([self.me()]), own.known);
         let mut submitted = own.submitted;
         loop {
             next.retain(|process| !process.is_manager() && asked.insert(*process));
             if next.is_empty() {
-                return Some(submitted);
+                return (!is_busy).then_some(submitted);
             }
-            let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job))).collect();
+            let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
             for answer in self.query(&queries) {
                 // Without an answer, the process has ended and is soon forgotten, or it may be busy.
-                let Some(QueryResult::Work(report)) = answer else { return None };
-                if report.is_busy {
-                    return None;
-                }
+                let Some(QueryResult::Work(report)) = answer else {
+                    is_busy = true;
+                    continue;
+                };
+                is_busy |= report.is_busy;
                 submitted += report.submitted;
                 next.extend(report.known);
             }
@@ -214,7 +217,7 @@ impl CoreWorker {
             }
             Query::HoldActor { actor, has_lent } => QueryResult::HeldActor(self.hold_actor_for(from, actor, has_lent)),
             Query::FindActor(actor) => QueryResult::HeldActor(self.find_actor_for(from, actor)),
-            Query::Work(job) => QueryResult::Work(self.work_for(job)),
+            Query::Work(job, step) => QueryResult::Work(self.work_for(job, step)),
             Query::Explain(id) => {
                 let (Some(node), Some(object)) = (self.engine(), object(id)) else { return };
                 return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));

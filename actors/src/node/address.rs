@@ -176,7 +176,7 @@ mod tests {
             history_folder: None,
             dashboard: None,
             gcs_replicas: 1,
-            memory_threshold: 1.0,
+            limits: crate::node::WorkerLimits::NONE,
             idle_worker_timeout: Default::default(),
             attached: true,
             apart: false,

@@ -56,6 +56,9 @@ pub enum NodeError {
     /// Invalid resources in the settings.
     #[error("the node's resources: {0}")]
     Resources(#[from] InvalidQuantity),
+    /// The cgroup for the workers cannot be used.
+    #[error(transparent)]
+    Cgroup(io::Error),
     /// The node's folder cannot be used.
     #[error("the node's folder cannot be used: {0}")]
     Folder(#[from] io::Error),

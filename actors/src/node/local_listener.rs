@@ -76,7 +76,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
     let sender = FrameSender::new();
     let let_in = match read_hello {
         Ok(hello) => match hello.caller {
-            Caller::Driver { exe, namespace, entrypoint, cwd, env, functions } => {
+            Caller::Driver { exe, namespace, entrypoint, cwd, env, functions, share } => {
                 let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
                 let code = JobCode {
                     job: JobId(0),
@@ -87,6 +87,7 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                     cwd,
                     env,
                     functions,
+                    share,
                 };
                 driver(&shared, pid, exe, code, entrypoint).await
             }

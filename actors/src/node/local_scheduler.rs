@@ -134,6 +134,7 @@ impl LocalScheduler {
                 }
                 LocalSchedulerEffect::Ended(lease, end) => self.shared.pool(WorkerPoolEvent::Ended(lease, end)),
                 LocalSchedulerEffect::Grant { owner, class, lease, worker, gpus, are_cpus_lent } => {
+                    self.enforce(lease, worker);
                     let endpoints = self.shared.endpoints_of(worker, owner);
                     let granted = NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent };
                     self.shared.router.to_process(owner, granted);
@@ -170,6 +171,13 @@ impl LocalScheduler {
                     self.shared.router.to_node(node, &NodeToNode::Place(placed))
                 }
             }
+        }
+    }
+
+    fn enforce(&self, lease: LeaseId, worker: ProcessId) {
+        let Some((cgroups, demand)) = self.shared.cgroups.as_ref().zip(self.core.demand_of(lease)) else { return };
+        if let Err(error) = cgroups.limit(worker.worker, demand) {
+            tracing::warn!(%error, %worker, "cannot set the limits of a worker's cgroup");
         }
     }
 

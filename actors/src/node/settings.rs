@@ -36,9 +36,8 @@ pub struct NodeSettings {
     pub dashboard: Option<SocketAddr>,
     /// Intended number of replicas of a new cluster's control store, once there are enough nodes; an odd number.
     pub gcs_replicas: u32,
-    /// The fraction of the memory of this machine, or of the node's cgroup, that may be in use before the node ends a worker; from
-    /// 0 to 1.
-    pub memory_threshold: f64,
+    /// What workers may use.
+    pub limits: WorkerLimits,
     /// How long a worker may be idle before it ends, except as many as were started in advance. [`IDLE_WORKER_TIMEOUT`] suits most
     /// programs.
     pub idle_worker_timeout: Duration,
@@ -47,6 +46,21 @@ pub struct NodeSettings {
     /// Whether nodes on the same machine transfer objects as if they were on different ones; for tests and benchmarks of the
     /// network.
     pub apart: bool,
+}
+
+/// How a node keeps its workers from using too much.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WorkerLimits {
+    /// The fraction of the memory of this machine, or of the node's cgroup, that may be in use before the node ends a worker; from
+    /// 0 to 1.
+    pub memory_threshold: f64,
+    /// A delegated cgroup v2, below which the node limits each worker to the CPUs and the memory of its lease.
+    pub cgroup: Option<PathBuf>,
+}
+
+impl WorkerLimits {
+    /// No limit.
+    pub const NONE: Self = Self { memory_threshold: 1.0, cgroup: None };
 }
 
 /// How long a worker may be idle by default.

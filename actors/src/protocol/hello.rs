@@ -38,6 +38,7 @@ pub enum Caller {
         env: Vec<(String, String)>,
         /// Number of remote functions in its executable.
         functions: u32,
+        share: super::JobShare,
     },
     /// A worker that this node started.
     Worker {

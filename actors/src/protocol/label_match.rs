@@ -38,6 +38,14 @@ impl fmt::Display for ClassSpec {
         if !self.labels.is_empty() {
             write!(f, " where {}", self.labels)?;
         }
+        if let SchedulingStrategy::LabelFallback(fallbacks) = &self.strategy {
+            for labels in fallbacks {
+                match labels.is_empty() {
+                    true => write!(f, ", or else anywhere")?,
+                    false => write!(f, ", or else where {labels}")?,
+                }
+            }
+        }
         Ok(())
     }
 }

@@ -30,6 +30,9 @@ pub struct NodeLoad {
     pub draining: Option<Vec<String>>,
     /// The greater number is newer.
     pub revision: u64,
+    /// The jobs with leases for tasks, and the resources of these leases.
+    #[serde(default)]
+    pub holders: Vec<(JobId, super::JobShare, ResourceSet)>,
 }
 
 /// A demand that a local scheduler gives to a global scheduler, because it cannot or should not serve it.

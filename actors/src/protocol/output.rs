@@ -23,7 +23,7 @@ impl WorkerOutput {
     pub fn printed(&self) -> String {
         let name = self.name.as_deref().map_or_else(String::new, |name| format!("{name} "));
         let mut all = String::with_capacity(self.text.len() + 64);
-        for line in self.text.lines() {
+        for line in self.text.split('\n').map(|line| line.strip_suffix('\r').unwrap_or(line)) {
             all.push_str(&format!("({name}worker={}) {line}\n", self.worker));
         }
         all

@@ -284,11 +284,19 @@ pub fn leave_to_others(awaited: &mut PendingAwait, waker: &Waker, is_first: bool
             lends |= context::lend_cpu(&thread.node);
         }
         if lends || (is_first && !context::cpu().is_held()) {
-            thread.node.run_queue.flush(&thread.lifo_slot);
-            thread.node.config.cluster.iter().for_each(|cluster| cluster.before_wait());
-            thread.node.note_blocked();
+            match thread.deferred_start.borrow().as_ref().filter(|_| !lends) {
+                Some(later) => later.wake_by_ref(),
+                None => start_submitted(thread),
+            }
         }
     });
+}
+
+/// Sends the calls of this thread, and wakes a worker for its tasks.
+pub fn start_submitted(thread: &context::ThreadState) {
+    thread.node.run_queue.flush(&thread.lifo_slot);
+    thread.node.config.cluster.iter().for_each(|cluster| cluster.before_wait());
+    thread.node.note_blocked();
 }
 
 /// Runs `sleep` while this thread's CPU is available to others. Counts as blocking.

@@ -14,6 +14,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
         Arc, Weak,
     },
+    task::Waker,
 };
 
 use actinic_gcs::{ObjectId, PlacementGroupId, TaskId};
@@ -80,6 +81,8 @@ pub struct ThreadState {
     helped: Cell<usize>,
     /// Whether the thread belongs to the program, and not to the engine or one of its tasks.
     is_of_program: Cell<bool>,
+    /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_submitted`.
+    pub deferred_start: RefCell<Option<Waker>>,
 }
 
 /// The number of such tasks that a thread reports at once.
@@ -91,6 +94,7 @@ impl ThreadState {
         let (lifo_slot, counters) = (node.run_queue.add_lifo_slot(), node.add_counters());
         Self {
             node: node.clone(),
+            deferred_start: RefCell::default(),
             lifo_slot,
             counters,
             caller,

@@ -9,7 +9,10 @@ use std::{
     time::Instant,
 };
 
-use crate::error::{TaskError, TaskErrorKind};
+use crate::{
+    error::{TaskError, TaskErrorKind},
+    protocol::DrainStep,
+};
 
 /// The services of one engine. Deadlines of `None` mean no limit.
 pub trait Services: Any + Send + Sync {
@@ -17,6 +20,8 @@ pub trait Services: Any + Send + Sync {
     fn on_drain(&self, until: Option<Instant>) -> bool;
     /// All tasks have ended. Stops actors in order, and returns whether they have ended by `until`.
     fn stop_actors(&self, until: Option<Instant>) -> bool;
+    /// The driver of this process's job is drained. Carries out the step without a wait, and returns whether work is left.
+    fn on_drain_step(&self, step: DrainStep) -> bool;
     /// The engine ends, and its actors are gone. Ends all threads of the services.
     fn shut_down(&self, until: Instant);
 }
@@ -26,6 +31,7 @@ pub trait Services: Any + Send + Sync {
 pub struct ServicePort {
     pub services: OnceLock<Arc<dyn Services>>,
     is_draining: AtomicBool,
+    is_passivating: AtomicBool,
     is_ending: AtomicBool,
 }
 
@@ -47,8 +53,18 @@ impl ServicePort {
         self.is_ending.store(true, Ordering::SeqCst);
     }
 
-    pub(super) fn begin_drain(&self) {
+    pub(crate) fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::SeqCst);
+    }
+
+    /// The drain reaches [`DrainStep::Passivate`].
+    pub fn begin_passivation(&self) {
+        self.is_passivating.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn drain_step(&self) -> Option<DrainStep> {
+        let is_passivating = self.is_passivating.load(Ordering::SeqCst);
+        self.is_draining().then_some(if is_passivating { DrainStep::Passivate } else { DrainStep::StopSources })
     }
 }
 

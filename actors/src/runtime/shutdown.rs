@@ -119,11 +119,12 @@ pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
         let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));
         // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
         let submitted_if_idle = || {
-            if !have_ended() || (own.is_empty() && node.actors.has_ending()) {
-                return None;
-            }
+            let is_idle = have_ended() && !(own.is_empty() && node.actors.has_ending());
+            // Also while this process is busy: its calls may wait until the workers have learned of the drain.
             let cluster = node.config.cluster.clone();
-            cluster.map_or_else(|| Some(node.stats().tasks_submitted), |cluster| cluster.work_elsewhere())
+            let submitted =
+                cluster.map_or_else(|| Some(node.stats().tasks_submitted), |cluster| cluster.work_elsewhere());
+            submitted.filter(|_| is_idle)
         };
         let submitted = submitted_if_idle();
         submitted.is_some() && submitted_if_idle() == submitted

@@ -3,6 +3,7 @@
 //! [`core`] decides when a worker thread is woken, added or ended. A worker runs turns first, then tasks while it holds a CPU
 //! permit (see [`crate::runtime::run_queue`]).
 
+mod computing;
 pub mod core;
 pub mod leader;
 pub mod worker;

@@ -15,7 +15,7 @@ use actinic_actors::{
         frame::{preamble, HandshakeReply, Membership, NodeSessionRequest, Purpose, Refusal, PROTOCOL_VERSION},
         tls::{Identity, JoinToken},
     },
-    node::{worker_pool::Role, NodeSettings},
+    node::{worker_pool::Role, NodeSettings, WorkerLimits},
     options::{OverflowPolicy, SchedulingStrategy},
     protocol::{
         objects::{ObjectMessage, ObjectRequest, ObjectUpdate, SegmentLocation, SharedMapping},
@@ -157,6 +157,7 @@ fn code() -> JobCode {
         cwd: "/".to_owned(),
         env: vec![("KEY".to_owned(), "value".to_owned())],
         functions: 3,
+        share: Default::default(),
     }
 }
 
@@ -200,6 +201,7 @@ fn cluster(add: Add<'_>) {
         cwd: "/".to_owned(),
         env: code().env,
         functions: 3,
+        share: Default::default(),
     };
     for caller in [driver, Caller::Worker { worker: WorkerId(3) }, Caller::Process(process()), Caller::Status] {
         add("greeting", packed(&Hello { version: PROTOCOL_VERSION, caller }));
@@ -415,7 +417,7 @@ fn files(add: Add<'_>) {
         history_folder: None,
         dashboard: None,
         gcs_replicas: 1,
-        memory_threshold: 0.95,
+        limits: WorkerLimits::NONE,
         idle_worker_timeout: Duration::from_secs(10),
         attached: true,
         apart: false,

@@ -17,7 +17,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use actinic::cluster::{spawn_node, LocalNode, NodeSettings, NodeTls, IDLE_WORKER_TIMEOUT};
+use actinic::cluster::{spawn_node, LocalNode, NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT};
 use actinic::prelude::*;
 
 use crate::floors::{each, repeat};
@@ -114,7 +114,7 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
         history_folder: None,
         dashboard: None,
         gcs_replicas: 1,
-        memory_threshold: 1.0,
+        limits: WorkerLimits::NONE,
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,
         attached: true,
         apart: true,

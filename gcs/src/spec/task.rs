@@ -125,6 +125,8 @@ pub enum SchedulingStrategy {
         /// Conditions that are preferred.
         soft: LabelSelector,
     },
+    /// If no node has the resources and the labels of the option `label_selector`, the first of these that a node meets.
+    LabelFallback(Vec<LabelSelector>),
 }
 
 impl TaskSpec {

@@ -205,6 +205,10 @@ pub(super) fn is_dead_node(node: NodeId, txn: &Txn<'_>) -> Result<bool, ApplyErr
 fn as_it_is(mut info: ActorInfo, txn: &Txn<'_>) -> Result<ActorInfo, ApplyError> {
     if info.state != ActorState::Dead && is_lost(&info, txn)? {
         (info.state, info.location, info.death) = (ActorState::Dead, None, Some(ActorDeath::OwnerDied));
+        let manager = info.spec.owner.map(|owner| txn.record::<NodeInfo>(Column::Nodes, &keys::wide(owner.node.0)));
+        if let Some(crate::spec::NodeState::Dead { at, .. }) = manager.transpose()?.flatten().map(|node| node.state) {
+            info.since = at;
+        }
     }
     Ok(info)
 }

@@ -284,6 +284,9 @@ pub(crate) struct Logs {
 
 /// The filters for the lines of an actor. Lines have the class and the name of their actor, not its id.
 fn lines_of_actor(state: &State, id: &str) -> Fallible<Vec<String>> {
+    if id.contains('|') || id == "null" {
+        return Err(format!("a filter cannot match the name '{id}'; choose the lines by --worker").into());
+    }
     let find =
         |column| state.list::<ActorRow>(&StateQuery::new().filter(format!("{column}={id}")).sort("-since_at_us"));
     let found = find("name")?.rows.into_iter().next().or(find("id")?.rows.into_iter().next());

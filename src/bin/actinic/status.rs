@@ -73,7 +73,8 @@ fn show_gcs(gcs: &GcsStatus) {
             .iter()
             .map(|(address, lives)| format!("{}{}", plain(address), if *lives { "" } else { " (lost)" }))
             .collect();
-        say!("control store: {} of {} replicas: {}", replicas.len(), gcs.wanted, all.join(", "));
+        let living = replicas.iter().filter(|(_, lives)| *lives).count();
+        say!("control store: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
     }
     let survived = match (gcs.survives_a_machine, gcs.survives_a_node) {
         (true, _) => "the loss of any one machine would be survived".to_owned(),

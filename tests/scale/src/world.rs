@@ -175,6 +175,7 @@ impl World {
             cwd: "/tmp".to_owned(),
             env: Vec::new(),
             functions: 1,
+            share: Default::default(),
         });
         here.has_exe = true;
         self.enter_job(self.jobs, node);

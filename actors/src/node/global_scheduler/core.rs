@@ -12,6 +12,8 @@
 //!   wait as long again, so that it does not starve.
 //! - Demands with the spread strategy go to all nodes in turn.
 //! - Hard label constraints exclude nodes; soft ones prefer nodes with free resources.
+//! - If no node meets the labels of a demand, its first fallback applies that a node meets.
+//! - Leases for which no node is faster also queue where other jobs hold resources to which their job has a claim.
 //! - A demand that no node can hold waits until such a node joins. The owner is notified once.
 //!
 //! # Invariants
@@ -24,7 +26,10 @@ pub mod cost;
 mod kinds;
 mod place;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId, ResourceSet};
 
@@ -36,7 +41,7 @@ use crate::{
     node::placement_groups::ReportedResources,
     options::SchedulingStrategy,
     placement::explain::list_first,
-    protocol::{ClassId, NodeLoad, ProcessId, SpilledDemand},
+    protocol::{ClassId, ClassSpec, NodeLoad, ProcessId, SpilledDemand},
 };
 
 /// Leases of one demand that are placed at the same time; more would only queue.
@@ -74,6 +79,8 @@ pub(super) struct PendingDemand {
     placed: BTreeMap<NodeId, u32>,
     /// Whether to repeat the demand to its nodes, where it would expire otherwise.
     due: bool,
+    /// Whether the labels in `last` are those of a fallback, which the owner's node does not serve by itself.
+    has_fallen_back: bool,
 }
 
 #[derive(Default)]
@@ -128,27 +135,35 @@ impl GlobalSchedulerCore {
             start_failed_since: None,
             placed: BTreeMap::new(),
             due: true,
+            has_fallen_back: false,
         });
         if spilled.revision >= asked.last.revision {
             (asked.last, asked.received_at, asked.due) = (spilled, now, true);
+            asked.has_fallen_back = false;
         }
     }
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
-    /// One pass over all demands: those with the fewest placed leases first, then the oldest. Call it once after a batch of events.
+    /// One pass over all demands: by priority, then those with the fewest placed leases, then the oldest.
+    /// Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<GlobalSchedulerEffect>) {
         self.asked.retain(|_, asked| now.0 < asked.received_at.0 + FORGET_MS);
-        let order = |asked: &PendingDemand| (asked.placed.values().sum::<u32>(), asked.since);
+        let order = |asked: &PendingDemand| {
+            (Reverse(asked.last.code.share.priority), asked.placed.values().sum::<u32>(), asked.since)
+        };
         let mut keys: Vec<_> = self.asked.iter().map(|(key, asked)| (order(asked), *key)).collect();
         keys.sort_unstable();
-        let mut kinds = Kinds::default();
+        let (mut kinds, shared) = (Kinds::default(), place::jobs_with_tasks(&self.nodes));
         for (_, key) in keys {
             let Some(asked) = self.asked.get_mut(&key) else { continue };
             let before = asked.placed.clone();
             shrink(asked);
             leave_start_failure(asked, &self.nodes);
+            fall_back(asked, &self.nodes);
+            leave_full_node(asked, &self.nodes);
             place::grow(now, asked, &mut self.nodes, &mut kinds);
+            place::claim(now, asked, &self.nodes, &shared);
             let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };
             note_unschedulable(now, asked, service, &self.nodes, effects);
             note_start_failure(now, asked, service, &self.nodes, effects);
@@ -235,6 +250,30 @@ fn note_unschedulable(
     let text =
         format!("{kind} wait for {spec}, which no node has; the nodes have: {have}; they start when such a node joins");
     effects.push(GlobalSchedulerEffect::Unschedulable(asked.last.owner, asked.last.class, text));
+}
+
+/// Replaces labels that no node meets by the first fallback that one does. Withdraws leases from the nodes of a later fallback.
+fn fall_back(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+    let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
+    let is_met = |spec: &ClassSpec| nodes.values().any(|known| known.can_hold(spec));
+    if !is_met(&asked.last.spec) {
+        let mut specs = fallbacks.iter().map(|labels| ClassSpec { labels: labels.clone(), ..asked.last.spec.clone() });
+        let Some(spec) = specs.find(is_met) else { return };
+        (asked.last.spec, asked.has_fallen_back) = (spec, true);
+    }
+    asked.placed.retain(|node, _| nodes.get(node).is_none_or(|known| known.can_hold(&asked.last.spec)));
+}
+
+/// Withdraws an actor that waits on a full node, if another node has room. Other actors may keep the full one for ever.
+fn leave_full_node(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+    let SpilledDemand { owner, code, spec, .. } = &asked.last;
+    let is_full =
+        |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.waiting > 0 && !known.has_room(&spec.demand));
+    let has_room =
+        |known: &NodeEstimate| known.can_hold(spec) && known.is_fit(code.job) && known.free_slots(&spec.demand) > 0;
+    if owner.is_manager() && asked.placed.keys().any(is_full) && nodes.values().any(has_room) {
+        asked.placed.retain(|node, _| !is_full(node));
+    }
 }
 
 /// Withdraws leases from nodes on which the job's workers fail to start.

@@ -13,7 +13,8 @@
 //!
 //! # Rules
 //!
-//! - Free resources go to the unmet demand with the fewest leases; of several, to the oldest.
+//! - Free resources go to the job with the best claim ([`fair_share`]). Within a job, they go to the unmet demand with the fewest
+//!   leases; of several, to the oldest.
 //! - A demand **spills** to a global scheduler if it stays unmet for [`SPILL_AFTER_MS`], if this node can never serve it, if it
 //!   uses the spread strategy, or if most of its inputs are elsewhere. A demand that is bound to another node goes there directly.
 //!   Both are repeated every [`REFRESH_MS`]; a placed demand that is not repeated for [`PLACED_MS_MAX`] expires.
@@ -38,6 +39,7 @@
 mod bundles;
 mod demands;
 mod drain;
+mod fair_share;
 mod grant;
 mod group_removal;
 mod loans;
@@ -510,10 +512,12 @@ impl LocalSchedulerCore {
         self.take_cpus_back();
         self.place_in_groups(now, effects);
         self.make_room(now, effects);
-        self.grant_in_turn(now, effects);
+        let mut shares = self.job_shares();
+        self.rebalance(now, &mut shares, effects);
+        self.grant_in_turn(now, &mut shares, effects);
         self.spill(now, effects);
         self.notify_of_shortage(now, effects);
-        self.recall(now, effects);
+        self.recall(now, &shares, effects);
         self.wanted.settle();
         self.due = self.next_due(now);
     }

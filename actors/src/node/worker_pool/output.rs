@@ -83,7 +83,7 @@ impl Writer {
     }
 
     fn forward(&self, stderr: bool, Written { name, bytes }: Written<'_>) {
-        let text = String::from_utf8_lossy(bytes).trim_end_matches('\n').to_owned();
+        let text = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes)).into_owned();
         let output = WorkerOutput { worker: self.worker, name, stderr, text };
         self.shared.addresses.state(StateEvent::Output(self.job, output.clone()));
         self.shared.router.to_process(self.driver, NodeToWorker::Output(Box::new(output)));

@@ -87,6 +87,10 @@ impl Engine {
         match (head.state(), head.run_mark()) {
             (TaskState::Done, _) | (_, RunMark::Elsewhere) => None,
             (_, RunMark::Untimed | RunMark::Timed { .. }) => Some(TaskStatus::Running),
+            // Its actor was killed during an earlier call of the same batch. The caller has counted it as failed.
+            _ if matches!(head.kind, TaskKind::Method(actor) if head.is_kept_here() && self.actors.get(actor).is_none()) => {
+                None
+            }
             (TaskState::Waiting, _) => Some(TaskStatus::Waiting),
             (TaskState::Queued, _) => Some(TaskStatus::Queued),
             // It is claimed: sent to a worker, or about to start.

@@ -5,13 +5,19 @@
 //! progress, not its reasons, so a method that blocks in foreign code is handled like one that blocks in `get`. The cost is an
 //! additional thread from time to time.
 //!
-//! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. Within two ticks without progress a
-//! worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
+//! If more workers compute than there are CPUs, a further one adds no throughput. Then the core waits for [`CPU_BOUND_TICKS`] without
+//! progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
+//!
+//! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. After a bounded number of ticks without
+//! progress a worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
 //! connections to other processes.
 
 use std::time::Duration;
 
 use crate::runtime::threads::leader::PollerState;
+
+/// The ticks without progress after which a worker is woken or added although the others use all CPUs.
+pub const CPU_BOUND_TICKS: u32 = 64;
 
 /// The state of the thread pool at a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +40,8 @@ pub struct ThreadPoolView {
     pub searching: usize,
     /// Worker threads that were woken or started, and that the operating system has not run since.
     pub awaiting_cpu: usize,
+    /// Worker threads that run or wait for a CPU, as last counted. Zero if unknown.
+    pub computing: usize,
     /// Work was moved out of a LIFO slot since the last tick.
     pub lifo_slot_moved: bool,
     /// Whether a thread polls the connections to other processes.
@@ -112,11 +120,14 @@ impl ThreadPoolCore {
 
     /// A thread is about to block. The next tick must act without waiting for a stall.
     pub fn on_blocked(&mut self) {
-        self.stalled_ticks = 2;
+        self.stalled_ticks = self.stalled_ticks.max(2);
         self.quiet_ticks = 0;
     }
 
     fn add_worker_if_stalled(&mut self, view: ThreadPoolView, progressed: bool, effects: &mut Vec<ThreadPoolEffect>) {
+        if view.computing > view.cpus && self.stalled_ticks < CPU_BOUND_TICKS {
+            return;
+        }
         if view.parked > 0 {
             effects.push(ThreadPoolEffect::Wake);
         } else if view.threads == 0
@@ -210,6 +221,15 @@ mod tests {
         let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
         let spawned = (0..3).flat_map(|_| look(&mut core, busy())).filter(|e| *e == ThreadPoolEffect::Spawn).count();
         assert_eq!(spawned, 1);
+    }
+
+    #[test]
+    fn workers_that_use_all_cpus_get_help_only_after_a_long_stall() {
+        for (parked, help) in [(0, ThreadPoolEffect::Spawn), (1, ThreadPoolEffect::Wake)] {
+            let mut core = ThreadPoolCore::new(ThreadPoolLimits::default());
+            let view = ThreadPoolView { threads: 4, cpus: 2, computing: 3, parked, ..busy() };
+            assert_eq!((1..).find(|_| look(&mut core, view).contains(&help)), Some(CPU_BOUND_TICKS));
+        }
     }
 
     #[test]

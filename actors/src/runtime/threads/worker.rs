@@ -11,7 +11,10 @@ use std::{
 
 use crossbeam::deque::Worker as Deque;
 
-use super::core::{ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView};
+use super::{
+    computing::{thread_id, ComputingWorkers},
+    core::{ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView},
+};
 use crate::{
     log_rate::LogRateLimit,
     runtime::{
@@ -44,6 +47,7 @@ pub struct Threads {
     starting: AtomicUsize,
     /// Whether all threads end.
     down: AtomicBool,
+    computing: ComputingWorkers,
     pub(in crate::runtime) resumed: ResumedTasks,
 }
 
@@ -116,8 +120,11 @@ fn work(node: &Arc<Engine>, worker: usize) {
     let own = Deque::new_fifo();
     node.run_queue.add_worker(worker, &own);
     let mut looking = WorkerLoop { node, worker, own: &own, permit: false, ahead_of_tasks: 0 };
-    while !node.is_down() {
-        if !looking.work_once() && !looking.sleep() {
+    let (thread, cpus) = (thread_id(), node.cpus_whole());
+    loop {
+        node.threads.computing.on_woken(thread, cpus);
+        while !node.is_down() && looking.work_once() {}
+        if node.is_down() || !looking.sleep() {
             break;
         }
     }
@@ -329,7 +336,7 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
     if node.threads.take_blocked_note() {
         core.on_blocked();
     }
-    let view = ThreadPoolView {
+    let mut view = ThreadPoolView {
         tasks_waiting: run_queue.has_tasks(),
         turns_waiting: run_queue.has_turns(),
         permits_free: run_queue.free_permits(),
@@ -339,9 +346,13 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
         parked: run_queue.parked(),
         searching: run_queue.searching(),
         awaiting_cpu: run_queue.waking() + node.threads.starting.load(Ordering::Relaxed),
+        computing: 0,
         lifo_slot_moved,
         lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
     };
+    if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {
+        view.computing = node.threads.computing.count(view.cpus + 1);
+    }
     core.on_tick(view, effects);
     for effect in effects.drain(..) {
         match effect {

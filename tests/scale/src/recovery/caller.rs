@@ -43,6 +43,7 @@ pub(super) fn code_of(owner: ProcessId) -> JobCode {
         cwd: String::new(),
         env: Vec::new(),
         functions: 0,
+        share: Default::default(),
     }
 }
 

@@ -40,6 +40,7 @@ fn code() -> JobCode {
         cwd: String::new(),
         env: Vec::new(),
         functions: 0,
+        share: Default::default(),
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
-use actinic_gcs::{Millis, NodeId};
+use actinic_gcs::{JobId, Millis, NodeId};
 
 use super::{
     cost::{Inputs, NodeEstimate},
@@ -19,6 +19,9 @@ use crate::options::SchedulingStrategy;
 
 /// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.
 const MARGIN_US: u64 = 10_000;
+
+/// A demand claims resources of other jobs after this time.
+const CLAIM_AFTER_MS: u64 = 100;
 
 /// The order of nodes for the next lease; the smallest is the best.
 type Rank = (bool, u64, u64, u64, NodeId);
@@ -35,7 +38,7 @@ pub(super) fn grow(
     }
     let spec = asked.last.spec.clone();
     let home = asked.last.owner.node;
-    let everywhere = spec.strategy == SchedulingStrategy::Spread;
+    let everywhere = spec.strategy == SchedulingStrategy::Spread || asked.has_fallen_back;
     let inputs = Inputs::new(&asked.last.work, nodes);
     let at_home = home_us(now, asked, &inputs, nodes);
     let per_lease = asked.last.work.tasks.div_ceil(u64::from(asked.last.want.max(1))).max(1);
@@ -54,6 +57,50 @@ pub(super) fn grow(
         known.promise(&spec.demand, work_us);
         best.push(Reverse(rank(asked, &inputs, known)));
     }
+}
+
+/// The jobs that hold leases for tasks on any node.
+pub(super) fn jobs_with_tasks(nodes: &BTreeMap<NodeId, NodeEstimate>) -> BTreeSet<JobId> {
+    nodes.values().flat_map(|known| &known.load.holders).map(|(job, ..)| *job).collect()
+}
+
+/// Places missing leases on nodes where other jobs hold more than their share. These nodes then recall leases.
+pub(super) fn claim(
+    now: Millis,
+    asked: &mut PendingDemand,
+    nodes: &BTreeMap<NodeId, NodeEstimate>,
+    holders: &BTreeSet<JobId>,
+) {
+    let (spec, code) = (&asked.last.spec, &asked.last.code);
+    let mut missing = asked.last.want.min(PLACED_MAX).saturating_sub(asked.placed.values().sum());
+    if missing == 0 || now.since(asked.since) < CLAIM_AFTER_MS || holders.iter().all(|job| *job == code.job) {
+        return;
+    }
+    for (node, known) in nodes.iter().filter(|(node, _)| **node != asked.last.owner.node) {
+        let placed = asked.placed.get(node).copied().unwrap_or(0);
+        let more = claimable(known, asked).saturating_sub(placed).min(missing);
+        if more > 0 && known.can_hold(spec) && known.is_fit(code.job) {
+            asked.placed.insert(*node, placed + more);
+            missing -= more;
+        }
+    }
+}
+
+/// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
+fn claimable(known: &NodeEstimate, asked: &PendingDemand) -> u32 {
+    let (job, own) = (asked.last.code.job, asked.last.code.share);
+    let holders = || known.load.holders.iter().filter(|(_, share, _)| share.priority <= own.priority);
+    if holders().all(|(other, ..)| *other == job) {
+        return 0;
+    }
+    let rivals = holders().filter(|(other, share, _)| *other != job && share.priority == own.priority);
+    let weight = f64::from(own.weight.get());
+    let part = weight / (weight + rivals.map(|(_, share, _)| f64::from(share.weight.get())).sum::<f64>());
+    let leases = asked.last.spec.demand.iter().map(|(name, each)| {
+        let held = holders().map(|(.., held)| held.of(name).units()).sum::<f64>() + known.load.free.of(name).units();
+        (held / each.units()).floor() * part
+    });
+    leases.reduce(f64::min).map_or(0, |leases| leases.ceil() as u32)
 }
 
 /// The nodes on which a demand is placed, and others that have room for it; no more than [`SPREAD_NODES_MAX`].

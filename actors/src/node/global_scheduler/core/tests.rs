@@ -36,6 +36,7 @@ fn spilled(want: u32, cpus: f64, strategy: SchedulingStrategy, revision: u64) ->
         cwd: String::new(),
         env: Vec::new(),
         functions: 0,
+        share: Default::default(),
     };
     let demand = ResourceSet::new().with(CPU, cpus);
     let spec = ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() };
@@ -65,6 +66,20 @@ fn a_waiting_demand_goes_to_a_node_with_free_resources() {
     let mut core = core(&[(1, 2.0), (2, 2.0), (3, 4.0)]);
     core.on_spilled(Millis(0), spilled(4, 1.0, SchedulingStrategy::Default, 1));
     assert_eq!(placed(&mut core, 0), [(2, 1), (3, 3)]);
+}
+
+#[test]
+fn an_actor_leaves_a_full_node_for_one_that_joins() {
+    let mut core = core(&[(1, 0.0), (2, 1.0)]);
+    core.on_load(NodeId(2), NodeLoad { revision: 1, ..NodeLoad::default() });
+    let actor =
+        SpilledDemand { owner: ProcessId::manager(NodeId(1)), ..spilled(1, 1.0, SchedulingStrategy::Default, 1) };
+    core.on_spilled(Millis(0), actor);
+    assert_eq!(placed(&mut core, 0), [(2, 1)]);
+    core.on_load(NodeId(2), NodeLoad { waiting: 1, revision: 2, ..NodeLoad::default() });
+    assert_eq!(placed(&mut core, 1), []);
+    core.on_node(node(3, 1.0));
+    assert_eq!(placed(&mut core, 2), [(2, 0), (3, 1)]);
 }
 
 #[test]

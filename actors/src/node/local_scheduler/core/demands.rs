@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_gcs::Millis;
+use actinic_gcs::{JobId, Millis};
 
 use super::{ClassDemand, DemandKey};
-use crate::protocol::{workload::Workload, ClassId, ProcessId};
+use crate::protocol::{workload::Workload, ClassId, JobShare, ProcessId};
 
 impl ClassDemand {
     /// Whether neither time nor messages from other nodes change it.
@@ -32,6 +32,8 @@ pub(super) struct Demands {
     timed: BTreeSet<DemandKey>,
     /// Number of demands of each owner.
     classes: BTreeMap<ProcessId, usize>,
+    /// The share of each job, and the number of its demands.
+    jobs: BTreeMap<JobId, (JobShare, usize)>,
 }
 
 impl Demands {
@@ -51,7 +53,9 @@ impl Demands {
         self.active.insert(key);
         self.all.entry(key).or_insert_with(|| {
             *self.classes.entry(key.owner).or_insert(0) += 1;
-            make()
+            let wanted = make();
+            self.jobs.entry(wanted.code.job).or_insert((wanted.code.share, 0)).1 += 1;
+            wanted
         })
     }
 
@@ -65,8 +69,12 @@ impl Demands {
     }
 
     pub(super) fn remove(&mut self, key: &DemandKey) {
-        if self.all.remove(key).is_none() {
-            return;
+        let Some(wanted) = self.all.remove(key) else { return };
+        if let Some((_, left)) = self.jobs.get_mut(&wanted.code.job) {
+            *left -= 1;
+            if *left == 0 {
+                self.jobs.remove(&wanted.code.job);
+            }
         }
         self.active.remove(key);
         self.timed.remove(key);
@@ -80,6 +88,14 @@ impl Demands {
 
     pub(super) fn of_owner(&self, owner: ProcessId) -> usize {
         self.classes.get(&owner).copied().unwrap_or(0)
+    }
+
+    pub(super) fn has_several_jobs(&self) -> bool {
+        self.jobs.len() > 1
+    }
+
+    pub(super) fn jobs(&self) -> impl Iterator<Item = (JobId, JobShare)> + '_ {
+        self.jobs.iter().map(|(job, (share, _))| (*job, *share))
     }
 
     pub(super) fn owners(&self) -> impl Iterator<Item = ProcessId> + '_ {

@@ -10,11 +10,11 @@ use std::{
     collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
-use actinic_gcs::{resources::CPU, Millis, PlacementGroupId, Quantity, ResourceSet};
+use actinic_gcs::{resources::CPU, JobId, Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{
-    bundles::group_of, room::Claimant, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect,
-    AWAITED_MAX, RECALL_AFTER_MS, SHORT_AGAIN_MS,
+    bundles::group_of, fair_share::Shares, room::Claimant, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore,
+    LocalSchedulerEffect, AWAITED_MAX, RECALL_AFTER_MS, SHORT_AGAIN_MS,
 };
 use crate::{
     options::SchedulingStrategy,
@@ -23,6 +23,9 @@ use crate::{
 
 /// A placement group, and optionally one of its bundles.
 type Group = (PlacementGroupId, Option<u32>);
+
+/// The place of a demand among those of its job: its number of leases, and its ticket.
+type Turn = Reverse<(u32, u64, DemandKey)>;
 
 /// Number of different demands that are remembered in a pass as too large for the free resources.
 const KINDS_MAX: usize = 16;
@@ -65,29 +68,43 @@ impl LocalSchedulerCore {
         });
     }
 
-    /// Grants free resources: first to the unmet demand with the fewest leases; of several, to the oldest.
-    pub(super) fn grant_in_turn(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+    /// Grants free resources: to the job with the best claim; within it, to the unmet demand with the fewest leases, then to the oldest.
+    pub(super) fn grant_in_turn(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         let awaited_max = AWAITED_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);
         let needs_more = |wanted: &ClassDemand| wanted.unmet() > 0 && u64::from(wanted.awaited) < awaited_max;
         let unmet =
             self.wanted.active().filter(|(key, wanted)| needs_more(wanted) && self.is_for_here(now, key, wanted));
-        let mut turns: BinaryHeap<Reverse<(u32, u64, DemandKey)>> =
-            unmet.map(|(key, wanted)| Reverse((wanted.held, wanted.ticket, *key))).collect();
+        // The demands of each job, for tasks and for actors.
+        let mut queues: BTreeMap<(JobId, bool), BinaryHeap<Turn>> = BTreeMap::new();
+        for (key, wanted) in unmet {
+            let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
+            queue.push(Reverse((wanted.held, wanted.ticket, *key)));
+        }
         // If a demand does not fit, an equal one does not fit either.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
-        while let Some(Reverse((_, ticket, key))) = turns.pop() {
+        loop {
+            let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
+            let best = waiting.min_by_key(|((job, is_actor), turns)| {
+                (shares.rank(*job, *is_actor), turns.peek().map(|Reverse(turn)| *turn))
+            });
+            let Some((&(job, is_actor), turns)) = best else { return };
+            let Some(Reverse((_, ticket, key))) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
-            let group = group_of(wanted);
-            if too_large.iter().any(|(of, demand)| *of == group && *demand == wanted.spec.demand) {
+            let (group, demand) = (group_of(wanted), &wanted.spec.demand);
+            let is_reserved = group.is_none() && shares.is_reserved(job, demand, |both| self.lacking(both));
+            if is_reserved || too_large.iter().any(|(of, other)| *of == group && other == demand) {
                 continue;
             }
-            if !self.grant(now, key, effects) {
-                let Some(wanted) = self.wanted.get(&key).filter(|_| too_large.len() < KINDS_MAX) else { continue };
-                too_large.push((group, wanted.spec.demand.clone()));
+            let is_granted = self.grant(now, key, effects);
+            let Some(wanted) = self.wanted.get(&key) else { continue };
+            if !is_granted {
+                too_large.extend((too_large.len() < KINDS_MAX).then(|| (group, wanted.spec.demand.clone())));
                 continue;
             }
-            let left = self.wanted.get(&key).filter(|wanted| needs_more(wanted));
-            left.into_iter().for_each(|wanted| turns.push(Reverse((wanted.held, ticket, key))));
+            if group.is_none() {
+                shares.on_granted(job, &wanted.spec.demand, is_actor);
+            }
+            turns.extend(needs_more(wanted).then_some(Reverse((wanted.held, ticket, key))));
         }
     }
 
@@ -235,9 +252,9 @@ impl LocalSchedulerCore {
         demands.flat_map(|demand| demand.iter().map(|(name, _)| name)).collect()
     }
 
-    /// For each demand that has waited too long without a lease, recalls one lease of the demand with the most. Leases that were
-    /// recalled long ago do not count: they may have long tasks.
-    pub(super) fn recall(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+    /// For each demand that has waited too long without a lease, recalls one lease: of the job with the worst claim, and of its demand
+    /// with the most. Leases that were recalled long ago do not count: they may have long tasks.
+    pub(super) fn recall(&mut self, now: Millis, shares: &Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         if self.recalls.candidates().is_empty() {
             return;
         }
@@ -253,11 +270,13 @@ impl LocalSchedulerCore {
         for key in starving.into_iter().skip(self.recalls.pending(now)) {
             let may = self.recalls.candidates().iter().filter_map(|number| Some((*number, self.leases.get(number)?)));
             let held = |of: &DemandKey| self.wanted.get(of).map_or(0, |wanted| wanted.held);
+            let rank = |of: &DemandKey| self.wanted.get(of).map(|wanted| shares.rank(wanted.code.job, false));
             let richest = may
                 .filter(|(_, granted)| granted.key != key && !granted.lends)
-                .max_by_key(|(number, granted)| (held(&granted.key), u64::MAX - *number))
+                .filter(|(_, granted)| self.priority_of(&granted.key) <= self.priority_of(&key))
+                .max_by_key(|(number, granted)| (rank(&granted.key), held(&granted.key), u64::MAX - *number))
                 .map(|(number, _)| number);
-            let Some(number) = richest else { return };
+            let Some(number) = richest else { continue };
             self.recall_lease(now, number, effects);
         }
     }

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{JobId, Millis, Quantity};
 
-use super::{LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, RECALL_AGAIN_MS, STILL_MS};
+use super::{
+    fair_share::EXPECT_MS_MAX, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, RECALL_AGAIN_MS,
+    STILL_MS,
+};
 use crate::protocol::ProcessId;
 
 /// Workers without a lease. The next leases of their job get them and need no further process.
@@ -207,6 +210,11 @@ impl Recalls {
     /// The next time at which a recalled lease no longer counts as pending.
     pub(super) fn next_overdue(&self, now: Millis) -> Option<Millis> {
         self.pending.values().map(|recalled| Millis(recalled.0 + RECALL_AGAIN_MS)).filter(|at| *at > now).min()
+    }
+
+    /// The next time at which no resources are kept in expectation of a recalled lease.
+    pub(super) fn next_expired(&self, now: Millis) -> Option<Millis> {
+        self.pending.values().map(|recalled| recalled.after(EXPECT_MS_MAX)).filter(|at| *at > now).min()
     }
 
     /// A lease was recalled at this time and holds CPUs.

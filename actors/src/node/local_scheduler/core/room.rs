@@ -62,6 +62,10 @@ impl LocalSchedulerCore {
                 self.is_for_here(now, key, wanted).then_some((since, *key, begin, &wanted.spec.demand))
             })
             .collect();
+        if !due.is_empty() {
+            let top = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
+            due.retain(|(_, key, ..)| Some(self.priority_of(key)) >= top);
+        }
         due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
         let (since, key, _, demand) =
@@ -91,7 +95,7 @@ impl LocalSchedulerCore {
     }
 
     /// Actors keep their leases, and blocked tasks may wait for anything.
-    fn recallable_leases(&self) -> impl Iterator<Item = (u64, &GrantedLease, &ResourceSet)> {
+    pub(super) fn recallable_leases(&self) -> impl Iterator<Item = (u64, &GrantedLease, &ResourceSet)> {
         let is_recallable =
             |lease: &GrantedLease| !lease.key.owner.is_manager() && lease.bundle.is_none() && !lease.lends;
         let leases = self.leases.iter().filter(move |(_, lease)| is_recallable(lease));

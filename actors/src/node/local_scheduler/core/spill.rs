@@ -226,6 +226,11 @@ impl LocalSchedulerCore {
                 if !served_elsewhere && wanted.spilled.leases() == 0 && !key.placed && !self.peers.is_empty() {
                     at(since.0 + SPILL_AFTER_MS);
                 }
+                if !served_elsewhere && self.wanted.has_several_jobs() {
+                    at(since.0 + RECALL_AFTER_MS);
+                    next_recall.into_iter().for_each(|next| at(next.0));
+                    self.recalls.next_expired(now).into_iter().for_each(|next| at(next.0));
+                }
                 if !served_elsewhere && wanted.held == 0 {
                     // Also the time after which this node serves a demand that prefers another one.
                     at(since.0 + RECALL_AFTER_MS.min(LOCALITY_MS));

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use actinic_gcs::JobId;
+use actinic_gcs::{JobId, ResourceSet};
 
-use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LocalSchedulerCore, NodeLoad, Served};
+use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
 const UNFIT_TOLD_MAX: usize = 32;
@@ -33,7 +33,25 @@ impl LocalSchedulerCore {
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
         let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
         let draining = self.is_draining().then(Vec::new);
-        NodeLoad { draining, free, recallable, waiting, tasks, task_us, bandwidth, workers, start_failures, revision }
+        NodeLoad {
+            holders: self.holders(),
+            draining,
+            free,
+            recallable,
+            waiting,
+            tasks,
+            task_us,
+            bandwidth,
+            workers,
+            start_failures,
+            revision,
+        }
+    }
+
+    /// The resources of a lease.
+    #[must_use]
+    pub fn demand_of(&self, lease: LeaseId) -> Option<&ResourceSet> {
+        Some(&self.wanted.get(&self.leases.get(&lease.number)?.key)?.spec.demand)
     }
 
     /// The workers that serve a lease.

@@ -11,6 +11,7 @@ use crate::{
 mod blocked;
 mod bundles;
 mod elsewhere;
+mod fair_share;
 mod nested;
 mod start_failures;
 
@@ -28,6 +29,7 @@ fn code(owner: ProcessId) -> JobCode {
         cwd: String::new(),
         env: Vec::new(),
         functions: 0,
+        share: Default::default(),
     }
 }
 

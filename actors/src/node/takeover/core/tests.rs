@@ -13,7 +13,17 @@ fn host(node: u128) -> (ProcessId, LeaseId) {
 
 fn actor(manager: u128, host_node: u128) -> ListedActor {
     let (namespace, cwd, env, driver) = (String::new(), String::new(), Vec::new(), host(1).0);
-    let code = JobCode { job: JobId(1), exe: EXE, exe_bytes: 1, namespace, driver, cwd, env, functions: 0 };
+    let code = JobCode {
+        job: JobId(1),
+        exe: EXE,
+        exe_bytes: 1,
+        namespace,
+        driver,
+        cwd,
+        env,
+        functions: 0,
+        share: Default::default(),
+    };
     ListedActor { id: ACTOR, manager: NodeId(manager), host: Some(host(host_node)), code }
 }
 

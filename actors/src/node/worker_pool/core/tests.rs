@@ -24,6 +24,7 @@ fn code_of(job: u32, node: NodeId) -> JobCode {
         cwd: String::new(),
         env: Vec::new(),
         functions: 0,
+        share: Default::default(),
     }
 }
 

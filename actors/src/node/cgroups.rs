@@ -1,0 +1,129 @@
+//! Enforces the CPUs and the memory of leases by cgroup v2 (Linux, `Documentation/admin-guide/cgroup-v2.rst`).
+//!
+//! The operator delegates a cgroup to the node. Each worker gets a cgroup below it, with the limits of its current lease.
+//!
+//! - A resource that the lease does not name is not limited.
+//! - The memory limit is the demand plus what the worker uses when the lease begins, since an idle worker keeps its earlier pages.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use actinic_gcs::{
+    resources::{CPU, MEMORY},
+    NodeId, ResourceSet, WorkerId,
+};
+
+/// The period of the CPU quota, and the smallest quota that the kernel accepts.
+const PERIOD_US: f64 = 100_000.0;
+const QUOTA_US_MIN: f64 = 1_000.0;
+
+const WORKER_PREFIX: &str = "actinic-worker-";
+
+pub(super) struct Cgroups {
+    root: PathBuf,
+    node: NodeId,
+}
+
+impl Cgroups {
+    /// Enables the controllers below `root`.
+    ///
+    /// # Errors
+    /// If it is no cgroup v2 with the controllers `cpu` and `memory`, or cannot be written.
+    pub(super) fn open(root: &Path, node: NodeId) -> io::Result<Self> {
+        let refused = |reason: String| {
+            let hint =
+                "give a cgroup v2 with the controllers cpu and memory that this user may write (systemd: Delegate=yes)";
+            io::Error::other(format!("cannot use the cgroup {}: {reason}; {hint}", root.display()))
+        };
+        let controllers =
+            fs::read_to_string(root.join("cgroup.controllers")).map_err(|error| refused(error.to_string()))?;
+        if let Some(missing) =
+            ["cpu", "memory"].iter().find(|name| !controllers.split_whitespace().any(|has| has == **name))
+        {
+            return Err(refused(format!("it lacks the controller {missing}")));
+        }
+        enable_controllers(root).map_err(|error| refused(error.to_string()))?;
+        Ok(Self { root: root.to_owned(), node })
+    }
+
+    fn of(&self, worker: WorkerId) -> PathBuf {
+        self.root.join(format!("{WORKER_PREFIX}{}-{}", self.node.short(), worker.0))
+    }
+
+    /// Moves a new worker into a cgroup of its own.
+    pub(super) fn adopt(&self, worker: WorkerId, pid: u32) -> io::Result<()> {
+        let folder = self.of(worker);
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join("memory.oom.group"), "1")?;
+        // Absent on a kernel without swap.
+        let _ = fs::write(folder.join("memory.swap.max"), "0");
+        fs::write(folder.join("cgroup.procs"), pid.to_string())
+    }
+
+    /// A lease with this demand begins.
+    pub(super) fn limit(&self, worker: WorkerId, demand: &ResourceSet) -> io::Result<()> {
+        let folder = self.of(worker);
+        let used = fs::read_to_string(folder.join("memory.current"))?.trim().parse().map_err(io::Error::other)?;
+        let (cpu, memory) = limits(demand, used);
+        fs::write(folder.join("cpu.max"), cpu)?;
+        fs::write(folder.join("memory.max"), memory)
+    }
+
+    /// Removes the cgroup of a worker that has ended. Returns whether the kernel has killed it at its own memory limit.
+    pub(super) fn release(&self, worker: WorkerId) -> bool {
+        let folder = self.of(worker);
+        let events = fs::read_to_string(folder.join("memory.events")).unwrap_or_default();
+        let has = |event: &str| events.lines().any(|line| line.strip_prefix(event).is_some_and(|count| count != "0"));
+        let _ = fs::remove_dir(&folder);
+        has("oom ") && has("oom_kill ")
+    }
+}
+
+fn enable_controllers(root: &Path) -> io::Result<()> {
+    // A cgroup with controllers for its children cannot have processes itself.
+    let pid = std::process::id().to_string();
+    if fs::read_to_string(root.join("cgroup.procs"))?.lines().any(|member| member == pid) {
+        fs::create_dir_all(root.join("actinic-node"))?;
+        fs::write(root.join("actinic-node/cgroup.procs"), pid)?;
+    }
+    // Those of a killed node. The kernel removes only cgroups without processes.
+    for entry in fs::read_dir(root)?.flatten() {
+        if entry.file_name().to_string_lossy().starts_with(WORKER_PREFIX) {
+            let _ = fs::remove_dir(entry.path());
+        }
+    }
+    fs::write(root.join("cgroup.subtree_control"), "+cpu +memory")
+}
+
+/// The texts of `cpu.max` and `memory.max`.
+fn limits(demand: &ResourceSet, used_bytes: u64) -> (String, String) {
+    let amount = |name| Some(demand.of(name)).filter(|amount| !amount.is_zero()).map(|amount| amount.units());
+    let quota = amount(CPU).map_or("max".to_owned(), |cpus| format!("{:.0}", (cpus * PERIOD_US).max(QUOTA_US_MIN)));
+    let memory = amount(MEMORY).map_or("max".to_owned(), |bytes| used_bytes.saturating_add(bytes as u64).to_string());
+    (format!("{quota} {PERIOD_US}"), memory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_resources_of_a_lease_are_limited() {
+        let of = |demand: ResourceSet| limits(&demand, 1_000);
+        assert_eq!(of(ResourceSet::new()), ("max 100000".to_owned(), "max".to_owned()));
+        let both = ResourceSet::new().with(CPU, 0.5).with(MEMORY, 4_096.0);
+        assert_eq!(of(both), ("50000 100000".to_owned(), "5096".to_owned()));
+        assert_eq!(of(ResourceSet::new().with(CPU, 0.000_1)).0, "1000 100000");
+    }
+
+    #[test]
+    fn a_cgroup_without_controllers_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let error = || Cgroups::open(root.path(), NodeId(1)).err().unwrap().to_string();
+        assert!(error().contains("Delegate=yes"));
+        fs::write(root.path().join("cgroup.controllers"), "cpuset memory\n").unwrap();
+        assert!(error().contains("lacks the controller cpu"));
+    }
+}

@@ -1,0 +1,212 @@
+//! Divides the resources of this node among jobs, by priority and then by weighted dominant share (Ghodsi et al., *Dominant Resource
+//! Fairness*, NSDI 2011).
+//!
+//! The *dominant share* of a job is the largest fraction that it holds of any resource, divided by its weight. Bundles and lent CPUs do not
+//! count. The job with the highest priority and the smallest dominant share has the best *claim*.
+//!
+//! - For tasks, a job without a running task counts as holding nothing. So its actors cannot starve its tasks.
+//! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
+//!   keeps their resources for that demand. No task is interrupted.
+//! - A node with one job computes none of this.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use actinic_gcs::{resources::CPU, JobId, Millis, Quantity, ResourceSet};
+
+use super::{
+    bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AFTER_MS,
+    RECALL_AGAIN_MS,
+};
+use crate::protocol::JobShare;
+
+/// The longest time for which resources stay unused in expectation of a recalled lease.
+pub(super) const EXPECT_MS_MAX: u64 = 10_000;
+/// The number of leases for which one pass makes room.
+const PLANNED_MAX: u32 = 64;
+/// The number of waiting demands that one pass examines.
+const CLAIMANTS_MAX: usize = 8;
+/// The number of jobs in a load report.
+const HOLDERS_MAX: usize = 32;
+
+/// The claim of a job; the smallest is the best.
+type Rank = (Reverse<i32>, u128);
+
+#[derive(Clone, Default)]
+struct Usage {
+    share: JobShare,
+    held: ResourceSet,
+    /// Its leases for tasks that are not blocked.
+    running: usize,
+}
+
+/// What each job holds during one pass.
+#[derive(Clone, Default)]
+pub(super) struct Shares {
+    total: ResourceSet,
+    jobs: BTreeMap<JobId, Usage>,
+    /// Resources that only this job may take.
+    reserved: Option<(JobId, ResourceSet)>,
+}
+
+impl Shares {
+    pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {
+        let Some(usage) = self.jobs.get(&job) else { return Rank::default() };
+        let fraction =
+            |(name, held): (&str, Quantity)| (u128::from(held.0) << 48) / u128::from(self.total.of(name).0.max(1));
+        let dominant = usage.held.iter().map(fraction).max().filter(|_| is_actor || usage.running > 0);
+        (Reverse(usage.share.priority), dominant.unwrap_or(0) / u128::from(usage.share.weight.get()))
+    }
+
+    pub(super) fn on_granted(&mut self, job: JobId, demand: &ResourceSet, is_actor: bool) {
+        if let Some(usage) = self.jobs.get_mut(&job) {
+            usage.held.add(demand);
+            usage.running += usize::from(!is_actor);
+        }
+        if let Some((_, reserved)) = self.reserved.as_mut().filter(|(claimant, _)| *claimant == job) {
+            let _ = reserved.take(demand);
+        }
+    }
+
+    fn on_returned(&mut self, job: JobId, demand: &ResourceSet) {
+        if let Some(usage) = self.jobs.get_mut(&job) {
+            let _ = usage.held.take(demand);
+            usage.running = usage.running.saturating_sub(1);
+        }
+    }
+
+    /// Whether a demand would take resources that are kept for another job. `lacking` gives the part of a set that is not free.
+    pub(super) fn is_reserved(
+        &self,
+        job: JobId,
+        demand: &ResourceSet,
+        lacking: impl Fn(&ResourceSet) -> ResourceSet,
+    ) -> bool {
+        let Some((_, reserved)) = self.reserved.as_ref().filter(|(claimant, _)| *claimant != job) else { return false };
+        let mut both = reserved.clone();
+        both.add(demand);
+        lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero() && !reserved.of(name).is_zero())
+    }
+}
+
+/// A lease that can be taken from its job.
+struct Victim<'a> {
+    number: u64,
+    job: JobId,
+    demand: &'a ResourceSet,
+}
+
+impl LocalSchedulerCore {
+    pub(super) fn priority_of(&self, key: &DemandKey) -> i32 {
+        self.wanted.get(key).map_or(0, |wanted| wanted.code.share.priority)
+    }
+
+    /// The usage of each job, if several have demands here and one waits for resources.
+    pub(super) fn job_shares(&self) -> Shares {
+        let waits = |(_, wanted): (_, &ClassDemand)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty();
+        if !self.wanted.has_several_jobs() || !self.wanted.active().any(waits) {
+            return Shares::default();
+        }
+        let mut shares = Shares {
+            total: self.placement.node(self.node).map(|node| node.total().clone()).unwrap_or_default(),
+            jobs: self.wanted.jobs().map(|(job, share)| (job, Usage { share, ..Usage::default() })).collect(),
+            reserved: None,
+        };
+        for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
+            let Some(wanted) = self.wanted.get(&lease.key).filter(|wanted| !wanted.spec.demand.is_empty()) else {
+                continue;
+            };
+            let mut held = wanted.spec.demand.clone();
+            if lease.lends {
+                held.set(CPU, Quantity::default());
+            }
+            shares.on_granted(wanted.code.job, &held, lease.lends || lease.key.owner.is_manager());
+        }
+        shares
+    }
+
+    /// The resources of each job that a recall would free, for global schedulers.
+    pub(super) fn holders(&self) -> Vec<(JobId, JobShare, ResourceSet)> {
+        let mut holders: BTreeMap<JobId, (JobShare, ResourceSet)> = BTreeMap::new();
+        for wanted in self.recallable_leases().filter_map(|(_, lease, _)| self.wanted.get(&lease.key)) {
+            let (_, held) = holders.entry(wanted.code.job).or_insert_with(|| (wanted.code.share, ResourceSet::new()));
+            held.add(&wanted.spec.demand);
+        }
+        holders.into_iter().take(HOLDERS_MAX).map(|(job, (share, held))| (job, share, held)).collect()
+    }
+
+    /// Recalls leases for the waiting demand with the best claim for which that is fair, and reserves their resources.
+    pub(super) fn rebalance(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
+        if shares.jobs.is_empty() {
+            return;
+        }
+        let has_waited = |wanted: &ClassDemand| {
+            wanted.unmet() > 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= RECALL_AFTER_MS)
+        };
+        let mut claimants: Vec<_> = (self.wanted.active())
+            .filter(|(key, wanted)| {
+                has_waited(wanted) && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
+            })
+            .filter(|(_, wanted)| !wanted.spec.demand.is_empty() && shares.total.covers(&wanted.spec.demand))
+            .map(|(key, wanted)| {
+                (shares.rank(wanted.code.job, key.owner.is_manager()), wanted.held, wanted.ticket, *key)
+            })
+            .collect();
+        claimants.sort_unstable();
+        let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
+        let Some((job, reserved, recalled)) = plan else { return };
+        shares.reserved = Some((job, reserved));
+        for number in recalled {
+            if self.recalls.candidates().contains(&number) {
+                self.recall_lease(now, number, effects);
+            }
+        }
+    }
+
+    /// The resources that a demand can claim, and the leases that must end for it. `None` if no lease must or may.
+    fn plan(&self, now: Millis, key: &DemandKey, mut shares: Shares) -> Option<(JobId, ResourceSet, Vec<u64>)> {
+        let wanted = self.wanted.get(key)?;
+        let (job, demand, is_actor) = (wanted.code.job, &wanted.spec.demand, key.owner.is_manager());
+        let mut available = self.placement.node(self.node)?.free().clone();
+        let (mut victims, mut reserved, mut recalled) = (self.victims(now, job), ResourceSet::new(), Vec::new());
+        let mut needed = 0;
+        'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
+            let claim = shares.rank(job, is_actor);
+            while !available.covers(demand) {
+                let lacks = |name| available.of(name) < demand.of(name);
+                let helpful =
+                    victims.iter().enumerate().filter(|(_, victim)| victim.demand.iter().any(|(name, _)| lacks(name)));
+                let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
+                let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
+                shares.on_returned(victim.job, victim.demand);
+                if shares.rank(victim.job, false) <= claim {
+                    break 'leases;
+                }
+                available.add(victim.demand);
+                recalled.push(victim.number);
+            }
+            available.take(demand).ok()?;
+            shares.on_granted(job, demand, is_actor);
+            reserved.add(demand);
+            needed = recalled.len();
+        }
+        recalled.truncate(needed);
+        (needed > 0).then_some((job, reserved, recalled))
+    }
+
+    /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago.
+    fn victims(&self, now: Millis, claimant: JobId) -> Vec<Victim<'_>> {
+        let ordered = self.recallable_leases().filter_map(|(number, lease, demand)| {
+            let order = match lease.recalled.map(|at| now.since(at)) {
+                Some(waited) if waited < RECALL_AGAIN_MS => 0,
+                None if lease.worker.is_some() => 1,
+                Some(waited) if waited < EXPECT_MS_MAX => 2,
+                _ => return None,
+            };
+            let job = self.wanted.get(&lease.key)?.code.job;
+            (job != claimant).then_some((order, Victim { number, job, demand }))
+        });
+        let mut ordered: Vec<_> = ordered.collect();
+        ordered.sort_by_key(|(order, _)| *order);
+        ordered.into_iter().map(|(_, victim)| victim).collect()
+    }
+}

@@ -1,0 +1,96 @@
+//! Tests of the shares of jobs.
+
+use std::num::NonZeroU32;
+
+use super::*;
+use crate::protocol::JobShare;
+
+/// Owners with endless tasks of 20 ms, on one node.
+struct Busy {
+    kit: Kit,
+    now: u64,
+    recalls: usize,
+}
+
+impl Busy {
+    fn new(cpus: f64) -> Self {
+        Self { kit: kit(cpus), now: 0, recalls: 0 }
+    }
+
+    /// The owners of a job have numbers from 100 times its id.
+    fn join(&mut self, owner: u32, (priority, weight): (i32, u32), cpus: f64) {
+        let share = JobShare { priority, weight: NonZeroU32::new(weight).unwrap() };
+        let code = JobCode { job: JobId(owner / 100), share, ..code(process(1, owner)) };
+        let (spec, work) = (spec(cpus, SchedulingStrategy::Default), Workload::default());
+        let demand = Demand { class: ClassId(0), spec, want: 1_000, elsewhere: 0, work, revision: 1 };
+        self.kit.core.on_demand(Millis(self.now), process(1, owner), &code, demand, &mut self.kit.effects);
+        self.run(200);
+    }
+
+    /// Returns the mean number of CPUs of the jobs 1 and 2.
+    fn run(&mut self, passes: u64) -> [f64; 2] {
+        let mut held = [0.0; 2];
+        self.recalls = 0;
+        for _ in 0..passes {
+            self.now += 20;
+            // One lease at a time comes back.
+            let recalled = self.kit.core.leases.iter().find(|(_, lease)| lease.recalled.is_some());
+            if let Some(number) = recalled.map(|(number, _)| *number) {
+                self.kit.core.on_return(lease(number), LeaseEnd::Idle, &mut self.kit.effects);
+                self.recalls += 1;
+            }
+            for number in needed(&self.kit.pass(self.now)) {
+                self.kit.core.on_worker(lease(number), process(1, 1_000 + number as u32), &mut self.kit.effects);
+            }
+            for lease in self.kit.core.leases.values() {
+                held[lease.key.owner.worker.0 as usize / 100 - 1] += lease.cpu_demand.of(CPU).units();
+            }
+        }
+        held.map(|cpus| cpus / passes as f64)
+    }
+}
+
+#[test]
+fn jobs_hold_cpus_in_the_ratio_of_their_weights() {
+    for (weight, expected) in [(1, [4.0, 4.0]), (3, [2.0, 6.0]), (1_000, [1.0, 7.0])] {
+        let mut busy = Busy::new(8.0);
+        busy.join(100, (0, 1), 1.0);
+        busy.join(200, (0, weight), 1.0);
+        assert_eq!((busy.run(100), busy.recalls), (expected, 0));
+    }
+}
+
+#[test]
+fn a_job_gains_no_share_by_more_owners() {
+    let mut busy = Busy::new(8.0);
+    (100..120).for_each(|owner| busy.join(owner, (0, 1), 1.0));
+    busy.join(200, (0, 1), 1.0);
+    let [many, one] = busy.run(500);
+    assert!(many > 3.5 && one > 3.5, "{many} and {one}");
+}
+
+#[test]
+fn a_higher_priority_takes_all_cpus_for_tasks_of_any_width() {
+    for cpus in [1.0, 4.0] {
+        let mut busy = Busy::new(8.0);
+        busy.join(100, (0, 100), 1.0);
+        busy.join(200, (1, 1), cpus);
+        assert_eq!((busy.run(500), busy.recalls), ([0.0, 8.0], 0));
+    }
+}
+
+#[test]
+fn a_lower_priority_gets_the_cpus_that_a_higher_one_cannot_use() {
+    let mut busy = Busy::new(8.0);
+    busy.join(200, (1, 1), 3.0);
+    busy.join(100, (0, 1), 1.0);
+    assert_eq!((busy.run(500), busy.recalls), ([2.0, 6.0], 0));
+}
+
+#[test]
+fn jobs_of_one_priority_take_turns_on_one_cpu() {
+    let mut busy = Busy::new(1.0);
+    busy.join(100, (0, 1), 1.0);
+    busy.join(200, (0, 1), 1.0);
+    assert!(busy.run(500).iter().all(|cpus| *cpus > 0.4));
+}
