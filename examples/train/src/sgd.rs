@@ -84,7 +84,7 @@ pub enum SgdError {
 }
 
 /// A trained classifier.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trained {
     /// The network.
     pub network: Mlp,
