@@ -1,0 +1,84 @@
+//! Trains a digit recogniser, serves it over HTTP in batches, and replaces it by a better one while a client sends requests.
+//!
+//! `cargo run --release -p actinic-serve --example serve_digits`
+
+use std::net::TcpListener;
+
+use actinic::prelude::*;
+use actinic_serve::{Api, Autoscaling, Deployment, Version};
+use actinic_train::{
+    sgd::{Sgd, Trained},
+    Dataset,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Outcome<T = ()> = Result<T, Failure>;
+
+/// A handwritten digit.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+struct Image {
+    /// Eight rows of eight values from 0 to 1.
+    pixels: Vec<f32>,
+}
+
+#[remote]
+struct Recogniser(Trained);
+
+#[remote]
+impl Recogniser {
+    fn new(model: Trained) -> Self {
+        Self(model)
+    }
+
+    fn recognise(&self, images: Vec<Image>) -> Result<Vec<usize>, Failure> {
+        let pixels = Tensor::from_vec([images.len(), 64], images.into_iter().flat_map(|image| image.pixels).collect())?;
+        let scores = self.0.network.forward(self.0.parameters.as_slice(), pixels.view().into_dimensionality()?);
+        Ok(scores.output().rows().into_iter().map(actinic_train::nn::argmax).collect())
+    }
+}
+
+/// Sends each image of the dataset. Returns the part of right answers.
+fn accuracy(url: &str, test: &Dataset) -> Outcome<f64> {
+    let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let mut right = 0;
+    for (pixels, label) in test.features().rows().into_iter().zip(test.labels()) {
+        let body = serde_json::to_string(&Image { pixels: pixels.to_vec() })?;
+        let answer = client.post(url).content_type("application/json").send(body)?.body_mut().read_to_string()?;
+        right += usize::from(answer == label.to_string());
+    }
+    Ok(right as f64 / test.len() as f64)
+}
+
+fn main() -> Outcome {
+    let rt = Runtime::init()?;
+    let (train, test) = Dataset::digits().split(360);
+    let train = rt.put(train)?;
+    let version = |epochs| -> Outcome<_> {
+        let model = rt.put(Sgd { epochs, ..Sgd::default() }.train(&train)?)?;
+        Ok(Version::batched(
+            32,
+            move || Recogniser::remote(&model),
+            |replica, images: Vec<Image>| replica.recognise(images),
+        ))
+    };
+    let digits = Deployment::builder("digits", version(1)?).autoscaling(Autoscaling::between(2, 4)).start()?;
+
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}/digits", listener.local_addr()?);
+    let server = Api::new("Digits", "1").post("/digits", &digits).server(&rt, listener)?;
+    let service = server.handle();
+    std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
+    println!("{url} after 1 epoch: {:.0} % right", 100.0 * accuracy(&url, &test)?);
+
+    let better = version(20)?;
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| digits.update(better));
+        println!("during the update, without a failed request: {:.0} % right", 100.0 * accuracy(&url, &test)?);
+        Outcome::Ok(update.join().map_err(|_| "the update has panicked")??)
+    })?;
+    println!("after 20 epochs: {:.0} % right", 100.0 * accuracy(&url, &test)?);
+    actix_web::rt::System::new().block_on(service.stop(false));
+    Ok(())
+}

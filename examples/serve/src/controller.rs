@@ -1,0 +1,156 @@
+//! The thread of a deployment that creates, watches and ends its replicas, and gives the ticks to its core.
+//!
+//! User code runs on further threads, so it cannot delay the timers of requests.
+
+use std::{collections::BTreeMap, future::IntoFuture, sync::Arc, time::Duration};
+
+use actinic::{metrics::Gauge, supervision::Exit, Data, Runtime};
+use futures::{channel::oneshot, FutureExt};
+use tokio::{
+    sync::mpsc::UnboundedReceiver,
+    task::spawn_blocking,
+    time::{interval, sleep, timeout},
+};
+
+use crate::{
+    core::ReplicaId,
+    router::{Router, WeakCall},
+    version::{Factory, Replica},
+};
+
+const TICK: Duration = Duration::from_millis(50);
+/// The interval at which calls are polled for callers that do not.
+const POLL_TICK: Duration = Duration::from_millis(10);
+/// The first interval of the checks whether a replica has started. It doubles up to [`TICK`].
+const START_CHECK: Duration = Duration::from_millis(1);
+/// The time that a replica has for cancelled calls and for its hook `stopping`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) enum Command<Q, R> {
+    Start(ReplicaId, Factory<Q, R>),
+    Stop(ReplicaId),
+}
+
+/// Runs until the deployment has ended with all its replicas.
+pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut commands: UnboundedReceiver<Command<Q, R>>) {
+    let (mut ticks, mut stops) = (interval(TICK), BTreeMap::new());
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let gauge = |name, help| Gauge::new(name, help).with("deployment", &router.settings.name);
+    let replicas = gauge("serve_replicas", "Running replicas.");
+    let ongoing = gauge("serve_ongoing_requests", "Requests at replicas.");
+    let queued = gauge("serve_queued_requests", "Requests that wait for a replica.");
+    tokio::spawn(poll_calls(router.clone()));
+    while !router.state.lock().core.is_over() || Arc::strong_count(&router.streams) > 1 {
+        tokio::select! {
+            Some(command) = commands.recv() => match command {
+                Command::Start(id, factory) => {
+                    let (stop, stopped) = oneshot::channel();
+                    stops.insert(id, stop);
+                    tokio::spawn(attend(router.clone(), id, factory, stopped));
+                }
+                Command::Stop(id) => drop(stops.remove(&id)),
+            },
+            _ = ticks.tick() => {
+                let has_ended = !Runtime::current().is_ok_and(|rt| rt.node_id() == router.rt.node_id());
+                let (status, _unused) = router.decide(|state, now, effects| {
+                    match has_ended {
+                        true => state.core.on_runtime_ended(now, effects),
+                        false => state.core.on_time(now, effects),
+                    }
+                    let all = std::mem::take(&mut state.factories).into_iter();
+                    let (needed, unused): (BTreeMap<_, _>, _) = all.partition(|(version, _)| state.core.needs(*version));
+                    state.factories = needed;
+                    (state.core.status(), unused)
+                });
+                if !has_ended {
+                    replicas.set(status.running_replicas as f64);
+                    ongoing.set(status.ongoing_requests as f64);
+                    queued.set(status.queued_requests as f64);
+                }
+            }
+        }
+    }
+    [replicas, ongoing, queued].iter().for_each(|gauge| gauge.set(0.0));
+}
+
+/// Polls the calls that are older than a tick.
+async fn poll_calls<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
+    let mut calls: Vec<WeakCall<R>> = Vec::new();
+    loop {
+        sleep(if calls.is_empty() { TICK } else { POLL_TICK }).await;
+        calls.retain(|call| call.upgrade().is_some());
+        if !calls.is_empty() {
+            let poll = move || {
+                calls.retain(|call| call.upgrade().is_some_and(|call| call.now_or_never().is_none()));
+                calls
+            };
+            calls = spawn_blocking(poll).await.unwrap_or_default();
+        }
+        calls.append(&mut router.new_calls.lock());
+    }
+}
+
+/// The life of one replica. It ends when the sender of `stopped` is dropped.
+async fn attend<Q: Data, R: Data>(
+    router: Arc<Router<Q, R>>,
+    id: ReplicaId,
+    factory: Factory<Q, R>,
+    stopped: oneshot::Receiver<()>,
+) {
+    let own = router.clone();
+    let Ok(replica) = spawn_blocking(move || own.entered(|| factory())).await else {
+        let reason = "the closure that creates a replica has panicked";
+        return router.decide(|state, now, effects| state.core.on_ended(now, id, reason, effects));
+    };
+    router.state.lock().replicas.insert(id, replica.clone());
+    let failure = tokio::select! {
+        biased;
+        _ = stopped => None,
+        exit = replica.watch().into_future() => Some(match exit {
+            Ok(Exit::Failed(reason)) => reason,
+            Ok(_) => "a replica was stopped, killed or lost".to_owned(),
+            Err(error) => error.to_string(),
+        }),
+        reason = serve(&router, id, &replica) => Some(reason),
+    };
+    if let Some(reason) = &failure {
+        tracing::warn!(deployment = router.settings.name, reason, "a replica has failed");
+        router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
+    }
+    if failure.is_some() || !replica.is_alive() || timeout(STOP_TIMEOUT, replica.stop()).await.is_err() {
+        let killed = replica.clone();
+        let _ = spawn_blocking(move || killed.kill()).await;
+    }
+    router.decide(|state, now, effects| {
+        state.core.on_ended(now, id, "", effects);
+        state.replicas.remove(&id)
+    });
+}
+
+/// Reports the start of a replica, and checks its health. Returns why a check has failed.
+async fn serve<Q: Data, R: Data>(
+    router: &Arc<Router<Q, R>>,
+    id: ReplicaId,
+    replica: &Arc<dyn Replica<Q, R>>,
+) -> String {
+    let mut wait = START_CHECK;
+    while !replica.is_alive() {
+        sleep(wait).await;
+        wait = (wait * 2).min(TICK);
+    }
+    router.decide(|state, now, effects| state.core.on_running(now, id, effects));
+    let (period, patience) = router.settings.health_check;
+    loop {
+        sleep(period).await;
+        let (router, replica) = (router.clone(), replica.clone());
+        let checked = match spawn_blocking(move || router.entered(|| replica.check())).await {
+            Ok(Some(check)) => check.timeout(patience).await,
+            Ok(None) => std::future::pending().await,
+            Err(_) => return "the closure of the health check has panicked".to_owned(),
+        };
+        // A drain of the runtime refuses the check, and a full mailbox is no fault. The watch reports a death.
+        if let Some(error) = checked.err().filter(|error| !error.is_safe_to_retry()) {
+            return format!("a replica has failed its health check: {error}");
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! `RouterCore`: decides which replica gets which requests, and when replicas start and stop.
+//!
+//! The shell calls one `on_*` method for each event, and then carries out the effects.
+//!
+//! Invariants:
+//! - A request is either in the queue or in one call.
+//! - Only a running replica gets a call, and it has at most `ongoing_max` of them.
+//! - A replica is stopped only when it has no call.
+
+mod autoscaler;
+mod queue;
+mod rollout;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+pub(crate) use self::queue::{Lane, Queued, Ticket};
+use self::{autoscaler::Autoscaler, queue::Queue};
+use crate::{Autoscaling, Status};
+
+/// The number of lanes that one dispatch skips because their requests must wait.
+const SKIPPED_MAX: usize = 64;
+/// How long a request waits for a busy replica that has its model, before another replica loads the model.
+pub(crate) const MODEL_PATIENCE: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReplicaId(pub(crate) u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct VersionId(pub(crate) u64);
+
+/// How the replicas of a version take requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Intake {
+    pub(crate) ongoing_max: usize,
+    pub(crate) batch_max: usize,
+    pub(crate) batch_wait: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Limits {
+    pub(crate) scaling: Autoscaling,
+    pub(crate) queued_max: usize,
+    pub(crate) surge_max: usize,
+    pub(crate) models_max: usize,
+    pub(crate) start_timeout: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Effect<T> {
+    /// Call the replica with these requests. [`RouterCore::on_call_ended`] must follow.
+    Call(ReplicaId, Vec<T>),
+    /// Create a replica. [`RouterCore::on_running`] or [`RouterCore::on_ended`] must follow.
+    Start(ReplicaId, VersionId),
+    /// End a replica. [`RouterCore::on_ended`] must follow.
+    Stop(ReplicaId),
+    /// The start, update or canary has ended, with the last failure of a replica if it has failed.
+    Settled(Result<(), String>),
+    /// Fail these requests, since the deployment has ended.
+    Refuse(Vec<T>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Starting {
+        since: Duration,
+    },
+    Running,
+    /// It completes its calls, and gets no new ones.
+    Draining,
+    Stopping,
+}
+
+struct Replica {
+    version: VersionId,
+    intake: Intake,
+    phase: Phase,
+    calls: usize,
+    /// The models of its latest requests, the latest first.
+    models: VecDeque<Arc<str>>,
+    /// Its place in [`RouterCore::open`].
+    open_at: Option<(usize, usize)>,
+}
+
+impl Replica {
+    fn has_room(&self) -> bool {
+        self.phase == Phase::Running && self.calls < self.intake.ongoing_max
+    }
+}
+
+pub(crate) struct RouterCore<T> {
+    limits: Limits,
+    replicas: BTreeMap<ReplicaId, Replica>,
+    /// The replicas with room for a call: the main ones, and those of the canary.
+    open: [Vec<ReplicaId>; 2],
+    queue: Queue<T>,
+    rollout: rollout::Rollout,
+    autoscaler: Autoscaler,
+    /// Requests in calls.
+    ongoing: usize,
+    /// The fraction of a request that the canary is owed.
+    canary_credit: f64,
+    random: u64,
+    is_closed: bool,
+}
+
+impl<T> RouterCore<T> {
+    /// [`RouterCore::on_time`] starts the first replicas.
+    pub(crate) fn new(limits: Limits, first: (VersionId, Intake), seed: u64) -> Self {
+        Self {
+            autoscaler: Autoscaler::new(limits.scaling.clone()),
+            limits,
+            replicas: BTreeMap::new(),
+            open: Default::default(),
+            queue: Queue::default(),
+            rollout: rollout::Rollout::new(first),
+            ongoing: 0,
+            canary_credit: 0.0,
+            random: seed,
+            is_closed: false,
+        }
+    }
+
+    /// The ticket of a new request. `None` if the queue is full, or the deployment has ended.
+    pub(crate) fn ticket(&mut self, model: Option<Arc<str>>) -> Option<Ticket> {
+        if self.is_closed || self.queue.len() >= self.limits.queued_max {
+            return None;
+        }
+        self.canary_credit += self.rollout.canary_share();
+        let is_canary = self.canary_credit >= 1.0;
+        self.canary_credit -= f64::from(u8::from(is_canary));
+        Some(self.queue.ticket(Lane { is_canary, model }))
+    }
+
+    /// A request arrives, or is repeated with its former ticket, which keeps its place.
+    pub(crate) fn on_request(
+        &mut self,
+        now: Duration,
+        ticket: &Ticket,
+        request: Queued<T>,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        self.queue.insert(ticket, request);
+        if self.autoscaler.on_request() {
+            self.reconcile(now, effects);
+        }
+        self.dispatch(now, effects);
+    }
+
+    /// The caller no longer waits. Returns the request if it is in the queue.
+    pub(crate) fn on_withdrawn(&mut self, now: Duration, ticket: &Ticket, effects: &mut Vec<Effect<T>>) -> Option<T> {
+        let request = self.queue.remove(ticket)?;
+        self.autoscaler.on_load(now, self.ongoing + self.queue.len());
+        if self.is_closed {
+            self.reconcile(now, effects);
+        }
+        Some(request)
+    }
+
+    /// A call with so many requests has ended.
+    pub(crate) fn on_call_ended(
+        &mut self,
+        now: Duration,
+        id: ReplicaId,
+        requests: usize,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        self.ongoing -= requests;
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.calls -= 1;
+            self.update(id, effects);
+        }
+        self.dispatch(now, effects);
+        if self.is_closed {
+            self.reconcile(now, effects);
+        }
+    }
+
+    /// A periodic tick.
+    pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.autoscaler.on_time(now);
+        self.reconcile(now, effects);
+        self.dispatch(now, effects);
+    }
+
+    /// No further request is accepted. The replicas end after the accepted ones.
+    pub(crate) fn on_close(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.is_closed = true;
+        self.reconcile(now, effects);
+    }
+
+    /// The runtime has ended, so no replica can run any more.
+    pub(crate) fn on_runtime_ended(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        effects.push(Effect::Refuse(self.queue.take_all()));
+        self.on_close(now, effects);
+    }
+
+    /// Makes calls while requests wait and replicas have room, the oldest request first.
+    pub(crate) fn dispatch(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        let (mut from, mut skipped) = (0, 0);
+        while skipped < SKIPPED_MAX && self.open.iter().any(|open| !open.is_empty()) {
+            let Some(head) = self.queue.head_from(from) else { break };
+            let waited = now.saturating_sub(head.since);
+            let is_due = |intake: &Intake| head.len >= intake.batch_max || head.is_alone || waited >= intake.batch_wait;
+            let chosen = self.choose(&head.ticket.lane, waited).and_then(|id| Some((id, self.replicas.get_mut(&id)?)));
+            let Some((id, replica)) = chosen.filter(|(_, replica)| is_due(&replica.intake)) else {
+                (from, skipped) = (head.ticket.number + 1, skipped + 1);
+                continue;
+            };
+            let requests = self.queue.take(&head.ticket.lane, replica.intake.batch_max);
+            if let Some(model) = head.ticket.lane.model {
+                replica.models.retain(|other| *other != model);
+                replica.models.push_front(model);
+                replica.models.truncate(self.limits.models_max);
+            }
+            replica.calls += 1;
+            self.ongoing += requests.len();
+            effects.push(Effect::Call(id, requests));
+            self.update(id, effects);
+        }
+        if self.is_closed && self.replicas.is_empty() && self.queue.len() > 0 {
+            effects.push(Effect::Refuse(self.queue.take_all()));
+        }
+        self.autoscaler.on_load(now, self.ongoing + self.queue.len());
+    }
+
+    /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two
+    /// Choices in Randomized Load Balancing*, 2001).
+    fn choose(&mut self, lane: &Lane, waited: Duration) -> Option<ReplicaId> {
+        let pool = usize::from(lane.is_canary && self.has_running_canary());
+        let (open, replicas) = (&self.open[pool], &self.replicas);
+        if open.is_empty() {
+            return None;
+        }
+        let Some(model) = &lane.model else {
+            self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let first = (self.random >> 44) as usize % open.len();
+            let second = (first + 1 + (self.random >> 24) as usize % (open.len() - 1).max(1)) % open.len();
+            return [open[first], open[second]].into_iter().min_by_key(|id| replicas[id].calls);
+        };
+        let holders = || {
+            let is_in_pool = |replica: &Replica| self.rollout.pool_of(replica.version) == pool;
+            (replicas.iter())
+                .filter(move |(_, replica)| replica.phase == Phase::Running && is_in_pool(replica))
+                .filter(|(_, replica)| replica.models.contains(model))
+        };
+        match holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls) {
+            Some((id, _)) => Some(*id),
+            None if waited < MODEL_PATIENCE && holders().next().is_some() => None,
+            None => open.iter().copied().min_by_key(|id| (replicas[id].models.len(), replicas[id].calls)),
+        }
+    }
+
+    fn has_running_canary(&self) -> bool {
+        let is_canary = |replica: &Replica| self.rollout.pool_of(replica.version) == 1;
+        !self.open[1].is_empty()
+            || self.replicas.values().any(|replica| replica.phase == Phase::Running && is_canary(replica))
+    }
+
+    /// A replica has changed. Stops it if it is drained, and corrects [`RouterCore::open`].
+    fn update(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        if replica.phase == Phase::Draining && replica.calls == 0 {
+            replica.phase = Phase::Stopping;
+            effects.push(Effect::Stop(id));
+        }
+        let pool = replica.has_room().then(|| self.rollout.pool_of(replica.version));
+        if replica.open_at.map(|(pool, _)| pool) == pool {
+            return;
+        }
+        let former = std::mem::replace(&mut replica.open_at, pool.map(|pool| (pool, self.open[pool].len())));
+        pool.into_iter().for_each(|pool| self.open[pool].push(id));
+        if let Some((pool, at)) = former {
+            self.open[pool].swap_remove(at);
+            if let Some(moved) = self.open[pool].get(at).and_then(|moved| self.replicas.get_mut(moved)) {
+                moved.open_at = Some((pool, at));
+            }
+        }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Whether the deployment has ended with all its replicas.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_closed && self.replicas.is_empty()
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let count = |is: fn(Phase) -> bool| self.replicas.values().filter(|replica| is(replica.phase)).count();
+        Status {
+            target_replicas: self.autoscaler.target(),
+            running_replicas: count(|phase| phase == Phase::Running),
+            starting_replicas: count(|phase| matches!(phase, Phase::Starting { .. })),
+            stopping_replicas: count(|phase| matches!(phase, Phase::Draining | Phase::Stopping)),
+            ongoing_requests: self.ongoing,
+            queued_requests: self.queue.len(),
+            canary_share: self.rollout.canary.map(|(_, share)| share),
+            last_failure: self.rollout.last_failure.clone(),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Chooses the number of replicas from the mean number of requests that wait or run, as Ray Serve does.
+//!
+//! The target rises to the smallest need during `upscale_delay`, and falls to the greatest need during `downscale_delay`.
+
+use std::time::Duration;
+
+use crate::Autoscaling;
+
+/// The time over which the load is averaged.
+const WINDOW: Duration = Duration::from_millis(100);
+
+pub(super) struct Autoscaler {
+    settings: Autoscaling,
+    target: usize,
+    /// The number of requests, and its last change.
+    load: (usize, Duration),
+    /// The start of the window, and the integral of the load since then, in request seconds.
+    window: (Duration, f64),
+    /// Since when the need is on one side of the target, and the need that was closest to it.
+    trend: Option<(Duration, usize)>,
+}
+
+impl Autoscaler {
+    pub(super) fn new(settings: Autoscaling) -> Self {
+        // The first replica shows whether the version can start.
+        let target = settings.min_replicas.max(1);
+        Self { settings, target, load: (0, Duration::ZERO), window: (Duration::ZERO, 0.0), trend: None }
+    }
+
+    pub(super) fn target(&self) -> usize {
+        self.target
+    }
+
+    pub(super) fn set(&mut self, settings: Autoscaling) {
+        self.target = self.target.clamp(settings.min_replicas, settings.max_replicas);
+        (self.settings, self.trend) = (settings, None);
+    }
+
+    /// Returns whether the request raises the target from zero.
+    pub(super) fn on_request(&mut self) -> bool {
+        let is_first = self.target == 0;
+        if is_first {
+            (self.target, self.trend) = (1, None);
+        }
+        is_first
+    }
+
+    pub(super) fn on_load(&mut self, now: Duration, requests: usize) {
+        self.window.1 += self.load.0 as f64 * now.saturating_sub(self.load.1).as_secs_f64();
+        self.load = (requests, now.max(self.load.1));
+    }
+
+    pub(super) fn on_time(&mut self, now: Duration) {
+        self.on_load(now, self.load.0);
+        let length = now.saturating_sub(self.window.0);
+        if length < WINDOW {
+            return;
+        }
+        let mean = std::mem::replace(&mut self.window, (now, 0.0)).1 / length.as_secs_f64();
+        let Autoscaling { min_replicas, max_replicas, target_requests, upscale_delay, downscale_delay } = self.settings;
+        // The factor absorbs the rounding of the integral.
+        let need = ((mean / target_requests * (1.0 - 1e-9)).ceil() as usize)
+            .max(self.load.0.min(1))
+            .clamp(min_replicas, max_replicas);
+        let (since, closest) = match self.trend.take() {
+            _ if need == self.target => return,
+            Some((since, closest)) if need > self.target && closest > self.target => (since, closest.min(need)),
+            Some((since, closest)) if need < self.target && closest < self.target => (since, closest.max(need)),
+            _ => (now, need),
+        };
+        match now - since >= if need > self.target { upscale_delay } else { downscale_delay } {
+            true => self.target = closest,
+            false => self.trend = Some((since, closest)),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The waiting requests, in lanes. Only requests of one lane can share a call.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Lane {
+    pub(crate) is_canary: bool,
+    pub(crate) model: Option<Arc<str>>,
+}
+
+/// The place of a request. A smaller number is older.
+#[derive(Clone, Debug)]
+pub(crate) struct Ticket {
+    pub(super) number: u64,
+    pub(super) lane: Lane,
+}
+
+pub(crate) struct Queued<T> {
+    pub(crate) request: T,
+    pub(crate) since: Duration,
+    /// Whether it must not share its call, since a batch with it has failed.
+    pub(crate) is_alone: bool,
+}
+
+/// The oldest request of a lane.
+pub(super) struct Head {
+    pub(super) ticket: Ticket,
+    pub(super) since: Duration,
+    pub(super) is_alone: bool,
+    /// The number of requests in the lane.
+    pub(super) len: usize,
+}
+
+pub(super) struct Queue<T> {
+    /// No lane is empty.
+    lanes: BTreeMap<Lane, BTreeMap<u64, Queued<T>>>,
+    /// The lanes by the number of their oldest request.
+    heads: BTreeMap<u64, Lane>,
+    len: usize,
+    next: u64,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Self { lanes: BTreeMap::new(), heads: BTreeMap::new(), len: 0, next: 0 }
+    }
+}
+
+impl<T> Queue<T> {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn ticket(&mut self, lane: Lane) -> Ticket {
+        self.next += 1;
+        Ticket { number: self.next, lane }
+    }
+
+    fn change<R>(&mut self, lane: &Lane, change: impl FnOnce(&mut BTreeMap<u64, Queued<T>>) -> R) -> R {
+        let requests = self.lanes.entry(lane.clone()).or_default();
+        let (len, head) = (requests.len(), requests.keys().next().copied());
+        let result = change(requests);
+        self.len = self.len + requests.len() - len;
+        let next = requests.keys().next().copied();
+        if next != head {
+            head.and_then(|head| self.heads.remove(&head));
+            self.heads.extend(next.map(|next| (next, lane.clone())));
+        }
+        if next.is_none() {
+            self.lanes.remove(lane);
+        }
+        result
+    }
+
+    pub(super) fn insert(&mut self, ticket: &Ticket, request: Queued<T>) {
+        self.change(&ticket.lane, |requests| requests.insert(ticket.number, request));
+    }
+
+    pub(super) fn remove(&mut self, ticket: &Ticket) -> Option<T> {
+        self.change(&ticket.lane, |requests| requests.remove(&ticket.number)).map(|queued| queued.request)
+    }
+
+    /// The oldest head with this number or a greater one.
+    pub(super) fn head_from(&self, number: u64) -> Option<Head> {
+        let (number, lane) = self.heads.range(number..).next()?;
+        let requests = self.lanes.get(lane)?;
+        let Queued { since, is_alone, .. } = *requests.get(number)?;
+        Some(Head { ticket: Ticket { number: *number, lane: lane.clone() }, since, is_alone, len: requests.len() })
+    }
+
+    /// Removes the requests for one call.
+    pub(super) fn take(&mut self, lane: &Lane, most: usize) -> Vec<T> {
+        self.change(lane, |requests| {
+            let together = requests.values().take(most).take_while(|queued| !queued.is_alone).count().max(1);
+            (0..together).filter_map(|_| requests.pop_first()).map(|(_, queued)| queued.request).collect()
+        })
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<T> {
+        (self.len, self.heads) = (0, BTreeMap::new());
+        let lanes = std::mem::take(&mut self.lanes).into_values();
+        lanes.flat_map(BTreeMap::into_values).map(|queued| queued.request).collect()
+    }
+}

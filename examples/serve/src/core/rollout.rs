@@ -1,0 +1,281 @@
+//! Starts and stops replicas until they have the intended versions and number.
+//!
+//! An update starts a replica of the new version, and drains an old one when that runs. If the new version fails to start
+//! [`FAILURES_MAX`] times in a row, the former version is the intended one again.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{Effect, Intake, Phase, Replica, ReplicaId, RouterCore, VersionId};
+use crate::Autoscaling;
+
+const FAILURES_MAX: u32 = 3;
+/// The first and the longest wait after a failed start.
+const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+
+/// A change for which the program waits.
+#[derive(Clone, Copy)]
+enum Change {
+    Start,
+    Update { former: VersionId },
+    Canary,
+}
+
+struct Version {
+    intake: Intake,
+    /// Failed starts in a row.
+    failures: u32,
+    next_start: Duration,
+}
+
+pub(super) struct Rollout {
+    versions: BTreeMap<VersionId, Version>,
+    main: VersionId,
+    /// With its share of the requests.
+    pub(super) canary: Option<(VersionId, f64)>,
+    change: Option<Change>,
+    pub(super) last_failure: Option<String>,
+    next_replica: u64,
+}
+
+impl Rollout {
+    pub(super) fn new(first: (VersionId, Intake)) -> Self {
+        let (versions, change) = (BTreeMap::new(), Some(Change::Start));
+        let mut rollout = Self { versions, main: first.0, canary: None, change, last_failure: None, next_replica: 0 };
+        rollout.add(first);
+        rollout
+    }
+
+    fn add(&mut self, (version, intake): (VersionId, Intake)) {
+        self.versions.insert(version, Version { intake, failures: 0, next_start: Duration::ZERO });
+    }
+
+    pub(super) fn canary_share(&self) -> f64 {
+        self.canary.map_or(0.0, |(_, share)| share)
+    }
+
+    /// 1 for the canary, 0 for all others.
+    pub(super) fn pool_of(&self, version: VersionId) -> usize {
+        usize::from(self.canary.is_some_and(|(canary, _)| canary == version))
+    }
+}
+
+impl<T> RouterCore<T> {
+    /// Whether a replica of this version may still be started.
+    pub(crate) fn needs(&self, version: VersionId) -> bool {
+        self.rollout.versions.contains_key(&version)
+    }
+
+    pub(crate) fn is_changing(&self) -> bool {
+        self.rollout.change.is_some()
+    }
+
+    pub(crate) fn has_canary(&self) -> bool {
+        self.rollout.canary.is_some()
+    }
+
+    /// Replaces all main replicas: by a new version, or with `None` by the canary.
+    pub(crate) fn on_update(
+        &mut self,
+        now: Duration,
+        version: Option<(VersionId, Intake)>,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        version.into_iter().for_each(|version| self.rollout.add(version));
+        let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
+            return;
+        };
+        self.rollout.change = Some(Change::Update { former: std::mem::replace(&mut self.rollout.main, main) });
+        self.on_pools_changed(now, effects);
+    }
+
+    /// Starts a canary, or with `None` changes the share of the present one.
+    pub(crate) fn on_canary(
+        &mut self,
+        now: Duration,
+        version: Option<(VersionId, Intake)>,
+        share: f64,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        version.into_iter().for_each(|version| self.rollout.add(version));
+        let canary = version.map(|(id, _)| id).or(self.rollout.canary.map(|(id, _)| id));
+        (self.rollout.canary, self.rollout.change) = (canary.map(|id| (id, share)), Some(Change::Canary));
+        self.on_pools_changed(now, effects);
+    }
+
+    pub(crate) fn on_canary_removed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        let Some((canary, _)) = self.rollout.canary else { return };
+        self.live(|version| version == canary).into_iter().for_each(|id| self.drain(id, effects));
+        self.rollout.canary = None;
+        self.on_pools_changed(now, effects);
+    }
+
+    pub(crate) fn on_scaling(&mut self, now: Duration, scaling: Autoscaling, effects: &mut Vec<Effect<T>>) {
+        self.autoscaler.set(scaling);
+        self.reconcile(now, effects);
+    }
+
+    fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
+        self.reconcile(now, effects);
+        self.dispatch(now, effects);
+    }
+
+    /// The constructor of a replica has succeeded.
+    pub(crate) fn on_running(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
+        let is_starting = |replica: &&mut Replica| matches!(replica.phase, Phase::Starting { .. });
+        let Some(replica) = self.replicas.get_mut(&id).filter(is_starting) else { return };
+        replica.phase = Phase::Running;
+        self.rollout.versions.get_mut(&replica.version).into_iter().for_each(|version| version.failures = 0);
+        self.update(id, effects);
+        self.reconcile(now, effects);
+        self.dispatch(now, effects);
+    }
+
+    /// A replica is dead, or has failed its health check. It gets no further call.
+    pub(crate) fn on_broken(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
+        self.fail(now, id, reason, effects);
+        self.reconcile(now, effects);
+    }
+
+    /// A replica has ended, and its resources are free.
+    pub(crate) fn on_ended(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
+        self.fail(now, id, reason, effects);
+        self.replicas.remove(&id);
+        self.reconcile(now, effects);
+        self.dispatch(now, effects);
+    }
+
+    fn fail(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
+        let Some(replica) = self.replicas.get_mut(&id).filter(|replica| replica.phase != Phase::Stopping) else {
+            return;
+        };
+        let was_starting = matches!(std::mem::replace(&mut replica.phase, Phase::Stopping), Phase::Starting { .. });
+        if let Some(version) = self.rollout.versions.get_mut(&replica.version).filter(|_| was_starting) {
+            version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
+            version.failures += 1;
+        }
+        self.rollout.last_failure = Some(reason.to_owned());
+        effects.push(Effect::Stop(id));
+        self.update(id, effects);
+    }
+
+    /// The replicas of these versions that start or run, the most dispensable first.
+    fn live(&self, is_meant: impl Fn(VersionId) -> bool) -> Vec<ReplicaId> {
+        let is_live = |replica: &Replica| matches!(replica.phase, Phase::Starting { .. } | Phase::Running);
+        let mut live: Vec<_> =
+            self.replicas.iter().filter(|(_, replica)| is_live(replica) && is_meant(replica.version)).collect();
+        live.sort_by_key(|(_, replica)| (replica.phase == Phase::Running, replica.calls));
+        live.into_iter().map(|(id, _)| *id).collect()
+    }
+
+    fn running(&self, of: &[ReplicaId]) -> usize {
+        of.iter().filter(|id| self.replicas[id].phase == Phase::Running).count()
+    }
+
+    fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
+        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Draining);
+        self.update(id, effects);
+    }
+
+    /// Starts or drains replicas of a version until it has `count`.
+    fn scale(&mut self, now: Duration, id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
+        let live = self.live(|version| version == id);
+        live.iter().take(live.len().saturating_sub(count)).for_each(|replica| self.drain(*replica, effects));
+        let Some(version) = self.rollout.versions.get(&id).filter(|version| now >= version.next_start) else { return };
+        for _ in live.len()..count {
+            self.rollout.next_replica += 1;
+            let (replica, phase) = (ReplicaId(self.rollout.next_replica), Phase::Starting { since: now });
+            let new =
+                Replica { version: id, intake: version.intake, phase, calls: 0, models: [].into(), open_at: None };
+            self.replicas.insert(replica, new);
+            effects.push(Effect::Start(replica, id));
+        }
+    }
+
+    pub(super) fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        let timeout = self.limits.start_timeout;
+        let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) > timeout);
+        let late: Vec<_> = self
+            .replicas
+            .iter()
+            .filter(|(_, replica)| is_late(replica))
+            .map(|(id, replica)| (*id, replica.version))
+            .collect();
+        for (id, version) in late {
+            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources");
+            self.fail(now, id, &reason, effects);
+            self.rollout.versions.get_mut(&version).into_iter().for_each(|version| version.failures += FAILURES_MAX);
+        }
+        self.give_up_if_failing(effects);
+        if self.is_closed {
+            return self.wind_down(effects);
+        }
+        let (main, canary) = (self.rollout.main, self.rollout.canary);
+        let target = self.autoscaler.target().max(usize::from(self.is_changing()));
+        let is_main_ready = self.roll(now, target, effects);
+        let is_canary_ready = canary.is_none_or(|(version, share)| {
+            let count = ((target as f64 * share).ceil() as usize).max(target.min(1));
+            self.scale(now, version, count, effects);
+            self.running(&self.live(|other| other == version)) >= count
+        });
+        let is_settled =
+            |change: &mut Change| if matches!(change, Change::Canary) { is_canary_ready } else { is_main_ready };
+        if self.rollout.change.take_if(is_settled).is_some() {
+            effects.push(Effect::Settled(Ok(())));
+        }
+        if !self.is_changing() {
+            self.rollout.versions.retain(|id, _| *id == main || canary.is_some_and(|(canary, _)| canary == *id));
+        }
+    }
+
+    /// One step towards `target` replicas of the main version. Returns whether they run, and no older one gets calls.
+    fn roll(&mut self, now: Duration, target: usize, effects: &mut Vec<Effect<T>>) -> bool {
+        let (main, surge) = (self.rollout.main, self.limits.surge_max);
+        let new = self.live(|version| version == main);
+        let old = self.live(|version| version != main && self.rollout.pool_of(version) == 0);
+        let ending =
+            self.replicas.values().filter(|replica| matches!(replica.phase, Phase::Draining | Phase::Stopping)).count();
+        let running = self.running(&new);
+        // Without a surge, an old replica makes room for each new one.
+        let makes_room = surge == 0 && running == new.len() && ending == 0;
+        let kept = target.saturating_sub(running + usize::from(makes_room)).min(old.len());
+        old.iter().take(old.len() - kept).for_each(|id| self.drain(*id, effects));
+        let room = match surge {
+            0 => target.saturating_sub(old.len() + ending).max(new.len()),
+            _ => target.saturating_add(surge) - kept,
+        };
+        self.scale(now, main, target.min(room), effects);
+        kept == 0 && running >= target
+    }
+
+    fn give_up_if_failing(&mut self, effects: &mut Vec<Effect<T>>) {
+        let rollout = &mut self.rollout;
+        let tried = match (rollout.change, rollout.canary) {
+            (None, _) => return,
+            (Some(Change::Canary), Some((canary, _))) => canary,
+            _ => rollout.main,
+        };
+        if rollout.versions.get(&tried).is_some_and(|version| version.failures < FAILURES_MAX) {
+            return;
+        }
+        effects.push(Effect::Settled(Err(rollout.last_failure.clone().unwrap_or_default())));
+        match rollout.change.take() {
+            Some(Change::Update { former }) => rollout.main = former,
+            Some(Change::Canary) => {
+                self.live(|version| version == tried).into_iter().for_each(|id| self.drain(id, effects));
+                self.rollout.canary = None;
+            }
+            _ => self.is_closed = true,
+        }
+    }
+
+    fn wind_down(&mut self, effects: &mut Vec<Effect<T>>) {
+        if self.rollout.change.take().is_some() {
+            effects.push(Effect::Settled(Err("the deployment was shut down".to_owned())));
+        }
+        // The request of a lost replica needs another one.
+        if self.queue.len() + self.ongoing == 0 {
+            self.live(|_| true).into_iter().for_each(|id| self.drain(id, effects));
+        }
+    }
+}

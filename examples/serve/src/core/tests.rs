@@ -1,0 +1,264 @@
+//! Tests of the router in virtual time.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+const TICK: Duration = Duration::from_millis(100);
+
+fn intake(ongoing_max: usize, batch_max: usize) -> Intake {
+    Intake { ongoing_max, batch_max, batch_wait: Duration::ZERO }
+}
+
+fn limits(scaling: Autoscaling) -> Limits {
+    Limits { scaling, queued_max: 1_000, surge_max: 1, models_max: 2, start_timeout: Duration::from_secs(60) }
+}
+
+/// A shell that carries out effects when the test says so.
+struct Kit {
+    core: RouterCore<u32>,
+    now: Duration,
+    calls: VecDeque<(ReplicaId, Vec<u32>)>,
+    starting: VecDeque<ReplicaId>,
+    stopping: VecDeque<ReplicaId>,
+    versions: BTreeMap<ReplicaId, u64>,
+    settled: Vec<Result<(), String>>,
+    refused: Vec<u32>,
+}
+
+impl Kit {
+    fn new(limits: Limits, intake: Intake) -> Self {
+        let core = RouterCore::new(limits, (VersionId(0), intake), 7);
+        let (calls, starting, stopping, versions, settled, refused) = Default::default();
+        let mut kit = Self { core, now: Duration::ZERO, calls, starting, stopping, versions, settled, refused };
+        kit.tick();
+        kit.settle(|_| true);
+        assert_eq!(std::mem::take(&mut kit.settled), [Ok(())]);
+        kit
+    }
+
+    fn event(&mut self, event: impl FnOnce(&mut RouterCore<u32>, Duration, &mut Vec<Effect<u32>>)) {
+        let mut effects = Vec::new();
+        event(&mut self.core, self.now, &mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Call(replica, requests) => {
+                    assert!(!self.stopping.contains(&replica) && !self.starting.contains(&replica));
+                    self.calls.push_back((replica, requests));
+                }
+                Effect::Start(replica, version) => {
+                    self.versions.insert(replica, version.0);
+                    self.starting.push_back(replica);
+                }
+                Effect::Stop(replica) => {
+                    self.starting.retain(|other| *other != replica);
+                    self.stopping.extend(self.core.replicas.contains_key(&replica).then_some(replica));
+                }
+                Effect::Settled(result) => self.settled.push(result),
+                Effect::Refuse(requests) => self.refused.extend(requests),
+            }
+        }
+        for (id, replica) in &self.core.replicas {
+            assert!(replica.calls <= replica.intake.ongoing_max);
+            assert_eq!(replica.open_at.map(|(pool, at)| self.core.open[pool][at]), replica.has_room().then_some(*id));
+        }
+    }
+
+    fn tick(&mut self) {
+        self.now += TICK;
+        self.event(RouterCore::on_time);
+    }
+
+    fn request(&mut self, request: u32, model: Option<&str>) -> bool {
+        let Some(ticket) = self.core.ticket(model.map(Arc::from)) else { return false };
+        self.event(|core, now, effects| {
+            core.on_request(now, &ticket, Queued { request, since: now, is_alone: false }, effects)
+        });
+        true
+    }
+
+    fn end_call(&mut self) -> Option<(ReplicaId, Vec<u32>)> {
+        let (replica, requests) = self.calls.pop_front()?;
+        self.event(|core, now, effects| core.on_call_ended(now, replica, requests.len(), effects));
+        Some((replica, requests))
+    }
+
+    /// Ends the next stop or start. `works` tells which versions can start.
+    fn step(&mut self, works: impl Fn(u64) -> bool) {
+        match self.stopping.pop_front().map(|id| (id, false)).or_else(|| self.starting.pop_front().map(|id| (id, true)))
+        {
+            Some((id, true)) if works(self.versions[&id]) => {
+                self.event(|core, now, effects| core.on_running(now, id, effects))
+            }
+            Some((id, _)) => self.event(|core, now, effects| core.on_ended(now, id, "no weights", effects)),
+            None => self.tick(),
+        }
+    }
+
+    fn settle(&mut self, works: impl Fn(u64) -> bool) {
+        (0..200).for_each(|_| self.step(&works));
+    }
+
+    fn live_versions(&self) -> Vec<u64> {
+        self.core.replicas.values().map(|replica| replica.version.0).collect()
+    }
+}
+
+#[test]
+fn a_busy_replica_loses_against_any_other() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(3)), intake(10, 1));
+    kit.request(0, None);
+    let (stuck, _) = kit.calls.pop_front().unwrap();
+    let served: BTreeSet<_> =
+        (1..100).map(|n| kit.request(n, None).then(|| kit.end_call().unwrap().0).unwrap()).collect();
+    assert!(served.len() == 2 && !served.contains(&stuck));
+}
+
+#[test]
+fn a_batch_takes_the_requests_that_have_waited() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 3));
+    (0..6).for_each(|n| _ = kit.request(n, None));
+    let batches: Vec<_> = std::iter::from_fn(|| kit.end_call()).map(|(_, batch)| batch).collect();
+    assert_eq!(batches, [vec![0], vec![1, 2, 3], vec![4, 5]]);
+}
+
+#[test]
+fn a_batch_waits_until_it_is_full_or_due() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), Intake { batch_wait: TICK, ..intake(9, 3) });
+    (0..4).for_each(|n| _ = kit.request(n, None));
+    assert_eq!((kit.end_call().unwrap().1, kit.end_call()), (vec![0, 1, 2], None));
+    kit.tick();
+    assert_eq!(kit.end_call().unwrap().1, [3]);
+}
+
+#[test]
+fn a_full_queue_refuses_requests() {
+    let mut kit = Kit::new(Limits { queued_max: 2, ..limits(Autoscaling::fixed(1)) }, intake(1, 1));
+    assert_eq!([0, 1, 2, 3].map(|n| kit.request(n, None)), [true, true, true, false]);
+}
+
+#[test]
+fn each_model_stays_on_one_replica_until_that_is_busy() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
+    let mut homes = BTreeSet::new();
+    for model in ["a", "b", "c", "d"].repeat(5) {
+        kit.request(0, Some(model));
+        homes.insert((model, kit.end_call().unwrap().0));
+    }
+    assert_eq!(homes.len(), 4);
+    (0..2).for_each(|n| _ = kit.request(n, Some("a")));
+    assert_eq!(kit.calls.len(), 1);
+    kit.tick();
+    assert_eq!(kit.calls.len(), 2);
+}
+
+#[test]
+fn replicas_follow_the_load_after_their_delays() {
+    let scaling = Autoscaling { target_requests: 2.0, ..Autoscaling::between(0, 4) };
+    let mut kit = Kit::new(limits(scaling), intake(2, 1));
+    (0..6).for_each(|n| _ = kit.request(n, None));
+    (0..5).for_each(|_| kit.tick());
+    assert_eq!(kit.core.status().target_replicas, 1);
+    kit.settle(|_| true);
+    assert_eq!(kit.core.status().running_replicas, 3);
+    while kit.end_call().is_some() {}
+    kit.settle(|_| true);
+    assert_eq!(kit.core.status().running_replicas, 3);
+    kit.settle(|_| true);
+    assert_eq!(kit.live_versions(), [0; 0]);
+    kit.request(9, None);
+    kit.step(|_| true);
+    assert_eq!(kit.end_call().unwrap().1, [9]);
+}
+
+#[test]
+fn an_update_keeps_capacity_and_surge_within_their_bounds() {
+    for surge_max in [0, 1, 2] {
+        let mut kit = Kit::new(Limits { surge_max, ..limits(Autoscaling::fixed(3)) }, intake(1, 1));
+        kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+        for _ in 0..20 {
+            let status = kit.core.status();
+            assert!(status.running_replicas >= 2 + surge_max.min(1), "{status:?}");
+            let ending = if surge_max == 0 { status.stopping_replicas } else { 0 };
+            assert!(status.running_replicas + status.starting_replicas + ending <= 3 + surge_max, "{status:?}");
+            kit.step(|_| true);
+        }
+        assert_eq!((kit.live_versions(), &kit.settled[..]), (vec![1; 3], &[Ok(())][..]));
+    }
+}
+
+#[test]
+fn a_version_that_cannot_start_is_rolled_back() {
+    for surge_max in [0, 1] {
+        let mut kit = Kit::new(Limits { surge_max, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+        kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+        kit.settle(|version| version == 0);
+        assert_eq!((kit.live_versions(), &kit.settled[..]), (vec![0; 2], &[Err("no weights".to_owned())][..]));
+    }
+}
+
+#[test]
+fn a_canary_gets_its_share_and_can_be_promoted() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.25, effects));
+    kit.settle(|_| true);
+    let replicas: Vec<_> = (0..100).map(|n| kit.request(n, None).then(|| kit.end_call().unwrap().0).unwrap()).collect();
+    assert_eq!(replicas.iter().map(|replica| kit.versions[replica]).sum::<u64>(), 25);
+    kit.event(|core, now, effects| core.on_update(now, None, effects));
+    kit.settle(|_| true);
+    assert_eq!(kit.live_versions(), [1, 1]);
+}
+
+#[test]
+fn random_events_lose_no_request_and_leave_no_replica() {
+    for seed in 0..200 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let limits = Limits { surge_max: random.usize(..3), ..limits(Autoscaling::between(random.usize(..3), 4)) };
+        let (mut kit, mut open, mut lost) = (Kit::new(limits, intake(2, 3)), BTreeSet::new(), BTreeSet::new());
+        let works = |version| version % 3 != 1;
+        let end_call = |kit: &mut Kit, open: &mut BTreeSet<u32>| {
+            kit.end_call()
+                .into_iter()
+                .flat_map(|(_, batch)| batch)
+                .for_each(|n| assert!(open.remove(&n), "seed {seed}"));
+        };
+        for n in 1..500 {
+            let version = Some((VersionId(n.into()), intake(random.usize(1..4), random.usize(1..4))));
+            let can_change = !kit.core.is_changing();
+            match random.u32(..40) {
+                0 if can_change && !kit.core.has_canary() => {
+                    kit.event(|core, now, effects| core.on_update(now, version, effects))
+                }
+                1 if can_change && !kit.core.has_canary() => {
+                    kit.event(|core, now, effects| core.on_canary(now, version, 0.3, effects))
+                }
+                2 if can_change => kit.event(|core, now, effects| core.on_update(now, None, effects)),
+                3 if can_change => kit.event(RouterCore::on_canary_removed),
+                4 => kit
+                    .event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(random.usize(1..5)), effects)),
+                5 => {
+                    let Some(id) = random.choice(kit.core.replicas.keys().copied().collect::<Vec<_>>()) else {
+                        continue;
+                    };
+                    lost.insert(id);
+                    kit.event(|core, now, effects| core.on_broken(now, id, "lost", effects));
+                }
+                6..=18 => {
+                    open.extend(kit.request(n, random.choice([None, Some("a"), Some("b")]).flatten()).then_some(n))
+                }
+                19..=30 => end_call(&mut kit, &mut open),
+                _ => kit.step(works),
+            }
+            let is_stopped_early = |(id, _): &(ReplicaId, _)| kit.stopping.contains(id) && !lost.contains(id);
+            assert!(!kit.calls.iter().any(is_stopped_early), "seed {seed}");
+        }
+        for _ in 0..1_000 {
+            end_call(&mut kit, &mut open);
+            kit.step(works);
+        }
+        assert!(open.is_empty() && !kit.core.is_changing() && kit.refused.is_empty(), "seed {seed}");
+        kit.event(RouterCore::on_close);
+        kit.settle(works);
+        assert!(kit.core.is_over(), "seed {seed}");
+    }
+}

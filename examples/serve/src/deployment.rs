@@ -1,0 +1,393 @@
+//! `Deployment`: the handle to a group of replicas, and its settings.
+
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    pin::pin,
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        Arc,
+    },
+    time::{Duration, Instant},
+};
+
+use actinic::{Data, Handle, Runtime, TaskError, TaskErrorKind};
+use futures::{channel::oneshot, future::Shared, FutureExt};
+use parking_lot::Mutex;
+
+use crate::{
+    controller,
+    core::{Intake, Limits, RouterCore, VersionId},
+    router::{Effects, ModelOf, Router, Settings, State},
+    version::Factory,
+    Autoscaling, Error, Result, Status, Version,
+};
+
+/// A drain of the runtime accepts calls from threads with this prefix, so accepted requests can complete.
+const THREAD_NAME: &str = "actinic-serve";
+
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
+
+/// The settings of a deployment, from [`Deployment::builder`].
+#[must_use]
+pub struct DeploymentBuilder<Q, R> {
+    settings: Settings,
+    limits: Limits,
+    model_of: Option<ModelOf<Q>>,
+    first: (Intake, Factory<Q, R>),
+}
+
+fn require(holds: bool, rule: &str) -> Result<()> {
+    holds.then_some(()).ok_or_else(|| Error::Invalid(rule.to_owned()))
+}
+
+fn check_intake(intake: Intake) -> Result<(VersionId, Intake)> {
+    require(intake.ongoing_max > 0, "max_ongoing_calls must be 1 or more")?;
+    require(intake.batch_max > 0, "max_batch_size must be 1 or more")?;
+    Ok((VersionId(NEXT_VERSION.fetch_add(1, Ordering::Relaxed)), intake))
+}
+
+fn check_scaling(scaling: &Autoscaling) -> Result<()> {
+    require(
+        (1..=100_000).contains(&scaling.max_replicas),
+        "the greatest number of replicas must be from 1 to 100,000",
+    )?;
+    require(scaling.min_replicas <= scaling.max_replicas, "min_replicas must not exceed max_replicas")?;
+    require(scaling.target_requests > 0.0, "target_requests must be above 0")
+}
+
+/// Waits on any thread, also within an executor. The CPU of a task is free meanwhile.
+fn wait_for<F: Future>(future: F) -> F::Output {
+    struct Unpark(std::thread::Thread);
+    impl std::task::Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    // Within a task of tokio, an exhausted budget would defer the wake-up until that task yields.
+    let mut future = pin!(tokio::task::unconstrained(future));
+    let waker = Arc::new(Unpark(std::thread::current())).into();
+    loop {
+        match future.as_mut().poll(&mut std::task::Context::from_waker(&waker)) {
+            std::task::Poll::Ready(value) => return value,
+            std::task::Poll::Pending => actinic::block_in_place(std::thread::park),
+        }
+    }
+}
+
+impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
+    /// A fixed number of replicas. The default is 1.
+    pub fn replicas(self, count: usize) -> Self {
+        self.autoscaling(Autoscaling::fixed(count))
+    }
+
+    /// A number of replicas that follows the load.
+    pub fn autoscaling(mut self, scaling: Autoscaling) -> Self {
+        self.limits.scaling = scaling;
+        self
+    }
+
+    /// The requests that can wait for a replica; further ones fail at once. The default is 10,000.
+    pub fn max_queued_requests(mut self, requests: usize) -> Self {
+        (self.limits.queued_max, self.settings.queued_max) = (requests, requests);
+        self
+    }
+
+    /// The longest time for a request, or for each item of a stream, with its wait in the queue. The default is a minute.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.settings.timeout = timeout;
+        self
+    }
+
+    /// How often a request is sent again that may have run at a lost replica. The default is 3. Set 0 if a request must not run twice, and
+    /// use no batches then. A request that has certainly not run is always sent again.
+    pub fn max_retries(mut self, times: u32) -> Self {
+        self.settings.retries_max = times;
+        self
+    }
+
+    /// The additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
+    /// replicas that take all GPUs.
+    pub fn max_surge(mut self, replicas: usize) -> Self {
+        self.limits.surge_max = replicas;
+        self
+    }
+
+    /// The time that a replica has to get its resources and to run its constructor. The default is ten minutes.
+    pub fn start_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.start_timeout = timeout;
+        self
+    }
+
+    /// The time between two [health checks](Version::health_check), and for the answer to one. The defaults are 10 s and 30 s. A check waits
+    /// behind the calls of its replica.
+    pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
+        self.settings.health_check = (period, timeout);
+        self
+    }
+
+    /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
+    ///
+    /// A request goes to a replica that has its model. If those are busy for 20 ms, it goes to the one with the fewest models. A batch has
+    /// requests for one model only.
+    pub fn multiplex(
+        mut self,
+        models_per_replica: usize,
+        model_of: impl Fn(&Q) -> String + Send + Sync + 'static,
+    ) -> Self {
+        self.limits.models_max = models_per_replica;
+        self.model_of = Some(Arc::new(model_of));
+        self
+    }
+
+    /// Starts the deployment in the runtime of this thread, and blocks until its first replicas run.
+    ///
+    /// # Errors
+    /// If a setting is invalid, there is no runtime, or replicas fail to start three times in a row.
+    pub fn start(self) -> Result<Deployment<Q, R>> {
+        let Self { settings, limits, model_of, first: (intake, factory) } = self;
+        check_scaling(&limits.scaling)?;
+        require(limits.queued_max > 0, "max_queued_requests must be 1 or more")?;
+        require(limits.models_max > 0, "models_per_replica must be 1 or more")?;
+        let (first, rt, (on_settled, settled)) = (check_intake(intake)?, Runtime::current()?, oneshot::channel());
+        let state = Mutex::new(State {
+            core: RouterCore::new(limits, first, fastrand::u64(..)),
+            replicas: BTreeMap::new(),
+            factories: BTreeMap::from([(first.0, factory)]),
+            on_settled: Some(on_settled),
+            batch_wait: intake.batch_wait,
+        });
+        let executor = tokio::runtime::Builder::new_current_thread().thread_name(THREAD_NAME).enable_time().build()?;
+        let ((controller, commands), (on_end, ended)) = (tokio::sync::mpsc::unbounded_channel(), oneshot::channel());
+        let timers = executor.handle().clone();
+        let router = Arc::new(Router {
+            settings,
+            state,
+            model_of,
+            controller,
+            timers,
+            rt,
+            began: Instant::now(),
+            new_calls: Mutex::default(),
+            streams: Arc::default(),
+        });
+        let own = router.clone();
+        std::thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(move || {
+            let _entered = own.rt.enter();
+            executor.block_on(controller::run(own.clone(), commands));
+            executor.shutdown_background();
+            drop::<oneshot::Sender<()>>(on_end);
+        })?;
+        let deployment = Deployment { owner: Arc::new(Owner { router, ended: ended.shared() }) };
+        deployment.wait_until_settled(settled)?;
+        Ok(deployment)
+    }
+}
+
+/// Ends the deployment when its last handle is dropped.
+struct Owner<Q: Data, R: Data> {
+    router: Arc<Router<Q, R>>,
+    ended: Shared<oneshot::Receiver<()>>,
+}
+
+impl<Q: Data, R: Data> Drop for Owner<Q, R> {
+    fn drop(&mut self) {
+        self.router.decide(|state, now, effects| state.core.on_close(now, effects));
+    }
+}
+
+/// The handle to replicated actors that answer a request `Q` with an `R`. Its clones share one queue.
+///
+/// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node.
+pub struct Deployment<Q: Data, R: Data> {
+    owner: Arc<Owner<Q, R>>,
+}
+
+impl<Q: Data, R: Data> Clone for Deployment<Q, R> {
+    fn clone(&self) -> Self {
+        Self { owner: self.owner.clone() }
+    }
+}
+
+impl<Q: Data, R: Data> std::fmt::Debug for Deployment<Q, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Deployment").field(&self.name()).finish()
+    }
+}
+
+impl<Q: Data, R: Data> Deployment<Q, R> {
+    /// The settings of a deployment with this first version. The name appears in errors, metrics and the OpenAPI description.
+    pub fn builder<H: Handle>(name: &str, version: Version<H, Q, R>) -> DeploymentBuilder<Q, R> {
+        let (seconds, queued_max) = (Duration::from_secs, 10_000);
+        let health_check = (seconds(10), seconds(30));
+        DeploymentBuilder {
+            settings: Settings {
+                name: name.to_owned(),
+                timeout: seconds(60),
+                retries_max: 3,
+                queued_max,
+                health_check,
+            },
+            limits: Limits {
+                scaling: Autoscaling::fixed(1),
+                queued_max,
+                surge_max: 1,
+                models_max: 1,
+                start_timeout: seconds(600),
+            },
+            model_of: None,
+            first: (version.intake, version.into_factory()),
+        }
+    }
+
+    pub(crate) fn router(&self) -> &Arc<Router<Q, R>> {
+        &self.owner.router
+    }
+
+    /// The name that was given to [`Deployment::builder`].
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.router().settings.name
+    }
+
+    /// Answers a request. The future works in any executor. It starts at its first poll, and dropping it cancels the request.
+    ///
+    /// # Errors
+    /// Those of the method. `PendingCallsLimitExceeded` if the queue is full, `TimedOut`, `ActorDied` after the end of the deployment,
+    /// and `ActorUnavailable` if replicas were lost more often than `max_retries` allows.
+    pub fn call(&self, request: Q) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
+        self.call_within(request, self.router().settings.timeout)
+    }
+
+    /// As [`Deployment::call`], with a timeout of its own.
+    ///
+    /// # Errors
+    /// As [`Deployment::call`].
+    pub fn call_within(
+        &self,
+        request: Q,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
+        let owner = self.owner.clone();
+        async move {
+            let answer = pin!(owner.router.request(request, owner.router.settings.retries_max));
+            let timed_out = || Err(TaskErrorKind::TimedOut { waited: timeout }.into());
+            owner.router.within(timeout, answer).await.unwrap_or_else(timed_out)
+        }
+    }
+
+    /// As [`Deployment::call`], for synchronous code.
+    ///
+    /// # Errors
+    /// As [`Deployment::call`].
+    pub fn call_blocking(&self, request: Q) -> Result<R, TaskError> {
+        wait_for(self.call(request))
+    }
+
+    /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until all
+    /// new ones run.
+    ///
+    /// # Errors
+    /// If the version fails to start three times in a row; the deployment then returns to the former version. If there is a canary or
+    /// another change.
+    pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
+        let new = check_intake(version.intake)?;
+        self.change(Some((new, version.into_factory())), |core, now, effects| core.on_update(now, Some(new), effects))
+    }
+
+    /// Sends a share of the requests, from 0 to 1, to another version. That gets the same share of replicas in addition, one at least. It
+    /// blocks until they run.
+    ///
+    /// # Errors
+    /// As [`Deployment::update`].
+    pub fn canary<H: Handle>(&self, version: Version<H, Q, R>, share: f64) -> Result<()> {
+        require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
+        let new = check_intake(version.intake)?;
+        self.change(Some((new, version.into_factory())), |core, now, effects| {
+            core.on_canary(now, Some(new), share, effects)
+        })
+    }
+
+    /// Changes the share of the canary, and blocks until it has its replicas.
+    ///
+    /// # Errors
+    /// If there is no canary, another change runs, or its replicas fail to start.
+    pub fn set_canary_share(&self, share: f64) -> Result<()> {
+        require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
+        self.change(None, |core, now, effects| core.on_canary(now, None, share, effects))
+    }
+
+    /// [Updates](Deployment::update) the deployment to the version of its canary.
+    ///
+    /// # Errors
+    /// As [`Deployment::set_canary_share`].
+    pub fn promote_canary(&self) -> Result<()> {
+        self.change(None, |core, now, effects| core.on_update(now, None, effects))
+    }
+
+    /// Sends no further request to the canary. Its replicas complete those that they have.
+    ///
+    /// # Errors
+    /// If there is no canary, or another change runs.
+    pub fn remove_canary(&self) -> Result<()> {
+        self.change(None, |core, now, effects| {
+            core.on_canary_removed(now, effects);
+            effects.push(crate::core::Effect::Settled(Ok(())));
+        })
+    }
+
+    /// A change with a new version needs a deployment without a canary. All others need the canary.
+    fn change(
+        &self,
+        mut new: Option<((VersionId, Intake), Factory<Q, R>)>,
+        event: impl FnOnce(&mut RouterCore<crate::router::Waiter<Q, R>>, Duration, &mut Effects<Q, R>),
+    ) -> Result<()> {
+        let (on_settled, settled) = oneshot::channel();
+        self.router().decide(|state, now, effects| {
+            let conflict = |reason| Err(Error::Conflict { deployment: self.name().to_owned(), reason });
+            match (new.is_some(), state.core.has_canary()) {
+                _ if state.core.is_closed() => return conflict("it was shut down"),
+                _ if state.core.is_changing() => return conflict("another change has not ended; wait for it"),
+                (true, true) => return conflict("it has a canary; promote or remove that first"),
+                (false, false) => return conflict("it has no canary"),
+                _ => {}
+            }
+            if let Some(((version, intake), factory)) = new.take() {
+                state.factories.insert(version, factory);
+                state.batch_wait = state.batch_wait.max(intake.batch_wait);
+            }
+            state.on_settled = Some(on_settled);
+            event(&mut state.core, now, effects);
+            Ok(())
+        })?;
+        self.wait_until_settled(settled)
+    }
+
+    fn wait_until_settled(&self, settled: oneshot::Receiver<Result<(), String>>) -> Result<()> {
+        let settled = wait_for(settled).unwrap_or_else(|_| Err("the deployment has ended".to_owned()));
+        settled.map_err(|reason| Error::Start { deployment: self.name().to_owned(), reason })
+    }
+
+    /// Changes the number of replicas, and returns at once. A replica that is no longer needed completes its requests.
+    ///
+    /// # Errors
+    /// If the numbers are invalid.
+    pub fn scale(&self, scaling: Autoscaling) -> Result<()> {
+        check_scaling(&scaling)?;
+        self.router().decide(|state, now, effects| state.core.on_scaling(now, scaling, effects));
+        Ok(())
+    }
+
+    /// The numbers of replicas and requests at this moment.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.router().state.lock().core.status()
+    }
+
+    /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. The futures and
+    /// streams of those requests must be polled or dropped meanwhile.
+    pub fn shutdown(&self) {
+        self.router().decide(|state, now, effects| state.core.on_close(now, effects));
+        let _ = wait_for(self.owner.ended.clone());
+    }
+}

@@ -1,0 +1,176 @@
+//! `Api`: deployments as routes of Actix-web, with an OpenAPI 3.1 description from their types.
+
+use std::{io, net::TcpListener, sync::Arc};
+
+use actinic::{
+    web::{events, Error, Requests},
+    Data, Runtime,
+};
+use actix_web::{
+    dev::Server,
+    error::{InternalError, JsonPayloadError},
+    web::{get, post, resource, Json, JsonConfig, ServiceConfig},
+    App, HttpResponse, HttpServer, ResponseError, Route,
+};
+use futures::{stream, StreamExt};
+use schemars::{generate::SchemaSettings, JsonSchema, Schema, SchemaGenerator};
+use serde_json::{json, Map, Value};
+
+use crate::{Deployment, StreamingDeployment};
+
+/// The statuses of errors, as in [`actinic::web::Error`].
+const ERRORS: [(u16, &str); 7] = [
+    (400, "The body is not JSON of the request's type."),
+    (413, "The body is too large."),
+    (422, "The method has returned an error."),
+    (500, "The method has panicked."),
+    (502, "The replica was lost, and the request may have taken effect."),
+    (503, "The request has not run. Try again after the time in Retry-After."),
+    (504, "The request has timed out."),
+];
+
+#[derive(Clone)]
+struct Endpoint {
+    path: String,
+    deployment: String,
+    route: Arc<dyn Fn() -> Route + Send + Sync>,
+    /// The schemas of the request and of the answer.
+    schemas: fn(&mut SchemaGenerator) -> [Schema; 2],
+    is_stream: bool,
+}
+
+/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them.
+///
+/// Errors have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
+/// to your own `App`, and use [`Api::configure`].
+#[derive(Clone)]
+#[must_use]
+pub struct Api {
+    info: Value,
+    endpoints: Vec<Endpoint>,
+    body_bytes_max: usize,
+}
+
+fn schemas<Q: JsonSchema, R: JsonSchema>(generator: &mut SchemaGenerator) -> [Schema; 2] {
+    [generator.subschema_for::<Q>(), generator.subschema_for::<R>()]
+}
+
+impl Api {
+    /// An API without routes. Title and version appear in its description.
+    pub fn new(title: &str, version: &str) -> Self {
+        Self { info: json!({ "title": title, "version": version }), endpoints: Vec::new(), body_bytes_max: 2 << 20 }
+    }
+
+    /// The largest request. The default is 2 MiB.
+    pub fn max_body_bytes(mut self, bytes: usize) -> Self {
+        self.body_bytes_max = bytes;
+        self
+    }
+
+    /// Responds with the answer of a deployment as JSON.
+    pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(
+        mut self,
+        path: &str,
+        deployment: &Deployment<Q, R>,
+    ) -> Self {
+        let (name, deployment) = (deployment.name().to_owned(), deployment.clone());
+        let handler = move |Json(request): Json<Q>| {
+            let answer = deployment.call(request);
+            async move { answer.await.map(Json).map_err(Error::from) }
+        };
+        let route = Arc::new(move || post().to(handler.clone()));
+        self.endpoints.push(Endpoint {
+            path: path.to_owned(),
+            deployment: name,
+            route,
+            schemas: schemas::<Q, R>,
+            is_stream: false,
+        });
+        self
+    }
+
+    /// Responds with the items of a stream as server-sent events. The response begins with the first item, so an error before that has its
+    /// status. A later one is an event of the type `failure`.
+    pub fn stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
+        mut self,
+        path: &str,
+        deployment: &StreamingDeployment<Q, T>,
+    ) -> Self {
+        let (name, deployment) = (deployment.name().to_owned(), deployment.clone());
+        let handler = move |Json(request): Json<Q>| {
+            let mut items = deployment.stream(request);
+            async move {
+                let first = items.next().await.transpose()?;
+                Ok::<_, Error>(events(stream::iter(first.map(Ok)).chain(items)))
+            }
+        };
+        let route = Arc::new(move || post().to(handler.clone()));
+        self.endpoints.push(Endpoint {
+            path: path.to_owned(),
+            deployment: name,
+            route,
+            schemas: schemas::<Q, T>,
+            is_stream: true,
+        });
+        self
+    }
+
+    /// The OpenAPI 3.1 description. The doc comments of the types are its texts.
+    #[must_use]
+    pub fn openapi(&self) -> Value {
+        let mut settings = SchemaSettings::draft2020_12();
+        settings.definitions_path = "/components/schemas".into();
+        let mut generator = settings.into_generator();
+        let error = json!({ "type": "object", "required": ["error"], "properties": { "error": { "type": "string" } } });
+        let mut paths = Map::new();
+        for Endpoint { path, deployment, schemas, is_stream, .. } in &self.endpoints {
+            let [request, answer] = schemas(&mut generator);
+            let response = |text: &str, kind: &str, schema: Value| json!({ "description": text, "content": { kind: { "schema": schema } } });
+            let mut responses: Map<_, _> = ERRORS
+                .iter()
+                .map(|(status, text)| (status.to_string(), response(text, "application/json", error.clone())))
+                .collect();
+            let (text, kind) = match is_stream {
+                true => ("Events, each with one item as its data.", "text/event-stream"),
+                false => ("The answer.", "application/json"),
+            };
+            responses.insert("200".to_owned(), response(text, kind, answer.to_value()));
+            let body = json!({ "required": true, "content": { "application/json": { "schema": request } } });
+            paths.insert(
+                path.clone(),
+                json!({ "post": { "summary": deployment, "requestBody": body, "responses": responses } }),
+            );
+        }
+        json!({ "openapi": "3.1.0", "info": self.info, "paths": paths, "components": { "schemas": generator.take_definitions(true) } })
+    }
+
+    /// Adds the routes to an `App` or a scope. Wrap that in [`Requests`], and build the server with `h1_allow_half_closed(false)`, so that a
+    /// request is cancelled when its client leaves.
+    pub fn configure(&self, config: &mut ServiceConfig) {
+        let refuse = |error: JsonPayloadError, _: &_| {
+            let response = HttpResponse::build(error.status_code()).json(json!({ "error": error.to_string() }));
+            InternalError::from_response(error, response).into()
+        };
+        let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse);
+        for endpoint in &self.endpoints {
+            config.service(resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)()));
+        }
+        let description = self.openapi();
+        config.route("/openapi.json", get().to(move || std::future::ready(Json(description.clone()))));
+    }
+
+    /// A server with these routes and the probe `GET /ready`. Run it with [`actinic::web::serve`].
+    ///
+    /// # Errors
+    /// If the listener cannot be used.
+    pub fn server(self, rt: &Runtime, listener: TcpListener) -> io::Result<Server> {
+        let requests = Requests::new(rt);
+        let app = move || {
+            App::new()
+                .wrap(requests.clone())
+                .configure(|config| self.configure(config))
+                .route("/ready", get().to(actinic::web::ready))
+        };
+        Ok(HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?.run())
+    }
+}

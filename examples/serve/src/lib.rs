@@ -1,0 +1,145 @@
+//! Model serving on Actinic, after Ray Serve: replicated actors behind one handle, and behind Actix-web.
+//!
+//! A [`Deployment`] keeps *replicas* of an ordinary actor class running, and sends each request to one of them. A [`Version`] says how a
+//! replica is created and called. An [`Api`] serves deployments over HTTP.
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_serve::{Deployment, Version};
+//!
+//! #[remote]
+//! struct Scaler(f64);
+//!
+//! #[remote]
+//! impl Scaler {
+//!     fn new(factor: f64) -> Self {
+//!         Self(factor)
+//!     }
+//!
+//!     fn scale(&self, x: f64) -> f64 {
+//!         self.0 * x
+//!     }
+//! }
+//!
+//! let _rt = Runtime::init()?;
+//! let version = |factor: f64| Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x));
+//! let scaler = Deployment::builder("scaler", version(2.0)).replicas(2).start()?;
+//! assert_eq!(scaler.call_blocking(4.0)?, 8.0); // in async code: scaler.call(4.0).await
+//! scaler.update(version(3.0))?;
+//! assert_eq!(scaler.call_blocking(4.0)?, 12.0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+#![deny(missing_docs)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod cache;
+mod controller;
+mod core;
+mod deployment;
+mod http;
+mod router;
+mod stream;
+mod version;
+
+use std::time::Duration;
+
+pub use self::{
+    cache::ModelCache,
+    deployment::{Deployment, DeploymentBuilder},
+    http::Api,
+    stream::{Sink, Streamed, StreamingDeployment},
+    version::Version,
+};
+
+/// Why a deployment was not started or changed. The error of a request is a [`TaskError`](actinic::TaskError).
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A setting is invalid.
+    #[error("invalid deployment: {0}")]
+    Invalid(String),
+    /// The replicas of a version do not start.
+    #[error("the replicas of deployment `{deployment}` have not started: {reason}")]
+    Start {
+        /// Its name.
+        deployment: String,
+        /// The last failure.
+        reason: String,
+    },
+    /// The change is not possible at present.
+    #[error("cannot change deployment `{deployment}`: {reason}")]
+    Conflict {
+        /// Its name.
+        deployment: String,
+        /// What is in the way.
+        reason: &'static str,
+    },
+    /// This thread has no runtime.
+    #[error(transparent)]
+    Runtime(#[from] actinic::TaskError),
+    /// The operating system refuses the thread of the deployment.
+    #[error("cannot start the thread of a deployment: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The number of replicas: the requests that wait or run, divided by `target_requests`, within the bounds.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Autoscaling {
+    /// With 0, an idle deployment has no replica, and the next request waits for the start of one.
+    pub min_replicas: usize,
+    /// Updates and canaries can add to it.
+    pub max_replicas: usize,
+    /// The intended mean number of requests for each replica. With batches, set it to their size or more.
+    pub target_requests: f64,
+    /// How long more replicas must be needed before they start.
+    pub upscale_delay: Duration,
+    /// How long fewer replicas must suffice before the others end.
+    pub downscale_delay: Duration,
+}
+
+impl Autoscaling {
+    /// These bounds, with 4 requests for each replica, and delays of 1 s up and 30 s down.
+    #[must_use]
+    pub fn between(min_replicas: usize, max_replicas: usize) -> Self {
+        let (upscale_delay, downscale_delay) = (Duration::from_secs(1), Duration::from_secs(30));
+        Self { min_replicas, max_replicas, target_requests: 4.0, upscale_delay, downscale_delay }
+    }
+
+    /// Always so many replicas.
+    #[must_use]
+    pub fn fixed(replicas: usize) -> Self {
+        Self::between(replicas, replicas)
+    }
+}
+
+/// The state of a deployment at one moment.
+#[derive(Clone, Debug, PartialEq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Status {
+    /// The intended number, without the canary.
+    pub target_replicas: usize,
+    /// Those that get requests, of any version.
+    pub running_replicas: usize,
+    /// Those that wait for resources, or run their constructor.
+    pub starting_replicas: usize,
+    /// Those that get no further request.
+    pub stopping_replicas: usize,
+    /// Requests at replicas.
+    pub ongoing_requests: usize,
+    /// Requests that wait for a replica.
+    pub queued_requests: usize,
+    /// `None` without a canary.
+    pub canary_share: Option<f64>,
+    /// Why a replica has failed last.
+    pub last_failure: Option<String>,
+}

@@ -1,0 +1,237 @@
+//! Streaming answers. Each attempt of a request has a `Pipe`, an actor with a bounded buffer between the replica and the caller.
+
+use std::{collections::VecDeque, marker::PhantomData, sync::Arc};
+
+use actinic::{prelude::*, TaskErrorKind};
+use futures::{
+    future::{self, select, BoxFuture, Either},
+    stream::{self, BoxStream},
+    FutureExt, StreamExt,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{router::is_loss, Deployment, Version};
+
+/// The items that wait in a pipe before its sender does.
+const BUFFERED_MAX: usize = 16;
+
+#[remote]
+struct Pipe {
+    items: Vec<Bytes>,
+    senders: Vec<Reply<()>>,
+    reader: Option<Reply<Vec<Bytes>>>,
+    is_closed: bool,
+    hold: Option<Reply<()>>,
+}
+
+#[remote]
+impl Pipe {
+    fn new() -> Self {
+        Self { items: Vec::new(), senders: Vec::new(), reader: None, is_closed: false, hold: None }
+    }
+
+    fn push(&mut self, item: Bytes, reply: Reply<()>) {
+        self.items.push(item);
+        self.senders.push(reply);
+        self.pass_on();
+    }
+
+    /// Answers with no item at the end.
+    fn pull(&mut self, reply: Reply<Vec<Bytes>>) {
+        self.reader = Some(reply);
+        self.pass_on();
+    }
+
+    /// Never answers. So a drain of the runtime waits until the reader has all items, or has left.
+    fn hold(&mut self, reply: Reply<()>) {
+        self.hold = Some(reply);
+    }
+
+    fn close(&mut self) {
+        self.is_closed = true;
+        self.pass_on();
+    }
+
+    #[local]
+    fn pass_on(&mut self) {
+        if let Some(reader) = self.reader.take_if(|_| self.is_closed || !self.items.is_empty()) {
+            reader.send(std::mem::take(&mut self.items));
+        }
+        if self.items.len() < BUFFERED_MAX {
+            self.senders.drain(..).for_each(|sender| sender.send(()));
+        }
+    }
+}
+
+/// The way from a method to the reader of its stream. The stream ends when the method returns.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct Sink<T> {
+    pipe: PipeHandle,
+    item: PhantomData<fn(T)>,
+}
+
+impl<T> Clone for Sink<T> {
+    fn clone(&self) -> Self {
+        Self { pipe: self.pipe.clone(), item: PhantomData }
+    }
+}
+
+fn codec<T>(error: impl ToString) -> TaskError {
+    TaskErrorKind::codec(std::any::type_name::<T>(), error.to_string())
+}
+
+impl<T: Data> Sink<T> {
+    fn push(&self, item: &T) -> Result<ObjectRef<()>, TaskError> {
+        Ok(self.pipe.push(Bytes::from(rmp_serde::to_vec_named(item).map_err(codec::<T>)?)))
+    }
+
+    /// Sends an item. It blocks while the reader is 16 to 32 items behind.
+    ///
+    /// # Errors
+    /// If the reader has left; return from the method then. If the item contains a reference or a handle.
+    pub fn send(&self, item: T) -> Result<(), TaskError> {
+        self.push(&item)?.get()
+    }
+
+    /// As [`Sink::send`], for `async` methods.
+    ///
+    /// # Errors
+    /// As [`Sink::send`].
+    pub async fn send_async(&self, item: T) -> Result<(), TaskError> {
+        self.push(&item)?.await
+    }
+}
+
+/// The request of a [`StreamingDeployment`]. It dereferences to the request of the program.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Streamed<Q, T> {
+    request: Q,
+    #[serde(bound = "")]
+    sink: Sink<T>,
+}
+
+impl<Q, T> std::ops::Deref for Streamed<Q, T> {
+    type Target = Q;
+
+    fn deref(&self) -> &Q {
+        &self.request
+    }
+}
+
+/// A deployment that answers a request `Q` with a stream of `T`. Its versions come from [`Version::streaming`].
+pub type StreamingDeployment<Q, T> = Deployment<Streamed<Q, T>, ()>;
+
+impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
+    /// Each request is one call that sends its items to a [`Sink`]. A synchronous method occupies its actor until the stream ends, so prefer
+    /// an `async` one on `&self`.
+    pub fn streaming(
+        create: impl Fn() -> H + Send + Sync + 'static,
+        call: impl Fn(&H, Q, Sink<T>) -> ObjectRef<()> + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(create, move |replica, Streamed { request, sink }| call(replica, request, sink))
+    }
+}
+
+/// One attempt of a request. Its drop cancels the call, and fails the sends of the method.
+struct Attempt {
+    _open: Arc<()>,
+    pipe: PipeHandle,
+    /// The call, or its result.
+    call: Either<BoxFuture<'static, Result<(), TaskError>>, Result<(), TaskError>>,
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.pipe.raw().kill();
+    }
+}
+
+struct Reader<Q: Data, T: Data> {
+    deployment: StreamingDeployment<Q, T>,
+    request: Q,
+    attempt: Option<Attempt>,
+    items: VecDeque<Bytes>,
+    /// Zero once an item was read.
+    retries: u32,
+}
+
+impl<Q: Data, T: Data> Reader<Q, T> {
+    /// The next items. None at the end of the stream.
+    async fn pull(&mut self) -> Result<Vec<Bytes>, TaskError> {
+        let router = self.deployment.router();
+        let attempt = self.attempt.get_or_insert_with(|| {
+            let here = SchedulingStrategy::NodeAffinity { node: router.rt.node_id(), soft: true };
+            let pipe = router.entered(|| Pipe::options().scheduling_strategy(here).remote());
+            router.entered(|| pipe.hold());
+            let request =
+                Streamed { request: self.request.clone(), sink: Sink { pipe: pipe.clone(), item: PhantomData } };
+            let router = Arc::clone(router);
+            Attempt {
+                _open: router.streams.clone(),
+                pipe,
+                call: Either::Left(async move { router.request(request, 0).await }.boxed()),
+            }
+        });
+        // A drain would refuse these calls on the reader's thread.
+        let (pipe, closed) = (attempt.pipe.clone(), attempt.pipe.clone());
+        let mut pulled = router
+            .timers
+            .spawn(async move { pipe.pull().await })
+            .map(|joined| joined.unwrap_or_else(|_| Err(router.ended())));
+        if let Either::Left(call) = &mut attempt.call {
+            match select(call, &mut pulled).await {
+                Either::Left((result, _)) => attempt.call = Either::Right(result),
+                Either::Right((items, _)) => return items,
+            }
+            router.timers.spawn(async move { drop(closed.close().await) });
+        }
+        match (pulled.await?, &attempt.call) {
+            (items, Either::Right(Err(error))) if items.is_empty() => Err(error.clone()),
+            (items, _) => Ok(items),
+        }
+    }
+
+    async fn next(&mut self) -> Result<Option<T>, TaskError> {
+        let router = self.deployment.router().clone();
+        while self.items.is_empty() {
+            let waited = router.settings.timeout;
+            let pulled = router.within(waited, self.pull().boxed()).await.ok_or(TaskErrorKind::TimedOut { waited })?;
+            let is_pipe_lost = self.attempt.as_ref().is_some_and(|attempt| attempt.pipe.raw().is_dead());
+            match pulled {
+                Ok(items) if items.is_empty() => return Ok(None),
+                Ok(items) => (self.items, self.retries) = (items.into(), 0),
+                Err(error) if self.retries > 0 && (is_pipe_lost || is_loss(&error)) => {
+                    (self.attempt, self.retries) = (None, self.retries - 1)
+                }
+                // The error of the pipe would say that nothing has run.
+                Err(error) if is_pipe_lost => {
+                    let (actor, method) = (router.settings.name.clone(), "a stream".to_owned());
+                    return Err(TaskErrorKind::ActorUnavailable { actor, method, reason: error.to_string() }.into());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.items.pop_front().map(|item| rmp_serde::from_slice(&item).map_err(codec::<T>)).transpose()
+    }
+}
+
+impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
+    /// The items of a request. An error, as of [`Deployment::call`], is the last item. Dropping the stream cancels the request.
+    ///
+    /// After the loss of its replica, a request is sent again only if no item has arrived.
+    pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
+        let retries = self.router().settings.retries_max;
+        let reader = Reader { deployment: self.clone(), request, attempt: None, items: VecDeque::new(), retries };
+        let items = stream::unfold(Some(reader), |reader| match reader {
+            None => future::ready(None).left_future(),
+            Some(mut reader) => async move {
+                let item = reader.next().await.transpose()?;
+                let reader = item.is_ok().then_some(reader);
+                Some((item, reader))
+            }
+            .right_future(),
+        });
+        items.fuse().boxed()
+    }
+}

@@ -1,0 +1,148 @@
+//! `Version`: how the replicas of a deployment are created and called.
+
+use std::{future::IntoFuture, sync::Arc, time::Duration};
+
+use actinic::{supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
+use futures::{future::BoxFuture, FutureExt};
+
+use crate::core::Intake;
+
+/// The result of a call, without its type.
+pub(crate) trait Answer<R>: Send + Sync {
+    fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>>;
+    fn cancel(&self, rt: &Runtime);
+}
+
+/// The result, and its conversion into the answers of the requests.
+impl<T: Data, R: Data> Answer<R> for (ObjectRef<T>, fn(T) -> Vec<R>) {
+    fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
+        let convert = self.1;
+        self.0.clone().into_future().map(move |result| result.map(convert)).boxed()
+    }
+
+    fn cancel(&self, rt: &Runtime) {
+        rt.cancel(&self.0);
+    }
+}
+
+/// A replica without the type of its handle.
+pub(crate) trait Replica<Q, R>: Send + Sync {
+    /// Runs user code.
+    fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>>;
+    /// `None` if the version has no health check. Runs user code.
+    fn check(&self) -> Option<ObjectRef<()>>;
+    fn is_alive(&self) -> bool;
+    fn is_dead(&self) -> bool;
+    fn watch(&self) -> ObjectRef<Exit>;
+    fn stop(&self) -> ObjectRef<Exit>;
+    fn kill(&self);
+}
+
+type Call<H, Q, R> = Arc<dyn Fn(&H, Vec<Q>) -> Box<dyn Answer<R>> + Send + Sync>;
+type Check<H> = Arc<dyn Fn(&H) -> ObjectRef<()> + Send + Sync>;
+
+struct Typed<H, Q, R> {
+    handle: H,
+    call: Call<H, Q, R>,
+    check: Option<Check<H>>,
+}
+
+impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
+    fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>> {
+        (self.call)(&self.handle, requests)
+    }
+
+    fn check(&self) -> Option<ObjectRef<()>> {
+        self.check.as_ref().map(|check| check(&self.handle))
+    }
+
+    fn is_alive(&self) -> bool {
+        self.handle.raw().is_alive()
+    }
+
+    fn is_dead(&self) -> bool {
+        self.handle.raw().is_dead()
+    }
+
+    fn watch(&self) -> ObjectRef<Exit> {
+        self.handle.raw().watch()
+    }
+
+    fn stop(&self) -> ObjectRef<Exit> {
+        self.handle.raw().stop()
+    }
+
+    fn kill(&self) {
+        self.handle.raw().kill();
+    }
+}
+
+/// Creates a replica. Runs user code.
+pub(crate) type Factory<Q, R> = Arc<dyn Fn() -> Arc<dyn Replica<Q, R>> + Send + Sync>;
+
+/// One version of a deployment: an actor class with the handle `H`, and its method that answers a request `Q` with an `R`.
+///
+/// Its closures run in this process. Resources, labels and concurrency are options of the class. Leave `max_restarts` at zero, since the
+/// deployment replaces a dead replica.
+#[must_use]
+pub struct Version<H, Q, R> {
+    create: Arc<dyn Fn() -> H + Send + Sync>,
+    call: Call<H, Q, R>,
+    check: Option<Check<H>>,
+    pub(crate) intake: Intake,
+}
+
+impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
+    /// Each request is one call. `create` makes a replica, and must give a new actor each time.
+    pub fn new(
+        create: impl Fn() -> H + Send + Sync + 'static,
+        call: impl Fn(&H, Q) -> ObjectRef<R> + Send + Sync + 'static,
+    ) -> Self {
+        let alone: fn(R) -> Vec<R> = |answer| vec![answer];
+        let call = move |replica: &H, mut requests: Vec<Q>| -> Box<dyn Answer<R>> {
+            Box::new((call(replica, requests.swap_remove(0)), alone))
+        };
+        let intake = Intake { ongoing_max: 8, batch_max: 1, batch_wait: Duration::ZERO };
+        Self { create: Arc::new(create), call: Arc::new(call), check: None, intake }
+    }
+
+    /// A call takes up to `max_batch_size` of the requests that wait, and returns their answers in the same order.
+    ///
+    /// If the call returns an `Err` or panics, each of its requests is sent again alone. So only a bad request fails.
+    pub fn batched(
+        max_batch_size: usize,
+        create: impl Fn() -> H + Send + Sync + 'static,
+        call: impl Fn(&H, Vec<Q>) -> ObjectRef<Vec<R>> + Send + Sync + 'static,
+    ) -> Self {
+        let unchanged: fn(Vec<R>) -> Vec<R> = |answers| answers;
+        let call =
+            move |replica: &H, requests| -> Box<dyn Answer<R>> { Box::new((call(replica, requests), unchanged)) };
+        let intake = Intake { ongoing_max: 2, batch_max: max_batch_size, batch_wait: Duration::ZERO };
+        Self { create: Arc::new(create), call: Arc::new(call), check: None, intake }
+    }
+
+    /// How long a request waits for its batch to fill, rounded up to milliseconds. With the default of zero, batches grow only while the
+    /// replicas are busy.
+    pub fn batch_wait(mut self, wait: Duration) -> Self {
+        self.intake.batch_wait = wait;
+        self
+    }
+
+    /// The calls that one replica has at a time; further requests wait in the deployment. The default is 8, or 2 for batches.
+    pub fn max_ongoing_calls(mut self, calls: usize) -> Self {
+        self.intake.ongoing_max = calls;
+        self
+    }
+
+    /// A call that each replica gets periodically. A replica that fails it, or does not answer in time, is killed and replaced. See
+    /// [`DeploymentBuilder::health_check_times`](crate::DeploymentBuilder::health_check_times).
+    pub fn health_check(mut self, check: impl Fn(&H) -> ObjectRef<()> + Send + Sync + 'static) -> Self {
+        self.check = Some(Arc::new(check));
+        self
+    }
+
+    pub(crate) fn into_factory(self) -> Factory<Q, R> {
+        let Self { create, call, check, .. } = self;
+        Arc::new(move || Arc::new(Typed { handle: create(), call: call.clone(), check: check.clone() }))
+    }
+}

@@ -1,0 +1,425 @@
+//! Tests of deployments, embedded and on a cluster.
+#![allow(clippy::unwrap_used)]
+
+use std::{
+    collections::BTreeSet,
+    io::Write,
+    net::{TcpListener, TcpStream},
+    path::PathBuf,
+    sync::{
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        Arc, Mutex,
+    },
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
+use actinic_serve::{Api, Autoscaling, Deployment, Error, ModelCache, Sink, Version};
+use futures::{
+    executor::{block_on, block_on_stream},
+    future::join_all,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
+macro_rules! both {
+    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
+        $(mod $name {
+            use super::*;
+
+            #[test]
+            fn embedded() {
+                $name(Runtime::builder().num_cpus(2).init().unwrap());
+            }
+
+            #[test]
+            fn on_a_cluster() {
+                let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
+                $name(Runtime::builder().address(cluster.address()).init().unwrap());
+            }
+        }
+
+        fn $name($rt: Runtime) $body)+
+    };
+}
+
+fn wait_until(what: &str, mut has_happened: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(100);
+    while !has_happened() {
+        assert!(Instant::now() < deadline, "timeout: {what}");
+        std::thread::park_timeout(Duration::from_millis(2));
+    }
+}
+
+/// What a replica does.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+enum Request {
+    Answer,
+    Fail,
+    Panic,
+    /// Creates this file, waits for ever, and removes the file when it is cancelled.
+    Hang(PathBuf),
+}
+
+#[remote]
+struct Model {
+    version: u32,
+    models: ModelCache<String>,
+    loads: AtomicU64,
+}
+
+#[remote]
+impl Model {
+    fn new(version: u32) -> Result<Self, String> {
+        let model = Self { version, models: ModelCache::new(2), loads: 0.into() };
+        (version != 0).then_some(model).ok_or("no weights".to_owned())
+    }
+
+    async fn answer(&self, request: Request) -> Result<u32, String> {
+        struct Remove(PathBuf);
+        impl Drop for Remove {
+            fn drop(&mut self) {
+                let _ = std::fs::remove_file(&self.0);
+            }
+        }
+        match request {
+            Request::Answer => Ok(self.version),
+            Request::Fail => Err("on purpose".to_owned()),
+            Request::Panic => panic!("on purpose"),
+            Request::Hang(file) => {
+                std::fs::write(&file, "").unwrap();
+                let _remove = Remove(file);
+                std::future::pending().await
+            }
+        }
+    }
+
+    /// Each answer is the size of the batch.
+    fn answer_all(&self, requests: Vec<Request>) -> Result<Vec<usize>, String> {
+        assert!(!requests.contains(&Request::Panic), "on purpose");
+        (!requests.contains(&Request::Fail))
+            .then(|| vec![requests.len(); requests.len()])
+            .ok_or("on purpose".to_owned())
+    }
+
+    /// Returns the number of loads of this replica.
+    fn answer_with(&self, model: String) -> u64 {
+        let load = || Ok::<_, ()>(format!("{model} {}", self.loads.fetch_add(1, SeqCst)));
+        assert!(self.models.get_or_load(&model, load).unwrap().starts_with(&model));
+        self.loads.load(SeqCst)
+    }
+
+    /// Fails after the last item if their number is odd.
+    fn count(&self, end: u32, sink: Sink<u32>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        (0..end).try_for_each(|number| sink.send(number))?;
+        Ok(end.is_multiple_of(2).then_some(()).ok_or("odd")?)
+    }
+
+    /// Blocks while this file exists.
+    fn block(&self, file: PathBuf) -> bool {
+        let _ = std::fs::write(file.with_extension("began"), "");
+        let is_blocked = file.exists();
+        wait_until("it is released", || !file.exists());
+        is_blocked
+    }
+
+    fn check(&self) -> Result<(), String> {
+        (self.version != 13).then_some(()).ok_or("sick".to_owned())
+    }
+}
+
+fn version(number: u32) -> Version<ModelHandle, Request, u32> {
+    Version::new(move || Model::remote(number), |replica, request: Request| replica.answer(request))
+}
+
+/// A server on a thread of its own.
+struct Server(String, actix_web::dev::ServerHandle, ureq::Agent);
+
+impl Server {
+    fn start(api: Api, rt: &Runtime) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, server) = (listener.local_addr().unwrap().to_string(), api.server(rt, listener).unwrap());
+        let handle = server.handle();
+        std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
+        Self(address, handle, ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into())
+    }
+
+    fn post(&self, path: &str, body: &str) -> (u16, String) {
+        let mut response =
+            self.2.post(format!("http://{}{path}", self.0)).content_type("application/json").send(body).unwrap();
+        (response.status().as_u16(), response.body_mut().read_to_string().unwrap())
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        block_on(self.1.stop(false));
+    }
+}
+
+/// Runs `changes` while eight clients send requests, none of which may fail. Its argument waits for further answers.
+fn under_load(deployment: &Deployment<Request, u32>, rt: &Runtime, changes: impl FnOnce(&dyn Fn())) {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, SeqCst);
+        }
+    }
+    let server = Server::start(Api::new("test", "1").post("/", deployment), rt);
+    let (is_over, answers, failures) = (AtomicBool::new(false), AtomicU64::new(0), Mutex::new(Vec::new()));
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                while !is_over.load(SeqCst) {
+                    let response = server.post("/", r#""Answer""#);
+                    failures.lock().unwrap().extend((response.0 != 200).then_some(response));
+                    answers.fetch_add(1, SeqCst);
+                }
+            });
+        }
+        let _stop = Stop(&is_over);
+        changes(&|| {
+            let before = answers.load(SeqCst);
+            wait_until("requests are answered", || answers.load(SeqCst) > before + 100);
+        });
+    });
+    assert_eq!(failures.into_inner().unwrap(), []);
+}
+
+both! {
+    fn no_request_fails_while_replicas_change(rt: Runtime) {
+        let replicas = Arc::new(Mutex::new(Vec::new()));
+        let kept = replicas.clone();
+        let create = move || {
+            let replica = Model::remote(2);
+            kept.lock().unwrap().push(replica.clone());
+            replica
+        };
+        let model = Deployment::builder("model", version(1)).replicas(3).start().unwrap();
+        under_load(&model, &rt, |go_on| {
+            go_on();
+            model.update(Version::new(create, |replica, request: Request| replica.answer(request))).unwrap();
+            assert_eq!(model.call_blocking(Request::Answer), Ok(2));
+            go_on();
+            replicas.lock().unwrap()[0].kill();
+            wait_until("it is replaced", || replicas.lock().unwrap().len() == 4 && model.status().running_replicas == 3);
+            assert!(matches!(model.update(version(0)), Err(Error::Start { reason, .. }) if reason.contains("no weights")));
+            go_on();
+            model.scale(Autoscaling::fixed(1)).unwrap();
+            wait_until("the others end", || replicas.lock().unwrap().iter().filter(|replica| !replica.is_dead()).count() == 1);
+            go_on();
+        });
+        model.shutdown();
+        wait_until("the last one ends", || replicas.lock().unwrap().iter().all(|replica| replica.is_dead()));
+        assert!(model.call_blocking(Request::Answer).unwrap_err().is_safe_to_retry());
+    }
+
+    fn a_bad_request_fails_no_other_of_its_batch(_rt: Runtime) {
+        let batched = Version::batched(4, || Model::remote(1), |replica, requests: Vec<Request>| replica.answer_all(requests));
+        let model = Deployment::builder("model", batched.batch_wait(Duration::from_secs(1))).start().unwrap();
+        let answers = |last| block_on(join_all([Request::Answer, Request::Answer, Request::Answer, last].map(|request| model.call(request))));
+        assert_eq!(answers(Request::Answer), [Ok(4), Ok(4), Ok(4), Ok(4)]);
+        for bad in [Request::Fail, Request::Panic] {
+            let answers = answers(bad);
+            assert!(answers[..3].iter().all(Result::is_ok) && answers[3].as_ref().is_err_and(TaskError::is_exception), "{answers:?}");
+        }
+        assert_eq!(model.call_blocking(Request::Answer), Ok(1));
+    }
+
+    fn a_call_ends_when_its_client_leaves_or_times_out(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, model) = (folder.path().join("runs"), Deployment::builder("model", version(1)).start().unwrap());
+        let server = Server::start(Api::new("test", "1").post("/", &model), &rt);
+        let (mut client, body) = (TcpStream::connect(&server.0).unwrap(), serde_json::to_string(&Request::Hang(file.clone())).unwrap());
+        write!(client, "POST / HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        wait_until("the call runs", || file.exists());
+        drop(client);
+        wait_until("it is cancelled", || !file.exists() && model.status().ongoing_requests == 0);
+        assert!(block_on(model.call_within(Request::Hang(file.clone()), Duration::from_millis(200))).unwrap_err().is_timeout());
+        wait_until("it is cancelled", || !file.exists());
+    }
+
+    fn a_stream_gives_its_items_and_ends_with_its_reader(rt: Runtime) {
+        let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+        let model = Deployment::builder("model", streaming).start().unwrap();
+        assert_eq!(block_on_stream(model.stream(100)).collect::<Result<Vec<u32>, _>>(), Ok((0..100).collect()));
+        assert_eq!(block_on_stream(model.stream(3)).map(|item| item.ok()).collect::<Vec<_>>(), [Some(0), Some(1), Some(2), None]);
+        // The method blocks its replica until it sees that the reader has left.
+        assert_eq!(block_on_stream(model.stream(u32::MAX)).take(2).count(), 2);
+        let server = Server::start(Api::new("test", "1").stream("/count", &model), &rt);
+        assert_eq!(server.post("/count", "2"), (200, ":\n\ndata: 0\n\ndata: 1\n\n".to_owned()));
+    }
+}
+
+#[test]
+fn no_request_fails_when_a_node_is_killed() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let one_cpu =
+        Version::new(|| Model::options().num_cpus(1).remote(1), |replica, request: Request| replica.answer(request));
+    let model = Deployment::builder("model", one_cpu).replicas(2).start().unwrap();
+    under_load(&model, &rt, |go_on| {
+        go_on();
+        cluster.nodes()[1].kill().unwrap();
+        wait_until("the loss is noticed", || model.status().running_replicas == 1);
+        go_on();
+        cluster.add_node(&[("CPU", 1.0)]).unwrap();
+        wait_until("the replica is replaced", || model.status().running_replicas == 2);
+        go_on();
+    });
+}
+
+#[test]
+fn a_canary_answers_its_share_until_it_is_decided() {
+    let _rt = Runtime::init().unwrap();
+    let model = Deployment::builder("model", version(1)).replicas(2).start().unwrap();
+    let sum = || (0..100).map(|_| model.call_blocking(Request::Answer).unwrap()).sum::<u32>();
+    model.canary(version(2), 0.25).unwrap();
+    assert_eq!(sum(), 125);
+    assert!(matches!(model.update(version(3)), Err(Error::Conflict { .. })));
+    model.remove_canary().unwrap();
+    assert_eq!(sum(), 100);
+    model.canary(version(3), 0.0).unwrap();
+    model.set_canary_share(0.5).unwrap();
+    assert_eq!(sum(), 200);
+    model.promote_canary().unwrap();
+    assert_eq!(sum(), 300);
+}
+
+#[test]
+fn replicas_follow_the_queue_down_to_zero() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let delay = Duration::from_millis(100);
+    let scaling = Autoscaling {
+        target_requests: 1.0,
+        upscale_delay: delay,
+        downscale_delay: delay,
+        ..Autoscaling::between(0, 3)
+    };
+    let model = Deployment::builder("model", version(1).max_ongoing_calls(1))
+        .autoscaling(scaling)
+        .max_queued_requests(2)
+        .start()
+        .unwrap();
+    let mut held = Vec::new();
+    for count in 1..=5 {
+        held.push(Box::pin(model.call(Request::Hang(folder.path().join("runs")))));
+        assert!(futures::FutureExt::now_or_never(&mut held[count - 1]).is_none());
+        wait_until("replicas start", || model.status().ongoing_requests == count.min(3));
+    }
+    assert!(matches!(
+        model.call_blocking(Request::Answer).unwrap_err().kind(),
+        TaskErrorKind::PendingCallsLimitExceeded { .. }
+    ));
+    drop(held);
+    wait_until("all replicas end", || model.status().running_replicas == 0);
+    assert_eq!(model.call_blocking(Request::Answer), Ok(1));
+}
+
+#[test]
+fn a_caller_that_stops_polling_keeps_no_replica() {
+    let _rt = Runtime::init().unwrap();
+    let model = Deployment::builder("model", version(1).max_ongoing_calls(1)).start().unwrap();
+    let mut paused = Box::pin(join_all((0..5).map(|_| model.call(Request::Answer))));
+    let early = futures::FutureExt::now_or_never(&mut paused);
+    assert_eq!(model.call_blocking(Request::Answer), Ok(1));
+    assert_eq!(early.unwrap_or_else(|| block_on(paused)), vec![Ok(1); 5]);
+}
+
+#[test]
+fn a_replica_is_busy_until_its_abandoned_call_returns() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));
+    let (model, gate) =
+        (Deployment::builder("model", version).replicas(2).start().unwrap(), folder.path().join("gate"));
+    std::fs::write(&gate, "").unwrap();
+    let mut abandoned = Box::pin(model.call(gate.clone()));
+    assert!(futures::FutureExt::now_or_never(&mut abandoned).is_none());
+    wait_until("it runs", || gate.with_extension("began").exists());
+    drop(abandoned);
+    assert!((0..20).all(|_| model.call_blocking(folder.path().join("open")) == Ok(false)));
+    std::fs::remove_file(gate).unwrap();
+    wait_until("it has returned", || model.status().ongoing_requests == 0);
+}
+
+#[test]
+fn a_drain_waits_for_an_open_stream() {
+    let rt = Runtime::init().unwrap();
+    let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+    let mut items = block_on_stream(Deployment::builder("model", streaming).start().unwrap().stream(200));
+    assert_eq!(items.next(), Some(Ok(0)));
+    let drained = rt.clone();
+    let drain = std::thread::spawn(move || drained.drain(Duration::from_secs(100)));
+    wait_until("the drain begins", || rt.is_draining());
+    assert_eq!(items.collect::<Result<Vec<u32>, _>>(), Ok((1..200).collect()));
+    assert!(drain.join().unwrap());
+}
+
+#[test]
+fn each_model_is_loaded_by_one_replica() {
+    let _rt = Runtime::init().unwrap();
+    let version = Version::new(|| Model::remote(1), |replica, model: String| replica.answer_with(model));
+    let models = Deployment::builder("models", version).replicas(2).multiplex(2, String::clone).start().unwrap();
+    let loads: BTreeSet<_> = ["a", "b", "c", "d"]
+        .repeat(10)
+        .into_iter()
+        .map(|model| models.call_blocking(model.to_owned()).unwrap())
+        .collect();
+    assert_eq!(loads, BTreeSet::from([1, 2]));
+}
+
+#[test]
+fn a_replica_that_fails_its_health_check_is_replaced() {
+    let (_rt, next) = (Runtime::init().unwrap(), AtomicU64::new(13));
+    let version = Version::new(
+        move || Model::remote(next.fetch_add(1, SeqCst) as u32),
+        |replica, request: Request| replica.answer(request),
+    );
+    let model = Deployment::builder("model", version.health_check(|replica| replica.check()));
+    let model = model.health_check_times(Duration::from_millis(10), Duration::from_secs(60)).start().unwrap();
+    wait_until("it is replaced", || model.call_blocking(Request::Answer) == Ok(14));
+    assert!(model.status().last_failure.unwrap().contains("sick"));
+}
+
+#[test]
+fn faults_of_the_program_are_errors() {
+    let rt = Runtime::init().unwrap();
+    assert!(matches!(Deployment::builder("model", version(1)).replicas(0).start(), Err(Error::Invalid(_))));
+    assert!(matches!(Deployment::builder("model", version(0)).start(), Err(Error::Start { .. })));
+    let panics =
+        Version::new(|| -> ModelHandle { panic!("on purpose") }, |replica, request: Request| replica.answer(request));
+    assert!(matches!(Deployment::builder("model", panics).start(), Err(Error::Start { .. })));
+    let short =
+        Version::batched(2, || Model::remote(1), |replica, _: Vec<Request>| replica.answer_all(Vec::<Request>::new()));
+    let model = Deployment::builder("model", short).start().unwrap();
+    assert!(model.call_blocking(Request::Answer).unwrap_err().to_string().contains("got 0 answers"));
+    drop(rt);
+    assert!(model.call_blocking(Request::Answer).is_err());
+    model.shutdown();
+}
+
+#[test]
+fn the_api_describes_its_types_and_statuses() {
+    let rt = Runtime::init().unwrap();
+    let api = Api::new("test", "1")
+        .max_body_bytes(100)
+        .post("/model", &Deployment::builder("model", version(1)).start().unwrap());
+    let (description, server) = (api.openapi(), Server::start(api, &rt));
+    let operation = &description["paths"]["/model"]["post"];
+    assert_eq!(
+        operation["requestBody"]["content"]["application/json"]["schema"]["$ref"],
+        "#/components/schemas/Request"
+    );
+    assert_eq!(description["components"]["schemas"]["Request"]["description"], "What a replica does.");
+    for (body, status) in
+        [(r#""Fail""#, 422), (r#""Panic""#, 500), ("7", 400), (&" ".repeat(200), 413), (r#""Answer""#, 200)]
+    {
+        let response = server.post("/model", body);
+        assert!(response.0 == status && operation["responses"][status.to_string()].is_object(), "{response:?}");
+        assert_eq!(response.1.starts_with(r#"{"error":"#), status != 200);
+    }
+    let served =
+        server.2.get(format!("http://{}/openapi.json", server.0)).call().unwrap().body_mut().read_to_string().unwrap();
+    assert_eq!(served, description.to_string());
+}
