@@ -1,0 +1,56 @@
+//! Writes handwritten digits to Parquet, and trains a network on shuffled batches that stream from there.
+//!
+//! `cargo run --release -p actinic-data --example stream_to_trainer`
+
+use std::sync::Arc;
+
+use actinic::prelude::*;
+use actinic_data::{
+    arrow::array::{ArrayRef, Float32Array, RecordBatch, UInt8Array},
+    col, Aggregate, Dataset,
+};
+use actinic_train::nn::{argmax, softmax, Activation, Adam, Mlp};
+use ndarray::{s, Ix2};
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (rt, folder) = (Runtime::init()?, tempfile::tempdir()?);
+    let (train, test) = actinic_train::Dataset::digits().split(360);
+    let names: Vec<String> = (0..64).map(|pixel| format!("pixel_{pixel}")).chain(["label".to_owned()]).collect();
+    let pixels = (0..64).map(|at| Arc::new(Float32Array::from(train.features().column(at).to_vec())) as ArrayRef);
+    let labels = Arc::new(UInt8Array::from(train.labels().to_vec())) as ArrayRef;
+    let table = RecordBatch::try_from_iter(names.iter().zip(pixels.chain([labels])))?;
+    Dataset::from_blocks([rt.put(table.into())?]).write_parquet(folder.path())?;
+
+    let digits = Dataset::read_parquet(folder.path()).block_bytes(200 << 10);
+    let counts = digits.clone().group_by(["label"], [Aggregate::count()]).filter(col("count").gt(100));
+    println!("{} digits have over 100 images", counts.count()?);
+
+    let network = Mlp::new(64, &[32], 10, Activation::Relu);
+    let mut parameters = network.initialize(1.0, &mut fastrand::Rng::with_seed(0));
+    let mut adam = Adam::new(parameters.len());
+    for epoch in 1..=5 {
+        for batch in digits.clone().shuffle(epoch).tensors(&names, 32)? {
+            let batch = batch?;
+            let batch = batch.view().into_dimensionality::<Ix2>()?;
+            let input = batch.slice(s![.., ..64]);
+            let forward = network.forward(&parameters, input);
+            let mut errors = forward.output().clone();
+            for (mut scores, label) in errors.rows_mut().into_iter().zip(batch.column(64)) {
+                scores.as_slice_mut().into_iter().for_each(softmax);
+                scores[*label as usize] -= 1.0;
+            }
+            let mut gradient = vec![0.0; parameters.len()];
+            network.backward(&parameters, input, &forward, errors, &mut gradient);
+            adam.step(&mut parameters, &gradient, 0.01);
+        }
+        let scores = network.forward(&parameters, test.features());
+        let right = scores
+            .output()
+            .rows()
+            .into_iter()
+            .zip(test.labels())
+            .filter(|(row, label)| argmax(row) == usize::from(**label));
+        println!("epoch {epoch}: {:.0} % right", 100.0 * right.count() as f64 / test.len() as f64);
+    }
+    Ok(())
+}

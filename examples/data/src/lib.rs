@@ -1,0 +1,95 @@
+//! Streaming pipelines of Arrow record batches on Actinic, after Ray Data.
+//!
+//! A [`Dataset`] describes a source and the steps after it. Nothing runs until the program reads or writes it. The rows then pass through
+//! tasks in *blocks*, and only a few blocks are in memory at a time.
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_data::{col, Aggregate, Dataset};
+//!
+//! let _rt = Runtime::init()?;
+//! let folder = tempfile::tempdir()?;
+//! std::fs::write(folder.path().join("trips.csv"), "city,km\nOslo,3\nRome,8\nOslo,5\nRome,0\n")?;
+//!
+//! let trips = Dataset::read_csv(folder.path().join("trips.csv")).filter(col("km").gt(0));
+//! let cities = trips.group_by(["city"], [Aggregate::count(), Aggregate::mean("km")]);
+//! assert_eq!(cities.write_parquet(folder.path().join("cities"))?.rows, 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+#![deny(missing_docs)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod aggregate;
+mod batches;
+mod dataset;
+mod exchange;
+mod execute;
+mod expr;
+mod join;
+mod read;
+mod tasks;
+mod types;
+mod window;
+mod write;
+
+use std::path::{Path, PathBuf};
+
+pub use actinic::data::RecordBatch;
+/// The version of the crate `arrow` that this one uses.
+pub use arrow;
+
+pub use self::{
+    aggregate::Aggregate,
+    batches::Batches,
+    dataset::Dataset,
+    expr::{col, lit, Expr},
+    join::JoinKind,
+    read::CsvOptions,
+    write::Written,
+};
+
+/// Why a pipeline has failed.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A step or a setting does not fit the data.
+    #[error("invalid pipeline: {0}")]
+    Invalid(String),
+    /// A file cannot be read or written.
+    #[error("cannot use {}: {reason}", path.display())]
+    File {
+        /// The file or folder.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
+    },
+    /// The folder has the complete output of an earlier run.
+    #[error("{} has a complete output already; remove it, or choose another folder", .0.display())]
+    Complete(PathBuf),
+    /// A computation on columns has failed.
+    #[error(transparent)]
+    Arrow(#[from] arrow::error::ArrowError),
+    /// A task has failed. This includes the errors above that occur in a task, and those of the program's functions.
+    #[error(transparent)]
+    Task(#[from] actinic::TaskError),
+}
+
+impl Error {
+    /// Converts any error about this path.
+    fn of_file<E: ToString>(path: &Path) -> impl Fn(E) -> Self + '_ {
+        move |reason| Self::File { path: path.to_owned(), reason: reason.to_string() }
+    }
+}
+
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A record batch of the crate `arrow`, as tasks use it within themselves.
+type Table = arrow::array::RecordBatch;

@@ -1,0 +1,376 @@
+//! Divides files into *splits*, which tasks read with the readers of `arrow` and `parquet`.
+//!
+//! The splits depend only on the files and on the block size, so a run that resumes gets the same ones.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{BufReader, Read, Seek, SeekFrom},
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::UNIX_EPOCH,
+};
+
+use arrow::{
+    array::AsArray,
+    datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit},
+};
+use csv_core::ReadFieldResult;
+use parquet::arrow::{
+    arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder},
+    ProjectionMask,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    tasks::{concat, describe},
+    types::{cast, map_columns, value_type},
+    Error, RecordBatch, Result, Table,
+};
+
+/// The number of rows from which the types of a text file are inferred.
+const INFERRED_ROWS: usize = 10_000;
+/// The rows that a text reader decodes at a time.
+const DECODED_ROWS: usize = 8_192;
+/// The longest record of a text file.
+const RECORD_BYTES_MAX: u64 = 1 << 30;
+
+/// How CSV files are read. The quote is `"`, and an empty field is null.
+#[derive(Clone, Debug)]
+pub struct CsvOptions {
+    /// The default is `,`.
+    pub delimiter: u8,
+    /// Whether the first line of each file has the names of the columns; the default. Otherwise they are `column_1` and so on.
+    pub has_header: bool,
+    /// The names and types of the columns. By default they are inferred from the first 10,000 rows of the first file.
+    pub schema: Option<SchemaRef>,
+}
+
+impl Default for CsvOptions {
+    fn default() -> Self {
+        Self { delimiter: b',', has_header: true, schema: None }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Format {
+    Csv { delimiter: u8, has_header: bool },
+    JsonLines,
+    Parquet,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Files {
+    pub(crate) path: PathBuf,
+    pub(crate) format: Format,
+    pub(crate) schema: Option<SchemaRef>,
+}
+
+/// One version of a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    path: PathBuf,
+    bytes: u64,
+    modified_ns: u64,
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Result<Self> {
+        let metadata = fs::metadata(path).map_err(Error::of_file(path))?;
+        let modified = metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+        Ok(Self { path: path.to_owned(), bytes: metadata.len(), modified_ns: modified.as_nanos() as u64 })
+    }
+
+    fn open(&self) -> Result<File> {
+        let missing =
+            |error| Error::of_file(&self.path)(format!("{error}; each node needs the files at the same path"));
+        let file = File::open(&self.path).map_err(missing)?;
+        let changed = || Error::of_file(&self.path)("it has changed while the pipeline runs");
+        (Self::of(&self.path)?.bytes == self.bytes).then_some(file).ok_or_else(changed)
+    }
+
+    /// The footer of a Parquet file. The last one is kept, since most tasks of a process read the same file.
+    fn footer(&self) -> Result<ArrowReaderMetadata> {
+        static LAST: Mutex<Option<(Stamp, ArrowReaderMetadata)>> = Mutex::new(None);
+        let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, footer)) = last().as_ref().filter(|(stamp, _)| stamp == self) {
+            return Ok(footer.clone());
+        }
+        let footer =
+            ArrowReaderMetadata::load(&self.open()?, ArrowReaderOptions::new()).map_err(Error::of_file(&self.path))?;
+        *last() = Some((self.clone(), footer.clone()));
+        Ok(footer)
+    }
+}
+
+/// The part of a file that becomes one block.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Split {
+    file: Stamp,
+    format: Format,
+    /// Bytes of a text file. For Parquet, rows from the start of the first row group.
+    range: Range<u64>,
+    row_groups: Vec<usize>,
+    /// Without rows.
+    schema: RecordBatch,
+    columns: Vec<usize>,
+}
+
+impl Files {
+    /// The file, or the files in the folder and below it, in the order of their names. Those that begin with `.` or `_` are left out.
+    pub(crate) fn list(&self) -> Result<Vec<Stamp>> {
+        let root = self.path.canonicalize().map_err(Error::of_file(&self.path))?;
+        let (mut files, mut open, mut seen) = (Vec::new(), vec![root], BTreeSet::new());
+        while let Some(path) = open.pop() {
+            if !path.is_dir() {
+                files.push(Stamp::of(&path)?);
+            } else if seen.insert(path.canonicalize().map_err(Error::of_file(&path))?) {
+                crate::write::check_complete(&path)?;
+                let entries = fs::read_dir(&path)
+                    .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+                    .map_err(Error::of_file(&path))?;
+                let is_visible = |entry: &&fs::DirEntry| !entry.file_name().to_string_lossy().starts_with(['.', '_']);
+                open.extend(entries.iter().filter(is_visible).map(fs::DirEntry::path));
+            }
+        }
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+        (!files.is_empty()).then_some(files).ok_or_else(|| Error::of_file(&self.path)("the folder has no files"))
+    }
+
+    /// From the first file with rows.
+    fn infer_schema(&self, files: &[Stamp]) -> Result<SchemaRef> {
+        let mut inferred = Schema::empty();
+        for file in files {
+            let (schema, rows) = match self.format {
+                Format::Parquet => return Ok(file.footer()?.schema().clone()),
+                _ if file
+                    .path
+                    .extension()
+                    .is_some_and(|ending| ["gz", "zst", "bz2", "zip"].iter().any(|packed| ending == *packed)) =>
+                {
+                    return Err(Error::of_file(&file.path)("compressed text files cannot be read; unpack it"));
+                }
+                Format::Csv { delimiter, has_header } => {
+                    csv_format(delimiter, has_header).infer_schema(file.open()?, Some(INFERRED_ROWS))
+                }
+                Format::JsonLines => {
+                    arrow::json::reader::infer_json_schema(BufReader::new(file.open()?), Some(INFERRED_ROWS))
+                }
+            }
+            .map_err(Error::of_file(&file.path))?;
+            if !schema.fields().is_empty() {
+                inferred = schema;
+            }
+            if rows > 0 {
+                break;
+            }
+        }
+        // Later rows can have values, and fractions of seconds, that these lack.
+        let widened = |field: &Arc<Field>| {
+            Field::clone(field).with_data_type(match field.data_type() {
+                DataType::Null => DataType::Utf8,
+                DataType::Timestamp(TimeUnit::Second | TimeUnit::Millisecond, zone) => {
+                    DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+                }
+                other => other.clone(),
+            })
+        };
+        Ok(Arc::new(Schema::new(inferred.fields().iter().map(widened).collect::<Vec<_>>())))
+    }
+
+    /// The splits of the files, one at least for each. `needed` are the columns that later steps use.
+    pub(crate) fn splits(
+        &self,
+        files: Vec<Stamp>,
+        needed: Option<&BTreeSet<String>>,
+        block_bytes: u64,
+    ) -> Result<impl Iterator<Item = Result<Split>> + Send + use<>> {
+        let schema = self.schema.clone().map_or_else(|| self.infer_schema(&files), Ok)?;
+        let is_needed = |at: &usize| needed.is_none_or(|needed| needed.contains(schema.field(*at).name()));
+        let columns: Vec<usize> = (0..schema.fields().len()).filter(is_needed).collect();
+        let (format, schema) = (self.format, RecordBatch::from(Table::new_empty(schema)));
+        Ok(files.into_iter().flat_map(move |file| -> Box<dyn Iterator<Item = Result<Split>> + Send> {
+            let whole = Split {
+                file,
+                format,
+                range: 0..0,
+                row_groups: Vec::new(),
+                schema: schema.clone(),
+                columns: columns.clone(),
+            };
+            if format != Format::Parquet {
+                let after = move |last: &Result<Split>| {
+                    let last = last.as_ref().ok().filter(|last| last.range.end < last.file.bytes)?;
+                    Some(last.next_text(block_bytes))
+                };
+                return Box::new(std::iter::successors(Some(whole.next_text(block_bytes)), after));
+            }
+            match whole.of_parquet(block_bytes) {
+                Ok(splits) => Box::new(splits.into_iter().map(Ok)),
+                Err(error) => Box::new(std::iter::once(Err(error))),
+            }
+        }))
+    }
+}
+
+fn csv_format(delimiter: u8, has_header: bool) -> arrow::csv::reader::Format {
+    arrow::csv::reader::Format::default().with_delimiter(delimiter).with_header(has_header)
+}
+
+/// The end of the last complete record in `text`, which begins with a record.
+fn last_record_end(text: &[u8], format: Format) -> Option<usize> {
+    let delimiter = match format {
+        Format::Csv { delimiter, .. } if text.contains(&b'"') => delimiter,
+        _ => return text.iter().rposition(|byte| *byte == b'\n').map(|at| at + 1),
+    };
+    // A quoted field can contain the end of a line.
+    let (mut reader, mut ignored) = (csv_core::ReaderBuilder::new().delimiter(delimiter).build(), [0; 4_096]);
+    let (mut at, mut end) = (0, None);
+    while at < text.len() {
+        let (result, read, _) = reader.read_field(&text[at..], &mut ignored);
+        at += read;
+        if result == (ReadFieldResult::Field { record_end: true }) {
+            end = Some(at);
+        }
+    }
+    end
+}
+
+impl Split {
+    fn bytes(&self, range: Range<u64>) -> Result<impl Read + use<>> {
+        let mut file = self.file.open()?;
+        file.seek(SeekFrom::Start(range.start)).map_err(Error::of_file(&self.file.path))?;
+        Ok(file.take(range.end - range.start))
+    }
+
+    /// The split of a text file that follows this one.
+    fn next_text(&self, block_bytes: u64) -> Result<Self> {
+        let (start, mut length) = (self.range.end, block_bytes);
+        while self.file.bytes - start > length {
+            let mut text = Vec::with_capacity(length as usize);
+            self.bytes(start..start + length)?.read_to_end(&mut text).map_err(Error::of_file(&self.file.path))?;
+            if let Some(end) = last_record_end(&text, self.format) {
+                return Ok(Self { range: start..start + end as u64, ..self.clone() });
+            }
+            if length >= RECORD_BYTES_MAX {
+                return Err(Error::of_file(&self.file.path)(format!(
+                    "the record at byte {start} has no end; is a quote not closed?"
+                )));
+            }
+            length *= 2;
+        }
+        Ok(Self { range: start..self.file.bytes, ..self.clone() })
+    }
+
+    /// Joins small row groups, and divides large ones.
+    fn of_parquet(&self, block_bytes: u64) -> Result<Vec<Self>> {
+        let footer = self.file.footer()?;
+        let (expected, found) = (self.schema.schema_ref(), footer.schema());
+        let fits = |at: &usize| {
+            let (expected, found) = (expected.field(*at), found.fields().get(*at));
+            let has_type = |found: &DataType| found.is_null() || value_type(found) == value_type(expected.data_type());
+            found.is_some_and(|found| found.name() == expected.name() && has_type(found.data_type()))
+        };
+        if expected.fields().len() != found.fields().len() || !self.columns.iter().all(fits) {
+            let (expected, found) = (describe(expected), describe(found));
+            return Err(Error::of_file(&self.file.path)(format!(
+                "it has the columns ({found}), and the first file has ({expected})"
+            )));
+        }
+        let (mut splits, mut open_bytes) = (Vec::<Self>::new(), u64::MAX);
+        let is_needed = |leaf: &usize| self.columns.contains(&footer.parquet_schema().get_column_root_idx(*leaf));
+        for (index, group) in footer.metadata().row_groups().iter().enumerate() {
+            // A dictionary makes a column smaller in the file than in memory.
+            let decoded = |leaf: &parquet::file::metadata::ColumnChunkMetaData| {
+                leaf.uncompressed_size()
+                    .max(8 * leaf.num_values() + leaf.unencoded_byte_array_data_bytes().unwrap_or(0))
+            };
+            let bytes = (0..group.num_columns())
+                .filter(is_needed)
+                .map(|leaf| decoded(group.column(leaf)).max(0) as u64)
+                .sum::<u64>();
+            let rows = group.num_rows().max(0) as u64;
+            if let Some(last) = splits.last_mut().filter(|_| open_bytes.saturating_add(bytes) <= block_bytes) {
+                last.row_groups.push(index);
+                (last.range.end, open_bytes) = (last.range.end + rows, open_bytes + bytes);
+                continue;
+            }
+            let parts = bytes.div_ceil(block_bytes).clamp(1, rows.max(1));
+            let part = |at| Self {
+                range: rows * at / parts..rows * (at + 1) / parts,
+                row_groups: vec![index],
+                ..self.clone()
+            };
+            splits.extend((0..parts).map(part));
+            open_bytes = if parts == 1 { bytes } else { u64::MAX };
+        }
+        Ok(if splits.is_empty() { vec![self.clone()] } else { splits })
+    }
+
+    pub(crate) fn read(&self) -> Result<Table> {
+        let convert = |at: usize, values: arrow::array::ArrayRef| {
+            let to = value_type(self.schema.schema_ref().field(self.columns[at]).data_type());
+            let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32);
+            match texts.and_then(|texts| texts.iter().flatten().find(|text| text.contains(':'))) {
+                Some(text) => Err(Error::Invalid(format!("{text} is no plain date"))),
+                None => cast(&values, to),
+            }
+        };
+        let hint = "names and types come from the first rows of the first file, unless a schema is given";
+        self.decode().and_then(|table| Ok(map_columns(&table, convert)?)).map_err(|error| {
+            let reason = match error.downcast::<Error>().map(|error| *error) {
+                Ok(Error::Invalid(reason)) => reason,
+                Ok(error) => return error,
+                Err(error) => error.to_string(),
+            };
+            match self.format {
+                Format::Parquet => Error::of_file(&self.file.path)(reason),
+                _ => Error::of_file(&self.file.path)(format!("after byte {}: {reason}; {hint}", self.range.start)),
+            }
+        })
+    }
+
+    /// The schema for a text reader. It would cut a number to an integer in JSON, and a time to a date, so these are decoded as texts.
+    fn decoded_schema(&self) -> SchemaRef {
+        let is_cut = |of: &DataType| *of == DataType::Date32 || (of.is_integer() && self.format == Format::JsonLines);
+        let decoded = |field: &Arc<Field>| match is_cut(field.data_type()) {
+            true => Arc::new(Field::clone(field).with_data_type(DataType::Utf8)),
+            false => field.clone(),
+        };
+        Arc::new(Schema::new(self.schema.schema_ref().fields().iter().map(decoded).collect::<Vec<_>>()))
+    }
+
+    fn decode(&self) -> Result<Table, Box<dyn std::error::Error>> {
+        let (schema, columns) = (self.decoded_schema(), self.columns.clone());
+        let projected = Arc::new(schema.project(&columns)?);
+        let tables: Result<Vec<Table>, _> = match self.format {
+            Format::Csv { delimiter, has_header } => {
+                // A header with other names would mean that the columns of the files are mixed up.
+                let format = csv_format(delimiter, has_header && self.range.start == 0).with_header_validation(true);
+                let reader = arrow::csv::ReaderBuilder::new(schema).with_format(format).with_projection(columns);
+                reader.with_batch_size(DECODED_ROWS).build(self.bytes(self.range.clone())?)?.collect()
+            }
+            Format::JsonLines => {
+                // With all columns, a field that the schema lacks is an error, and is not dropped.
+                let reader = arrow::json::ReaderBuilder::new(schema).with_strict_mode(true).with_coerce_primitive(true);
+                let tables =
+                    reader.with_batch_size(DECODED_ROWS).build(BufReader::new(self.bytes(self.range.clone())?))?;
+                tables.map(|table| table?.project(&columns)).collect()
+            }
+            Format::Parquet => {
+                let (footer, rows) = (self.file.footer()?, (self.range.end - self.range.start) as usize);
+                let mask = ProjectionMask::roots(footer.parquet_schema(), columns);
+                let reader =
+                    ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.open()?, footer).with_projection(mask);
+                let reader = reader
+                    .with_row_groups(self.row_groups.clone())
+                    .with_offset(self.range.start as usize)
+                    .with_limit(rows);
+                reader.with_batch_size(rows.max(1)).build()?.collect()
+            }
+        };
+        let tables = tables?;
+        Ok(if tables.is_empty() { Table::new_empty(projected) } else { concat(&tables)? })
+    }
+}

@@ -1,0 +1,63 @@
+//! Conversions that make the columns of different tools behave alike.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{make_array, Array, ArrayRef, AsArray},
+    compute::{cast_with_options, CastOptions},
+    datatypes::{DataType, Float64Type},
+};
+
+use crate::{tasks::table_of, Error, Result, Table};
+
+/// A cast that fails for a value that does not fit.
+pub(crate) fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef> {
+    Ok(cast_with_options(array, to, &CastOptions { safe: false, ..CastOptions::default() })?)
+}
+
+/// The type of the values of a column, however they are laid out.
+///
+/// Blocks with dictionaries cannot always be joined, and each part of a column of views would keep the texts of all rows.
+pub(crate) fn value_type(of: &DataType) -> &DataType {
+    match of {
+        DataType::Dictionary(_, values) => value_type(values),
+        DataType::LargeUtf8 | DataType::Utf8View => &DataType::Utf8,
+        DataType::LargeBinary | DataType::BinaryView => &DataType::Binary,
+        other => other,
+    }
+}
+
+/// The same instants with the time zone `+00:00`, if theirs is a name. Arrow would need a database of zones for that.
+pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
+    match values.data_type() {
+        DataType::Timestamp(unit, Some(zone)) if !zone.starts_with(['+', '-']) => {
+            let utc = DataType::Timestamp(*unit, Some("+00:00".into()));
+            Ok(make_array(values.to_data().into_builder().data_type(utc).build()?))
+        }
+        _ => Ok(values),
+    }
+}
+
+/// Replaces `-0.0` by `0.0`, which Arrow's order tells apart.
+pub(crate) fn without_negative_zero(values: &ArrayRef) -> Result<ArrayRef> {
+    if !values.data_type().is_floating() {
+        return Ok(values.clone());
+    }
+    let numbers = cast(values, &DataType::Float64)?;
+    Ok(Arc::new(numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(|number| number + 0.0)))
+}
+
+/// Converts each column, given with its position. An error names the column.
+pub(crate) fn map_columns(table: &Table, convert: impl Fn(usize, ArrayRef) -> Result<ArrayRef>) -> Result<Table> {
+    let columns = table.schema_ref().fields().iter().zip(table.columns()).enumerate().map(|(at, (field, values))| {
+        let named = |error| Error::Invalid(format!("column `{}`: {error}", field.name()));
+        Ok((field.name().clone(), convert(at, values.clone()).map_err(named)?))
+    });
+    let columns = columns.collect::<Result<Vec<_>>>()?;
+    let is_unchanged = columns.iter().zip(table.columns()).all(|((_, new), old)| new.data_type() == old.data_type());
+    if is_unchanged {
+        Ok(table.clone())
+    } else {
+        table_of(columns, table.num_rows())
+    }
+}

@@ -1,0 +1,50 @@
+//! `Window`: decides whether another block may start.
+//!
+//! It expects each block to need as much memory as the largest of the latest ones. One block may always run.
+
+use std::collections::VecDeque;
+
+/// The number of blocks that a large one is remembered for.
+const REMEMBERED: usize = 64;
+
+pub(crate) struct Window {
+    memory_bytes: u64,
+    blocks_max: usize,
+    /// The memory that the latest blocks have needed.
+    footprints: VecDeque<u64>,
+}
+
+impl Window {
+    /// Without an `estimate` of the memory of a block, the first one runs alone.
+    pub(crate) fn new(memory_bytes: u64, blocks_max: usize, estimate: Option<u64>) -> Self {
+        Self { memory_bytes, blocks_max, footprints: estimate.into_iter().collect() }
+    }
+
+    pub(crate) fn on_block(&mut self, footprint: u64) {
+        self.footprints.truncate(REMEMBERED - 1);
+        self.footprints.push_front(footprint);
+    }
+
+    /// `started` counts the blocks that run, or wait for their reader. The reader has a further one.
+    pub(crate) fn may_start(&self, started: usize) -> bool {
+        let fits = |largest: &u64| largest.saturating_mul(started as u64 + 2) <= self.memory_bytes;
+        started == 0 || (started < self.blocks_max && self.footprints.iter().max().is_some_and(fits))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_follows_the_largest_recent_block() {
+        let mut window = Window::new(100, 8, None);
+        let size = |window: &Window| (0..).find(|started| !window.may_start(*started)).unwrap();
+        for (footprint, times, expected) in
+            [(0, 0, 1), (1, 1, 8), (25, 1, 3), (1, 10, 3), (1_000, 1, 1), (1, REMEMBERED, 8)]
+        {
+            (0..times).for_each(|_| window.on_block(footprint));
+            assert_eq!(size(&window), expected);
+        }
+    }
+}

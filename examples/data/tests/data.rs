@@ -1,0 +1,379 @@
+//! Tests of pipelines, embedded and on a cluster. Random ones are compared with a model on plain rows.
+#![allow(clippy::unwrap_used)]
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Arc,
+    time::Instant,
+};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_data::{
+    arrow::{
+        self,
+        array::{ArrayRef, AsArray, Int64Array},
+        datatypes::{DataType, Int64Type},
+    },
+    col, lit, Aggregate, Dataset, Error, JoinKind, RecordBatch,
+};
+
+/// Makes two tests of a function: one in an embedded runtime, and one on a cluster of two nodes.
+macro_rules! both {
+    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
+        $(mod $name {
+            use super::*;
+
+            #[test]
+            fn embedded() {
+                $name(Runtime::builder().num_cpus(2).init().unwrap());
+            }
+
+            #[test]
+            fn on_a_cluster() {
+                let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
+                $name(Runtime::builder().address(cluster.address()).init().unwrap());
+            }
+        }
+
+        fn $name($rt: Runtime) $body)+
+    };
+}
+
+fn wait_until(what: &str, mut has_happened: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(100);
+    while !has_happened() {
+        assert!(Instant::now() < deadline, "timeout: {what}");
+        std::thread::park_timeout(Duration::from_millis(2));
+    }
+}
+
+type Row = [Option<i64>; 2];
+
+fn batch_of(rows: &[Row]) -> RecordBatch {
+    let column = |at: usize| Arc::new(rows.iter().map(|row| row[at]).collect::<Int64Array>()) as ArrayRef;
+    arrow::array::RecordBatch::try_from_iter_with_nullable([("key", column(0), true), ("value", column(1), true)])
+        .unwrap()
+        .into()
+}
+
+fn rows_of(batch: &RecordBatch) -> Vec<Row> {
+    let column =
+        |name| arrow::compute::cast(&batch[name], &DataType::Int64).unwrap().as_primitive::<Int64Type>().clone();
+    column("key").iter().zip(&column("value")).map(|(key, value)| [key, value]).collect()
+}
+
+fn from_rows(rows: &[Row]) -> Dataset {
+    let empty = actinic::put(batch_of(&[])).unwrap();
+    Dataset::from_blocks(rows.chunks(100).map(|rows| actinic::put(batch_of(rows)).unwrap()).chain([empty]))
+        .block_bytes(2_000)
+}
+
+fn numbers(count: i64) -> Vec<Row> {
+    (0..count).map(|number| [Some(number % 7), Some(number)]).collect()
+}
+
+fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
+    rows.sort_unstable();
+    rows
+}
+
+#[remote]
+fn repeat(block: RecordBatch, times: usize) -> RecordBatch {
+    arrow::compute::concat_batches(block.schema_ref(), vec![&*block; times]).unwrap().into()
+}
+
+fn random_rows(random: &mut fastrand::Rng, most: usize) -> Vec<Row> {
+    let keys = random.choice([3, 100, 10_000]).unwrap();
+    (0..random.usize(..most)).map(|_| [keys, 50].map(|end| (random.u8(..10) > 0).then(|| random.i64(0..end)))).collect()
+}
+
+/// Applies one random step to the dataset and to its model.
+fn random_step(random: &mut fastrand::Rng, dataset: Dataset, rows: Vec<Row>) -> (Dataset, Vec<Row>) {
+    let bound = random.i64(0..50);
+    match random.u8(..7) {
+        0 => {
+            let condition = col("value").ge(bound) | col("key").is_null();
+            (
+                dataset.filter(condition),
+                rows.into_iter().filter(|[key, value]| *value >= Some(bound) || key.is_none()).collect(),
+            )
+        }
+        1 => {
+            let changed =
+                rows.into_iter().map(|[key, value]| [key, key.zip(value).map(|(key, value)| 2 * value - key)]);
+            (dataset.with_column("value", lit(2) * col("value") - col("key")), changed.collect())
+        }
+        2 => (dataset.map_batches(|block| repeat.remote(block, 2)), rows.repeat(2)),
+        3 => (dataset.shuffle(random.u64(..)), rows),
+        4 => {
+            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            rows.into_iter().for_each(|[key, value]| groups.entry(key).or_default().push(value));
+            type Model = fn(&[Option<i64>]) -> Option<i64>;
+            let all: [(Aggregate, Model); 4] = [
+                (Aggregate::count(), |values| Some(values.len() as i64)),
+                (Aggregate::sum("value"), |values| values.iter().flatten().copied().reduce(|a, b| a + b)),
+                (Aggregate::min("value"), |values| values.iter().flatten().copied().min()),
+                (Aggregate::max("value"), |values| values.iter().flatten().copied().max()),
+            ];
+            let (aggregate, model) = random.choice(all).unwrap();
+            (
+                dataset.group_by(["key"], [aggregate.named("value")]),
+                groups.iter().map(|(key, values)| [*key, model(values)]).collect(),
+            )
+        }
+        _ => {
+            let kind = random.choice([JoinKind::Inner, JoinKind::Left]).unwrap();
+            let right = random_rows(
+                random,
+                (20_000 / (rows.len() + 1)).clamp(2, 600).max(if rows.len() < 300 { 400 } else { 0 }),
+            );
+            let joined = rows.iter().flat_map(|[key, _]| {
+                let matches: Vec<Row> =
+                    right.iter().filter(|other| key.is_some() && other[0] == *key).copied().collect();
+                if matches.is_empty() && kind == JoinKind::Left {
+                    vec![[*key, None]]
+                } else {
+                    matches
+                }
+            });
+            (
+                dataset
+                    .join(from_rows(&right), ["key"], kind)
+                    .with_column("value", col("value_right"))
+                    .select(["key", "value"]),
+                joined.collect(),
+            )
+        }
+    }
+}
+
+/// Fails for the block with a value while a file exists.
+#[remote]
+fn fail_at(block: RecordBatch, value: i64, file: PathBuf) -> Result<RecordBatch, String> {
+    let fails = file.exists() && rows_of(&block).iter().any(|row| row[1] == Some(value));
+    (!fails).then_some(block).ok_or("on purpose".to_owned())
+}
+
+#[remote]
+struct Doubler;
+
+#[remote]
+impl Doubler {
+    fn new() -> Self {
+        Self
+    }
+
+    fn double(&self, block: RecordBatch) -> RecordBatch {
+        repeat.call(block, 2)
+    }
+}
+
+both! {
+    fn random_pipelines_agree_with_the_model(_rt: Runtime) {
+        let began = Instant::now();
+        for seed in (0..200).take_while(|seed| *seed < 10 || began.elapsed().as_secs() < 10) {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut rows = random_rows(&mut random, 600);
+            let mut dataset = from_rows(&rows);
+            for _ in 0..random.usize(1..5) {
+                (dataset, rows) = if rows.len() < 2_000 { random_step(&mut random, dataset, rows) } else { (dataset, rows) };
+            }
+            assert_eq!(sorted(rows_of(&dataset.collect().unwrap())), sorted(rows), "seed {seed}");
+        }
+    }
+
+    fn each_format_reads_what_it_has_written(_rt: Runtime) {
+        let (folder, rows) = (tempfile::tempdir().unwrap(), numbers(2_000));
+        let text = "a \"quoted\",\nline";
+        let whole = Dataset::from_blocks([actinic::put(batch_of(&rows)).unwrap()]).with_column("text", lit(text));
+        let [csv, json, parquet] = ["csv", "json", "parquet"].map(|name| folder.path().join(name));
+        assert_eq!([whole.write_csv(&csv), whole.write_json_lines(&json), whole.write_parquet(&parquet)].map(|written| written.unwrap().rows), [2_000; 3]);
+        for read in [Dataset::read_csv(csv), Dataset::read_json_lines(json), Dataset::read_parquet(parquet)] {
+            let read = read.block_bytes(9_000).filter(col("text").eq(text));
+            assert_eq!(rows_of(&read.collect().unwrap()), rows);
+            let counts = [0, 1, 2].map(|index| read.clone().shard(index, 3).count().unwrap());
+            assert!(counts.iter().sum::<u64>() == 2_000 && !counts.contains(&0), "{counts:?}");
+            let mean = read.aggregate([Aggregate::mean("value")]).tensors(["mean_value"], 5).unwrap().next().unwrap().unwrap();
+            assert_eq!(mean.as_slice(), [999.5]);
+        }
+    }
+
+    fn a_failed_write_resumes_without_a_row_twice(_rt: Runtime) {
+        let (folder, rows) = (tempfile::tempdir().unwrap(), numbers(1_000));
+        let (fault, out) = (folder.path().join("fault"), folder.path().join("out"));
+        fs::write(&fault, "").unwrap();
+        let last = rows_of(&from_rows(&rows).shuffle(1).collect().unwrap())[999][1].unwrap();
+        let dataset = from_rows(&rows).shuffle(1).map_batches(move |block| fail_at.remote(block, last, fault.clone()));
+        assert!(dataset.write_parquet(&out).unwrap_err().to_string().contains("on purpose"));
+        assert!(Dataset::read_parquet(&out).count().unwrap_err().to_string().contains("incomplete"));
+        fs::remove_file(folder.path().join("fault")).unwrap();
+        let written = dataset.write_parquet(&out).unwrap();
+        assert!(written.resumed_files > 0 && written.rows < 1_000, "{written:?}");
+        assert_eq!(sorted(rows_of(&Dataset::read_parquet(&out).collect().unwrap())), sorted(rows));
+        assert!(matches!(dataset.write_parquet(&out), Err(Error::Complete(_))));
+    }
+
+    fn batches_have_their_size_and_actors_can_map_them(_rt: Runtime) {
+        let dataset = from_rows(&numbers(250)).map_batches_on(vec![Doubler::remote(), Doubler::remote()], |actor, block| actor.double(block));
+        let sizes = |rows| dataset.batches(rows).unwrap().map(|batch| batch.unwrap().num_rows()).collect::<Vec<_>>();
+        assert_eq!((sizes(230), sizes(50)), (vec![230, 230, 40], vec![50; 10]));
+    }
+}
+
+#[test]
+fn a_shuffle_mixes_all_blocks_and_follows_its_seed() {
+    let _rt = Runtime::init().unwrap();
+    let shuffled = |seed| rows_of(&from_rows(&numbers(10_000)).shuffle(seed).collect().unwrap());
+    let first = shuffled(1);
+    assert!(first == shuffled(1) && first != shuffled(2));
+    let mean = first[..500].iter().map(|row| row[1].unwrap()).sum::<i64>() / 500;
+    assert!((4_500..5_500).contains(&mean), "{mean}");
+}
+
+#[test]
+fn errors_name_the_file_or_the_column() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let file = |name: &str, text: &str| {
+        fs::write(folder.path().join(name), text).unwrap();
+        folder.path().join(name)
+    };
+    let error = |dataset: Dataset| dataset.collect().unwrap_err().to_string();
+    let small = Dataset::read_csv(file("a.csv", "x,y\n1,a\n"));
+    assert!(error(small.clone().filter(col("z").gt(0))).contains("no column `z`; the columns are: x, y"));
+    assert!(error(small.clone().filter(col("y").gt(0))).contains("Utf8 and Int64"));
+    assert!(error(small.clone().aggregate([Aggregate::sum("y")])).contains("sum_y"));
+    assert!(error(small.clone().with_column("x", col("x") + i64::MAX)).contains("verflow"));
+    assert!(small.write_csv(folder.path()).unwrap_err().to_string().contains("other files"));
+    file("b.csv", "y,x\n2,3\n");
+    assert!(error(Dataset::read_csv(folder.path())).contains("b.csv"));
+    assert!(error(Dataset::read_parquet(folder.path())).contains("a.csv"));
+    assert!(error(Dataset::read_csv(file("c.csv", &format!("x\n{}late\n", "1\n".repeat(20_000))))).contains("c.csv"));
+    assert!(error(Dataset::read_csv(folder.path().join("missing"))).contains("missing"));
+    assert_eq!(Dataset::read_csv(file("d.csv", "x,y\n")).collect().unwrap().num_columns(), 2);
+}
+
+#[test]
+fn columns_of_other_tools_behave_alike() {
+    use arrow::array::{DictionaryArray, Float64Array, LargeStringArray, TimestampSecondArray};
+    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let block = |first: u32| {
+        let names: Vec<String> = (first..first + 100).map(|number| number.to_string()).collect();
+        let columns: [(&str, ArrayRef); 4] = [
+            (
+                "category",
+                Arc::new(names.iter().map(String::as_str).collect::<DictionaryArray<arrow::datatypes::Int8Type>>()),
+            ),
+            ("text", Arc::new(LargeStringArray::from(names))),
+            ("time", Arc::new(TimestampSecondArray::from_value(first.into(), 100).with_timezone("Europe/Oslo"))),
+            ("zero", Arc::new(Float64Array::from_value(if first == 0 { 0.0 } else { -0.0 }, 100))),
+        ];
+        rt.put(RecordBatch::from(arrow::array::RecordBatch::try_from_iter(columns).unwrap())).unwrap()
+    };
+    Dataset::from_blocks([block(0), block(100)]).write_parquet(folder.path().join("day")).unwrap();
+    let all = Dataset::read_parquet(folder.path());
+    let table = all.collect().unwrap();
+    assert_eq!(table["category"].as_string::<i32>(), table["text"].as_string::<i32>());
+    assert_eq!(
+        all.clone().filter(col("time").lt("1970-01-01 00:00:00.0005") & col("zero").ge(0)).count().unwrap(),
+        100
+    );
+    assert_eq!(all.clone().group_by(["zero"], [Aggregate::count()]).count().unwrap(), 1);
+    assert_eq!(all.clone().shard(5, 9).aggregate([Aggregate::count(), Aggregate::max("text")]).count().unwrap(), 1);
+    assert_eq!(all.write_csv(tempfile::tempdir().unwrap()).unwrap().rows, 200);
+    fs::remove_file(folder.path().join("day/_SUCCESS")).unwrap();
+    assert!(all.count().unwrap_err().to_string().contains("incomplete"));
+}
+
+#[test]
+fn later_rows_are_never_cut_to_the_inferred_types() {
+    let _rt = Runtime::init().unwrap();
+    let read = |read: fn(PathBuf) -> Dataset, texts: [&str; 2]| {
+        let folder = tempfile::tempdir().unwrap();
+        texts.iter().zip(["a", "b"]).for_each(|(text, name)| fs::write(folder.path().join(name), text).unwrap());
+        let greatest = read(folder.path().to_owned()).aggregate([Aggregate::max("x")]).collect();
+        greatest.map(|table| arrow::util::display::array_value_to_string(&table["max_x"], 0).unwrap()).ok()
+    };
+    assert_eq!(read(Dataset::read_json_lines, [r#"{"x":1}"#, r#"{"x":19.99}"#]), None);
+    assert_eq!(read(Dataset::read_csv, ["x\n2024-01-01", "x\n2024-01-02 13:45:00"]), None);
+    assert_eq!(read(Dataset::read_csv, ["x\n2024-01-01", "x\n2024-01-02"]).unwrap(), "2024-01-02");
+    assert!(read(Dataset::read_csv, ["x\n2024-01-01 10:00:00", "x\n2024-01-01 10:00:00.75"])
+        .unwrap()
+        .ends_with(".750"));
+    assert_eq!(read(Dataset::read_csv, ["x\n", "x\n9\n10\n"]).unwrap(), "10");
+}
+
+/// Runs the calling test again in a process of its own, where [`child_folder`] gives this folder.
+fn child(folder: &Path) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([std::thread::current().name().unwrap(), "--exact", "--nocapture"]).env("DATA_TEST_FOLDER", folder);
+    command
+}
+
+fn child_folder() -> Option<PathBuf> {
+    std::env::var_os("DATA_TEST_FOLDER").map(PathBuf::from)
+}
+
+#[test]
+fn a_write_resumes_after_each_kill() {
+    let pipeline = |folder: &Path| {
+        Dataset::read_csv(folder.join("in")).block_bytes(1_500).map_batches(|block| repeat.remote(block, 1))
+    };
+    let _rt = Runtime::builder().num_cpus(2).init().unwrap();
+    if let Some(folder) = child_folder() {
+        return drop(pipeline(&folder).write_csv(folder.join("out")));
+    }
+    let (folder, rows) = (tempfile::tempdir().unwrap(), numbers(100_000));
+    Dataset::from_blocks([actinic::put(batch_of(&rows)).unwrap()]).write_csv(folder.path().join("in")).unwrap();
+    let out = folder.path().join("out");
+    for files in [20, 60, 100] {
+        let mut child = child(folder.path()).spawn().unwrap();
+        wait_until("files are written", || fs::read_dir(&out).is_ok_and(|all| all.count() > files));
+        child.kill().and_then(|()| child.wait()).unwrap();
+    }
+    let resumed = pipeline(folder.path()).write_csv(&out);
+    assert!(matches!(resumed, Err(Error::Complete(_))) || resumed.unwrap().resumed_files > 90);
+    assert_eq!(rows_of(&Dataset::read_csv(&out).collect().unwrap()), rows);
+    assert!(fs::read_dir(&out).unwrap().all(|entry| !entry.unwrap().file_name().to_string_lossy().starts_with('.')));
+}
+
+/// A figure of this process from `/proc`.
+fn status_mib(field: &str) -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse::<u64>().ok()).unwrap()
+        >> 10
+}
+
+/// Passes a block on after some milliseconds of work.
+#[remote]
+fn dawdle(block: RecordBatch) -> RecordBatch {
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_millis(5) {
+        std::thread::yield_now();
+    }
+    block
+}
+
+#[test]
+fn memory_stays_bounded_while_operators_misbehave() {
+    const LIMIT_MIB: u64 = 64;
+    const STORE_MIB: u64 = 64;
+    if child_folder().is_none() {
+        return assert!(child(Path::new(".")).status().unwrap().success());
+    }
+    let rt = Runtime::builder().num_cpus(8).object_store_memory((STORE_MIB << 20) as usize).init().unwrap();
+    let (small, before) = (rt.put(batch_of(&numbers(1_000))).unwrap(), status_mib("VmRSS:"));
+    // Each block grows from 16 kB to 4 MB, and all have 1 GB.
+    let grown = Dataset::from_blocks(vec![small; 250])
+        .map_batches(|block| repeat.remote(block, 250))
+        .memory_limit(LIMIT_MIB << 20);
+    let slow_reader = grown.batches(250_000).unwrap().map(|batch| dawdle.call(batch.unwrap()).num_rows());
+    assert_eq!(slow_reader.sum::<usize>(), 62_500_000);
+    assert_eq!(grown.map_batches(|block| dawdle.remote(block)).count().unwrap(), 62_500_000);
+    let (peak, spilled) = (status_mib("VmHWM:") - before, rt.store_stats().unwrap().spilled_bytes);
+    println!("1,000 MB have passed twice; the peak was {peak} MiB");
+    // The pages of the object store stay resident once they were used.
+    assert!(peak < LIMIT_MIB + STORE_MIB && spilled == 0, "{peak} MiB, and {spilled} bytes on disk");
+}
