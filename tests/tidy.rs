@@ -234,7 +234,7 @@ fn test_names() -> BTreeSet<String> {
             let attributes =
                 lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("//"));
             // The macro `both!` makes tests of the functions with this parameter.
-            let is_in_both = file.path.starts_with("tests/services/") && line.ends_with("(rt: Runtime) {");
+            let is_in_both = file.text.contains("both! {") && line.ends_with("rt: Runtime) {");
             if is_in_both || attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
                 names.extend(function.and_then(|rest| rest.split(['(', '<']).next()).map(str::to_owned));
             }
