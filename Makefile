@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench services failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench services libraries guide publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -32,11 +32,25 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	@scripts/setup.sh redis
 	ONLY="$(ONLY)" $(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features)
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
-	$(if $(ONLY),,@$(MAKE) --no-print-directory services)
+	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries PEERS=no)
 
 services: ## Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
 	@scripts/setup.sh services
 	$(CARGO) run --release -p actinic-bench-services -- $(ONLY)
+
+LIBRARY_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/libraries
+
+libraries: ## Serving and data beside Ray Serve, Ray Data, Polars and DataFusion; ONLY=serve or data, PEERS=no leaves those out.
+	@scripts/setup.sh services
+	$(if $(filter no,$(PEERS)),,@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)")
+	$(CARGO) run --release -p actinic-bench-libraries -- $(ONLY) $(if $(filter no,$(PEERS)),,--peers "$(LIBRARY_PEERS)")
+
+guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
+	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
+	mdbook build docs/guide
+
+publishable: setup ## The checks before a release: packages, oldest Rust, licences, semver, size of the command.
+	@CARGO="$(CARGO)" scripts/publishable.sh
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.
 	$(CARGO) run --release -p actinic-bench -- --failover

@@ -66,10 +66,11 @@ export ACTINIC_PASSED_OVER=$results/passed-over
 # The engine's own tests need neither RocksDB nor an optimised build, and compile three times as fast without.
 tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow --no-fail-fast
 
-# One build tests all, with Arrow record batches. The test programs themselves are not optimised, since that would take most of the
-# build; the libraries that they call are.
-tests "tests and doctests of the workspace" "$cargo" test --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite --config 'profile.release.package.actinic.opt-level=0' --no-fail-fast
+# One build serves all tests, examples and short benchmarks. The root package is not optimised, since that would take most of the build; the
+# engine is.
+build=(--release --workspace --exclude actinic-actors --config 'profile.release.package.actinic.opt-level=0'
+    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite)
+tests "tests and doctests of the workspace" "$cargo" test "${build[@]}" --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -79,8 +80,7 @@ if [[ -e $ACTINIC_PASSED_OVER ]]; then
 fi
 
 # Tests are there; what is run below is linked from the same pieces.
-step "examples and programs" "$cargo" build --release --workspace --exclude actinic-actors \
-    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite --bins --examples
+step "examples and programs" "$cargo" build "${build[@]}" --bins --examples
 target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)
@@ -104,6 +104,7 @@ step "the digits" bounded 120 "$target/release/digits"
 short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" --quick); }
 step "every bench once, short" short_benches
 step "the benches of services, short" bounded 300 "$target/release/actinic-bench-services" --quick
+step "the benches of serving and data, short" bounded 300 "$target/release/actinic-bench-libraries" --quick
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/release/actinic-paper" --quick --out "$results/paper"
 

@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# The checks before a release; `make publishable` calls it. It uploads nothing. Arguments choose checks; without any, all run.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+cargo=${CARGO:-cargo}
+target=${CARGO_TARGET_DIR:-target}
+COMMAND_BYTES_MAX=20000000
+
+needs() {
+    "$cargo" "$1" --version >/dev/null 2>&1 || "$cargo" install --locked "cargo-$1"
+}
+
+# Packs each crate, and builds it from its package against the packages of the others, in their order. It needs Cargo 1.90.
+packages() {
+    "$cargo" publish --workspace --dry-run --no-default-features
+}
+
+# OLDEST_CARGO names the Cargo of that version if rustup does not manage it.
+oldest_rust() {
+    local version oldest
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    if [[ -n ${OLDEST_CARGO:-} ]]; then
+        oldest=(env "RUSTC=$(dirname "$OLDEST_CARGO")/rustc" "$OLDEST_CARGO")
+    else
+        rustup toolchain install --profile minimal "$version"
+        oldest=(rustup run "$version" cargo)
+    fi
+    "${oldest[@]}" --version | grep -F " $version."
+    "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
+        -p actinic -p actinic-data -p actinic-rl -p actinic-serve -p actinic-tune \
+        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite
+}
+
+licences() {
+    needs deny
+    "$cargo" deny --all-features check
+}
+
+semver() {
+    local release
+    release=$(git describe --tags --abbrev=0 --match 'v*' 2>/dev/null) || { echo "there is no earlier release to compare with"; return; }
+    needs semver-checks
+    "$cargo" semver-checks --workspace --baseline-rev "$release" --only-explicit-features
+}
+
+# The same build as that of `cargo install`.
+command_size() {
+    "$cargo" build --release --locked --bin actinic
+    local bytes
+    bytes=$(wc -c <"$target/release/actinic")
+    echo "the command has $bytes bytes"
+    ((bytes < COMMAND_BYTES_MAX))
+}
+
+(($#)) || set -- packages oldest_rust licences semver command_size
+for check; do
+    echo
+    echo "== $check"
+    "$check"
+done
