@@ -31,7 +31,7 @@ impl ComputingWorkers {
         }
     }
 
-    /// Their number, but no more than `enough`.
+    /// The number of workers that run or wait for a CPU, up to `enough`.
     pub(super) fn count(&self, enough: usize) -> usize {
         let mut counted = self.counted.lock();
         if let Some((_, count)) = counted.filter(|(at, _)| at.elapsed() < RECOUNT_AFTER) {

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::protocol::JobShare;
 
-/// The longest time for which resources stay unused in expectation of a recalled lease.
+/// The longest time for which the node keeps resources idle while it waits for a recalled lease.
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
 /// The number of leases for which one pass makes room.
 const PLANNED_MAX: u32 = 64;
@@ -39,7 +39,7 @@ struct Usage {
     running: usize,
 }
 
-/// What each job holds during one pass.
+/// The resources of each job during one scheduling pass.
 #[derive(Clone, Default)]
 pub(super) struct Shares {
     total: ResourceSet,
@@ -134,7 +134,7 @@ impl LocalSchedulerCore {
         holders.into_iter().take(HOLDERS_MAX).map(|(job, (share, held))| (job, share, held)).collect()
     }
 
-    /// Recalls leases for the waiting demand with the best claim for which that is fair, and reserves their resources.
+    /// Finds the waiting demand with the best claim that justifies a recall. Recalls leases for it, and reserves their resources.
     pub(super) fn rebalance(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         if shares.jobs.is_empty() {
             return;
