@@ -148,15 +148,27 @@ struct ServerState {
     last_line: Cell<(u64, u64)>,
     /// Whether the tables are being saved, and whether they must be saved again afterwards.
     saving: Cell<(bool, bool)>,
+    /// Whether the last tables are written. A save that ends later would show the node and its jobs as running again.
+    has_saved_last: Cell<bool>,
 }
 
 pub(super) struct StateServer(Rc<ServerState>);
 
 impl StateServer {
     pub(super) fn new(shared: Arc<NodeShared>, archive: Option<ArchiveWriter>) -> Self {
-        let (open, requests, drivers, last_line, saving) = Default::default();
+        let (open, requests, drivers, last_line, saving, has_saved_last) = Default::default();
         let (history, archive) = (RefCell::new(History::new(NODE_TASKS_MAX)), RefCell::new(archive));
-        Self(Rc::new(ServerState { shared, history, archive, open, requests, drivers, last_line, saving }))
+        Self(Rc::new(ServerState {
+            shared,
+            history,
+            archive,
+            open,
+            requests,
+            drivers,
+            last_line,
+            saving,
+            has_saved_last,
+        }))
     }
 }
 
@@ -279,6 +291,10 @@ impl ServerState {
             return;
         }
         let Ok(mut rows) = self.read_gcs(true).await else { return };
+        if self.has_saved_last.get() {
+            return;
+        }
+        self.has_saved_last.set(is_last);
         let (own, at) = (is_last.then_some(self.shared.spec.id), Millis(now_us() / 1_000));
         for node in rows.nodes.iter_mut().filter(|node| Some(node.spec.id) == own) {
             node.state = NodeState::Dead { at, cause: NodeDeath::Left };
