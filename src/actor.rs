@@ -348,7 +348,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     pub fn is_dead(&self) -> bool {
         match self.place() {
             Ok(Place::Here(cell)) => cell.node().has_ended(&**cell),
-            Ok(Place::There(remote)) => remote.is_ended(),
+            Ok(Place::There(remote)) => remote.is_ended() || remote.is_stopping(),
             Ok(Place::Entity(_)) => false,
             Err(_) => true,
         }
@@ -394,6 +394,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(Place::There(remote)) => {
                 // The host reports the end after the drop of the state.
                 let exit = self.watch();
+                remote.on_stop();
                 drop(crate::method::call_there::<stop::Stop>(remote, ()));
                 exit
             }

@@ -347,6 +347,14 @@ impl<M: Method> Invoke for RemoteCall<M> {
         }
     }
 
+    fn on_error(cell: &TaskCell<Self>, error: &TaskError) {
+        // A stop that was sent to a lost worker must reach the next one, whatever `max_task_retries` is.
+        let is_lost_stop = M::id() == Stop::id() && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. });
+        if let Some(actor) = cell.kind.actor.upgrade().filter(|actor| is_lost_stop && !actor.is_ended()) {
+            drop(call_there::<Stop>(&actor, ()));
+        }
+    }
+
     fn function() -> Option<FunctionId> {
         Some(M::id())
     }

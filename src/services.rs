@@ -13,6 +13,7 @@ use std::{
 use actinic_actors::{
     protocol::DrainStep,
     runtime::{cancel, context, engine::Engine, services, shutdown::wait_until, task::Task},
+    state::rows::EntityRow,
     supervision::Exit,
 };
 use actinic_gcs::ActorId;
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 
 use crate::{
     actor::timers::NamedTimers,
-    entity::system::EntitySystem,
+    entity::system::{self, EntitySystem},
     message::{lives::LocalActors, reference::Forwarders},
     object_ref::ObjectRef,
 };
@@ -147,6 +148,10 @@ impl services::Services for Services {
         );
         let has_stopped = |stopper: &Stopper| stopper().is_none_or(|exit| exit.get_until(until).is_ok());
         self.stop_order(&node).iter().all(has_stopped) && self.entities.drain(&node, until)
+    }
+
+    fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {
+        self.node.upgrade().iter().for_each(|node| system::each_entity(node, visit));
     }
 
     fn shut_down(&self, until: Instant) {

@@ -43,8 +43,8 @@ pub use actinic_actors::{
     state::{
         query::{QueryError, RowPage, StateQuery, LIMIT_MAX},
         rows::{
-            ActorRow, Column, ColumnType, EventRow, FunctionRow, JobRow, LogRow, NodeRow, ObjectRow, PlacementGroupRow,
-            Row, ShardRow, TaskRow, TaskStatus, WorkerRow,
+            ActorRow, Column, ColumnType, EntityRow, EventRow, FunctionRow, JobRow, LogRow, NodeRow, ObjectRow,
+            PlacementGroupRow, Row, ShardRow, TaskRow, TaskStatus, WorkerRow,
         },
     },
 };
@@ -150,7 +150,17 @@ impl RowKind {
     /// The kind with this name, in the plural or the singular.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
-        KINDS.iter().find(|kind| kind.name == name || kind.name.strip_suffix('s') == Some(name))
+        KINDS.iter().find(|kind| kind.name == name || kind.singular() == name)
+    }
+
+    /// The name of one row, such as `task`.
+    #[must_use]
+    pub fn singular(&self) -> &'static str {
+        if self.name == EntityRow::KIND {
+            "entity"
+        } else {
+            self.name.trim_end_matches('s')
+        }
     }
 
     /// As [`State::list`], with rows as JSON objects.
@@ -181,6 +191,7 @@ kinds! {
     WorkerRow => |state, query| state.select(query, &Want::Usage, |all| &all.workers),
     JobRow => |state, query| state.select(query, &Want::Usage, |all| &all.jobs),
     ActorRow => |state, query| state.select(query, &Want::Actors, |all| &all.actors),
+    EntityRow => |state, query| state.page(&Want::Entities(query.clone()), |report| report.entities),
     TaskRow => |state, query| state.page(&Want::Tasks(query.clone()), |report| report.tasks),
     FunctionRow => |state, query| state.select(query, &Want::Usage, |all| &all.functions),
     ObjectRow => |state, query| state.page(&Want::Objects(query.clone()), |report| report.objects),

@@ -270,6 +270,10 @@ impl ClusterPort for CoreWorker {
         Self::hosted_restarting(self, actor);
     }
 
+    fn hosted_stopping(&self, actor: ActorId) {
+        self.tell_actor_manager(actor, |_| ActorRequest::Stopping(actor));
+    }
+
     fn hosted_exited(&self, actor: ActorId, exit: ExitReport) {
         self.tell_actor_manager(actor, |lease| ActorRequest::Exited { actor, lease, exit });
     }

@@ -17,6 +17,7 @@ actinic-bench: each row beside its floor or peer, measured in turns in the same 
   --list           the names, goals and references, nothing measured
   --failover       what a client waits while a replica of the control store is killed, paused or cut off; writes failover.svg
   --recovery       what the loss of nodes costs chains of tasks and actors; writes recovery.svg
+  --task-events    what the recording of task events costs
   --flushing       memory and disk under endless load on the control store; writes flushing.svg
     --tasks N      so many tasks (default 50000000)
     --replicas N   so many replicas (default 1)
@@ -42,6 +43,8 @@ pub(crate) enum Mode {
     Failover,
     /// Measure what the loss of nodes costs.
     Recovery,
+    /// Measure what task events cost.
+    TaskEvents,
     /// Measure memory and disk under endless load.
     Flushing {
         /// The number of recorded tasks.
@@ -136,6 +139,7 @@ impl Args {
                 "--flushing-series" => args.mode = Mode::Series(series(&mut words)?),
                 "--failover" => args.mode = Mode::Failover,
                 "--recovery" => args.mode = Mode::Recovery,
+                "--task-events" => args.mode = Mode::TaskEvents,
                 "--gcs-replica" => {
                     let mut next = || words.next().ok_or(ArgsError::NoValue("--gcs-replica"));
                     let id = next()?;

@@ -67,6 +67,7 @@ fn start(args: &Args) -> Outcome<()> {
         Mode::Failover => failover::run(args.quick)?,
         Mode::Flushing { tasks, replicas } => flushing::run(args.quick, *tasks, *replicas)?,
         Mode::Recovery => recovery::run(args.quick)?,
+        Mode::TaskEvents => recovery::task_events(args.quick)?,
         Mode::Series(series) => flushing::series(series)?,
         Mode::Alive => floors::process::alive()?,
         Mode::Driver(address, tasks) => rows::drive(address, *tasks)?,

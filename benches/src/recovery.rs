@@ -16,13 +16,15 @@ use std::{
 
 use actinic::{cluster::Cluster, prelude::*};
 
+pub(crate) use self::overhead::task_events;
 use crate::row::Outcome;
 
 pub(crate) fn run(quick: bool) -> Outcome<()> {
     chains::while_nodes_change(quick)?;
     chains::one_job(quick)?;
     actors::run(quick)?;
-    overhead::run(quick)
+    overhead::run(quick)?;
+    task_events(quick)
 }
 
 #[remote]

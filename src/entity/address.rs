@@ -66,6 +66,15 @@ impl Address {
         self.0.slice((self.class_end() + 2).min(self.0.len())..)
     }
 
+    /// The key as JSON, and a text without its quotes.
+    pub(crate) fn key_text(&self) -> String {
+        match rmp_serde::from_slice(&self.key()) {
+            Ok(serde_json::Value::String(text)) => text,
+            Ok(key) => key.to_string(),
+            Err(_) => format!("{:02x?}", &self.key()[..]),
+        }
+    }
+
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -10,13 +10,14 @@ use actinic_actors::{
     error::TaskError,
     protocol::DrainStep,
     runtime::{context, engine::Engine, services::refused_by_drain, slot::Stored},
+    state::rows::EntityRow,
 };
 use parking_lot::Mutex;
 
 use super::{
     class,
     client::Client,
-    host::Host,
+    host::{Host, Partition},
     keeper::Keeper,
     wire::{Delivery, Message, Outcome},
 };
@@ -70,6 +71,25 @@ pub(super) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
     match system.access.get() {
         Some(Ok(Access::Embedded(host))) => Some(host.clone()),
         _ => system.hosted.lock().clone(),
+    }
+}
+
+/// Visits the activations of this process.
+pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
+    let (Some(host), worker) = (local_host(node), node.process()) else { return };
+    for activation in host.partitions.iter().flat_map(Partition::activations) {
+        let (waiting, running) = activation.cell.load();
+        visit(EntityRow {
+            class: activation.class.name.to_owned(),
+            key: activation.address.key_text(),
+            is_durable: activation.class.is_durable(),
+            actor: activation.cell.id(),
+            job: node.config.job.origin(),
+            node: worker.node,
+            worker,
+            waiting: waiting as u64,
+            running: running as u64,
+        });
     }
 }
 

@@ -66,7 +66,7 @@ impl<H: Handle> ActorPool<H> {
     /// Calls an actor for each input and returns the results in the order of the inputs. There is at most one call for each actor
     /// at a time. If all actors have died, the remaining results are errors. `next` waits for an input while an actor is idle.
     ///
-    /// On a cluster, an actor that another process has just killed can get one more input, which fails.
+    /// On a cluster, an actor that another process has just killed or stopped, or that stops itself, can get one more input, which fails.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,

@@ -555,6 +555,48 @@ fn a_kill_releases_the_callers_of_a_running_remote_method() {
 }
 
 #[test]
+fn the_calls_of_a_dead_actor_fail_when_its_worker_ends() {
+    let cluster = Cluster::local(1).unwrap();
+    let rt = connect(cluster.address());
+    let counter = Counter::remote(0);
+    let (worker, death) = (rt.get(counter.pid()).unwrap(), counter.watch());
+    signal("-STOP", worker);
+    let folder = tempfile::tempdir().unwrap();
+    let unanswered = counter.hold(folder.path().to_owned());
+    counter.kill();
+    rt.get(death).unwrap();
+    signal("-KILL", worker);
+    // After five seconds, the caller would give up by itself.
+    assert!(rt.get_timeout(&unanswered, Duration::from_secs(4)).is_err_and(|error| !error.is_timeout()));
+}
+
+#[test]
+fn a_stopped_actor_does_not_restart_in_another_worker() {
+    let cluster = Cluster::local(1).unwrap();
+    let rt = connect(cluster.address());
+    for retries in [0, 3] {
+        for is_lost_first in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let counter = Counter::options().max_restarts(3).max_task_retries(retries).remote(0);
+            let worker = rt.get(counter.pid()).unwrap();
+            if is_lost_first {
+                signal("-KILL", worker);
+            } else {
+                drop(counter.hold(folder.path().to_owned()));
+            }
+            let exit = counter.stop();
+            assert!(counter.is_dead());
+            if !is_lost_first {
+                assert!(rt.get(counter.add(1)).unwrap_err().to_string().contains("stopped"));
+                signal("-KILL", worker);
+            }
+            rt.get_timeout(exit, Duration::from_secs(30)).unwrap();
+            assert!(rt.get(counter.add(1)).is_err());
+        }
+    }
+}
+
+#[test]
 fn the_actors_of_a_remote_constructor_are_new_after_each_restart() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
     crate::handles::the_actors_of_a_constructor_are_new_after_each_restart(&connect(cluster.address()), true);

@@ -315,6 +315,47 @@ fn spread_tasks_run_on_all_nodes() {
 }
 
 #[test]
+fn queued_spread_tasks_run_on_a_node_that_joins() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let rt = connect(&cluster);
+    let folder = tempfile::tempdir().unwrap();
+    let spread = || meets.options().scheduling_strategy(SchedulingStrategy::Spread);
+    let tasks: Vec<_> = (0..20).map(|_| spread().remote(folder.path().to_owned(), 4)).collect();
+    wait_until("the first node is full", || here(folder.path()).len() == 2);
+    cluster.add_node(&[("CPU", 2.0)]).unwrap();
+    rt.get(&tasks).unwrap();
+}
+
+/// Lends its CPU until another task has reported in `folder`, and then continues.
+#[remote]
+fn lends_once(folder: PathBuf) {
+    actinic::block_in_place(|| wait_until("another task runs", || !here(&folder).is_empty()));
+}
+
+/// Gives the number of such tasks that run at its end.
+#[remote]
+fn counts_running(reports: PathBuf, running: PathBuf) -> usize {
+    let mark = running.join(report_here(&reports).to_string());
+    std::fs::write(&mark, []).unwrap();
+    std::thread::sleep(Duration::from_millis(20));
+    let count = here(&running).len();
+    std::fs::remove_file(mark).unwrap();
+    count
+}
+
+#[test]
+fn after_a_loan_a_node_runs_no_more_tasks_than_it_has_cpus() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let rt = connect(&cluster);
+    let (reports, running) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let lender = lends_once.remote(reports.path().to_owned());
+    let count = |_| counts_running.remote(reports.path().to_owned(), running.path().to_owned());
+    let tasks: Vec<_> = (0..200).map(count).collect();
+    rt.get(lender).unwrap();
+    assert_eq!(rt.get(&tasks[150..]).unwrap(), [1; 50]);
+}
+
+#[test]
 fn short_spread_tasks_run_on_all_nodes_of_a_new_cluster() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();
     let rt = connect(&cluster);

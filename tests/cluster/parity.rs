@@ -183,6 +183,46 @@ fn a_restart_ends_all_timers_of_the_former_constructor() {
     });
 }
 
+/// Sets a timer in each life. Its callback holds a token, so `timers` counts the callbacks that exist.
+#[remote]
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Ticker(u32);
+
+static TICKER_TOKEN: std::sync::LazyLock<Arc<()>> = std::sync::LazyLock::new(Default::default);
+
+#[remote]
+impl Ticker {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        let token = TICKER_TOKEN.clone();
+        TickerHandle::current().unwrap().every(Duration::from_secs(3_600), move |_| _ = &token);
+    }
+
+    fn timers(&mut self) -> usize {
+        self.0 += 1;
+        Arc::strong_count(&TICKER_TOKEN) - 1
+    }
+
+    fn crash(&mut self) {
+        panic!("on purpose");
+    }
+}
+
+#[test]
+fn a_restart_from_a_checkpoint_ends_the_timers_of_started() {
+    on_both(|rt, _| {
+        let ticker = Ticker::options().max_restarts(3).checkpoint_every(1).remote();
+        for _ in 0..3 {
+            wait_until("one timer exists", || rt.get(ticker.timers()).unwrap() == 1);
+            rt.get(ticker.crash()).unwrap_err();
+        }
+    });
+}
+
 #[remote]
 struct Service;
 

@@ -2,7 +2,11 @@
 
 use std::path::PathBuf;
 
-use actinic::{prelude::*, TaskErrorKind};
+use actinic::{
+    prelude::*,
+    state::{EntityRow, StateQuery},
+    TaskErrorKind,
+};
 
 use crate::{
     append, both, lines,
@@ -121,6 +125,18 @@ both! {
         assert_eq!(counts, (0..200).map(|at| at / 4 + 1).collect::<Vec<_>>());
         let (id, me) = rt.get(Device::of(3).me()).unwrap();
         assert_eq!((id, me.key().unwrap(), &me), (3, 3, &Device::of(3)));
+    }
+
+    fn the_state_api_lists_entities_with_their_calls(rt: Runtime) {
+        rt.get((0..30).map(|id| Device::of(id).add(1)).collect::<Vec<_>>()).unwrap();
+        let list = |query: StateQuery| rt.state().list::<EntityRow>(&query.filter("class=Device")).unwrap();
+        let first = list(StateQuery::new().sort("key").limit(20));
+        let second = list(StateQuery::new().sort("key").after(first.next.unwrap()));
+        assert_eq!((first.total, first.rows.len(), second.rows.len()), (30, 20, 10));
+        let _calls = (Device::of(7).never(), Device::of(7).add(2));
+        wait_until("one call runs, and one waits", || {
+            list(StateQuery::new().limit(1)).rows.iter().any(|row| (&*row.key, row.running, row.waiting) == ("7", 1, 1))
+        });
     }
 
     fn calls_to_an_entity_keep_their_order_behind_an_argument(rt: Runtime) {

@@ -155,6 +155,8 @@ pub struct RemoteActor {
     inner: Mutex<Inner>,
     /// Whether a call was cancelled since the queues were searched for such calls.
     has_cancelled: AtomicBool,
+    /// Whether this process has told the actor to stop.
+    is_stopping: AtomicBool,
     /// The threads of this process that wait until it may make another call.
     callers: CallerQueue,
     /// The constructor's arguments, if this process is the owner.
@@ -182,6 +184,7 @@ impl RemoteActor {
             handles: AtomicUsize::new(0),
             inner: Mutex::new(inner),
             has_cancelled: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             callers: CallerQueue::default(),
             kept: Mutex::default(),
             unschedulable: Mutex::default(),
@@ -336,6 +339,20 @@ impl RemoteActor {
         self.tell_actor_manager_to_end(reason, drain);
     }
 
+    /// This process tells the actor to stop. The managing node then no longer restarts it.
+    pub fn on_stop(&self) {
+        let is_first = !self.is_stopping.swap(true, Ordering::AcqRel);
+        if let Some(core) = self.core.upgrade().filter(|_| is_first) {
+            core.to_manager_of(self.id(), self.owner, ActorRequest::Stopping(self.id()));
+        }
+    }
+
+    /// Whether this process has told the actor to stop.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+
     /// No further call of this process is sent, since the actor is about to end.
     pub(super) fn refuse_calls(self: &Arc<Self>, reason: &str) {
         self.decide(|core, effects| core.on_kill(reason, effects));
@@ -448,6 +465,11 @@ impl RemoteActor {
         if let (Some(kept), Some(core)) = (kept, self.core.upgrade()) {
             core.run_user_code(move |_| drop(kept));
         }
+    }
+
+    /// The host of this dead actor has ended.
+    pub(super) fn on_host_ended(self: &Arc<Self>) {
+        self.decide(ActorCallCore::on_host_ended);
     }
 
     /// A call was answered. Returns it if it was in flight.

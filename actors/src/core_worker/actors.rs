@@ -457,7 +457,17 @@ impl CoreWorker {
             _ => None,
         };
         if let Some(actor) = self.actors.find(actor) {
+            let before = actor.place();
             actor.on_place(place.clone());
+            match (before, &place) {
+                (_, ActorStatus::Alive { process, .. }) => self.actors.on_host_alive(*process),
+                (ActorStatus::Alive { process, .. }, ActorStatus::Dead { host_answers: true, .. })
+                    if actor.load() != (0, 0) && !self.actors.await_answers(&actor, process) =>
+                {
+                    actor.on_host_ended();
+                }
+                _ => {}
+            }
         }
         if place != ActorStatus::Pending {
             self.actors.on_start_over(actor);

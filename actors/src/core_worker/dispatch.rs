@@ -301,6 +301,7 @@ impl CoreWorker {
         self.abandon_leases(leases);
         self.carry_out_refs(ref_effects);
         self.queries.on_lost(|_, to| to == process);
+        self.actors.on_process_died(process);
         let owner_died = |object: ObjectId| -> TaskError {
             TaskErrorKind::OwnerDied { object: object.to_string(), reason: reason.to_owned() }.into()
         };

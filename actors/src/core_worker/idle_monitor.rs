@@ -28,6 +28,8 @@ use crate::runtime::{
 pub(super) const REST_TICK: Duration = Duration::from_millis(60);
 /// Consecutive checks that must find all tasks blocked.
 const LOOKS: u32 = 2;
+/// The same if the oldest task waits for a large argument, about a quarter of a second. A transfer usually ends before.
+const LOOKS_FOR_ARGUMENT: u32 = 8;
 /// After so many, a worker that makes no progress is checked less often.
 const LOOKS_UNTIL_SLOW: u32 = 4;
 /// A retired worker exits after so many requests of the node, one for each second, although a task or method still runs.
@@ -44,6 +46,8 @@ pub(super) struct Look {
     pub(super) all_wait: bool,
     /// The number of received tasks if all of them wait at an `await`, otherwise zero.
     pub(super) at_await: u32,
+    /// Whether the oldest received task has not started, because an argument is not on this node yet.
+    pub(super) lacks_argument: bool,
     /// Whether this worker has no tasks of its own that it could run meanwhile.
     pub(super) can_take_more: bool,
 }
@@ -154,8 +158,9 @@ impl BlockedDetector {
             // The lease has ended, and with it the loan of its CPUs.
             self.notified = None;
         }
+        let looks_min = if look.lacks_argument { LOOKS_FOR_ARGUMENT } else { LOOKS };
         checked.for_node = match self.notified {
-            None if self.looks >= LOOKS => Some(WorkerToNode::Blocked(serving)),
+            None if self.looks >= looks_min => Some(WorkerToNode::Blocked(serving)),
             Some(_) if self.looks == 0 => Some(WorkerToNode::Unblocked(serving)),
             _ => None,
         };

@@ -167,10 +167,18 @@ impl TaskReceiver {
         let all_wait = all_wait(engine);
         let busy = is_actor_starting || !self.inbound.lock().is_empty();
         let at_await = if busy && all_wait { self.count_at_await() } else { 0 };
+        let lacks_argument = busy && all_wait && self.oldest_state() == Some(TaskState::Waiting);
         let mut detector = self.blocked_detector.lock();
-        let checked = detector.check(&Look { busy, progress, all_wait, at_await, can_take_more });
+        let checked = detector.check(&Look { busy, progress, all_wait, at_await, lacks_argument, can_take_more });
         checked.for_node.as_ref().map(to_node);
         checked
+    }
+
+    /// The state of the oldest task without an answer.
+    fn oldest_state(&self) -> Option<TaskState> {
+        // Tasks are dropped without the lock, since the last reference drops their results, which runs user code.
+        let oldest = self.inbound.lock().unanswered().next().and_then(|execution| execution.task.upgrade());
+        oldest.map(|task| task.head().state())
     }
 
     /// The number of received tasks if all of them wait at an `await`. Zero if one does not, or if there are more than
@@ -179,10 +187,8 @@ impl TaskReceiver {
         let waits = |task: &Option<Arc<dyn Task>>| {
             task.as_ref().is_some_and(|task| task.head().state() == TaskState::Suspended)
         };
-        // Usually the first one shows that not all wait. Tasks are dropped without the lock, since the last reference drops their
-        // results, which runs user code.
-        let first = self.inbound.lock().unanswered().next().and_then(|execution| execution.task.upgrade());
-        if !waits(&first) {
+        // Usually the first one shows that not all wait.
+        if self.oldest_state() != Some(TaskState::Suspended) {
             return 0;
         }
         let inbound = self.inbound.lock();

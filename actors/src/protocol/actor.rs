@@ -163,6 +163,8 @@ pub enum ActorRequest {
         /// Whether pending calls run before the actor ends.
         drain: bool,
     },
+    /// From a caller or the worker: the actor was told to stop, so it does not restart after the loss of its worker.
+    Stopping(ActorId),
     /// From the worker: the actor's state is built.
     Up(ActorId, LeaseId),
     /// From the worker: the constructor has failed, and may run again.

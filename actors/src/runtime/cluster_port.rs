@@ -96,6 +96,9 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// A hosted actor restarts.
     fn hosted_restarting(&self, actor: ActorId);
 
+    /// A hosted actor refuses further calls, and ends after those that it has accepted.
+    fn hosted_stopping(&self, actor: ActorId);
+
     /// The present life of a hosted actor has ended.
     fn hosted_exited(&self, actor: ActorId, exit: ExitReport);
 

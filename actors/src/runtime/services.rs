@@ -12,6 +12,7 @@ use std::{
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::DrainStep,
+    state::rows::EntityRow,
 };
 
 /// The services of one engine. Deadlines of `None` mean no limit.
@@ -22,6 +23,8 @@ pub trait Services: Any + Send + Sync {
     fn stop_actors(&self, until: Option<Instant>) -> bool;
     /// The driver of this process's job is drained. Carries out the step without a wait, and returns whether work is left.
     fn on_drain_step(&self, step: DrainStep) -> bool;
+    /// Visits the entities that are in the memory of this process.
+    fn each_entity(&self, visit: &mut dyn FnMut(EntityRow));
     /// The engine ends, and its actors are gone. Ends all threads of the services.
     fn shut_down(&self, until: Instant);
 }

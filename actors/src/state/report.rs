@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     metrics::{Sample, Series},
     query::{RowPage, StateQuery},
-    rows::{EventRow, FunctionRow, LogRow, ObjectRow, ShardRow, TaskRow, WorkerRow},
+    rows::{EntityRow, EventRow, FunctionRow, LogRow, ObjectRow, ShardRow, TaskRow, WorkerRow},
 };
 use crate::{
     gcs::client::{GcsError, GcsPort},
@@ -30,6 +30,7 @@ pub enum Want {
     Actors,
     Tasks(StateQuery),
     Objects(StateQuery),
+    Entities(StateQuery),
     /// With the last line of each node that the tool already has.
     Logs(StateQuery, BTreeMap<NodeId, u64>),
     CancelTask(TaskId),
@@ -119,6 +120,7 @@ pub struct Report {
     /// The number of dropped task events is set for [`Want::Usage`], too.
     pub tasks: RowPage<TaskRow>,
     pub objects: RowPage<ObjectRow>,
+    pub entities: RowPage<EntityRow>,
     pub logs: RowPage<LogRow>,
     /// Whether a command has found its subject.
     pub is_found: bool,
@@ -148,6 +150,7 @@ impl Report {
                 self.tasks.merge(other.tasks, query);
             }
             Want::Objects(query) => self.objects.merge(other.objects, query),
+            Want::Entities(query) => self.entities.merge(other.entities, query),
             Want::Logs(query, _) => self.logs.merge(other.logs, query),
             _ => self.tasks.dropped += other.tasks.dropped,
         }

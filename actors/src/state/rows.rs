@@ -358,6 +358,28 @@ rows! {
         mean_us: Option<u64>,
     }
 
+    /// An entity that is in memory. A passivated one is not listed.
+    EntityRow("entities", key(actor), sort("-waiting"), brief("class key is_durable worker waiting running actor")) {
+        /// The name of its class in the storage.
+        class: String,
+        /// Its key, as JSON without the quotes of a text.
+        key: String,
+        /// Whether its state is in the storage.
+        is_durable: bool,
+        /// The actor that runs its calls until it is passivated.
+        actor: ActorId,
+        /// The job of its host.
+        job: JobId,
+        /// The node of its host.
+        node: NodeId,
+        /// The process of its host.
+        worker: ProcessId,
+        /// The calls in its mailbox.
+        waiting: u64,
+        /// The calls that have started and not ended.
+        running: u64,
+    }
+
     /// A process that has a reference to an object in shared memory. Objects of up to 100 KiB are not listed.
     ObjectRow("objects", key(id, worker), sort("-size_bytes"), brief("id size_bytes worker reference made_by created_at_us")) {
         /// The task that has made the object, and an index.

@@ -262,6 +262,7 @@ fn cluster(add: Add<'_>) {
         ActorRequest::CannotStart { actor, reason: reason.clone() },
         ActorRequest::Watch(actor),
         ActorRequest::End { actor, reason: reason.clone(), drain: true },
+        ActorRequest::Stopping(actor),
         ActorRequest::Up(actor, lease),
         ActorRequest::ConstructorFailed { actor, lease, reason: reason.clone() },
         ActorRequest::Checkpoint {

@@ -71,12 +71,52 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
     for (name, load, count) in loads {
         compare(name, load, if quick { count / 40 } else { count }, &runtimes, runs)?;
     }
-    drop(runtimes);
-    let (count, runs) = if quick { (2_500, 1) } else { (100_000, 101) };
-    println!("The cost of task events, medians of {runs} runs in turns (goal: under 3 %)");
-    let embedded = [Runtime::builder().task_events(0).init()?, Runtime::init()?];
-    compare("empty tasks, embedded", empty_tasks, count, &embedded, runs)?;
-    compare("empty tasks in workers", empty_tasks, count, &[builder().task_events(0).init()?, builder().init()?], runs)
+    Ok(())
+}
+
+/// Prints the cost of task events under full load.
+pub(crate) fn task_events(quick: bool) -> Outcome<()> {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
+    let (rounds, count) = if quick { (1, 250) } else { (40, 50_000) };
+    println!("The cost of task events: the median of pairs of runs, and its 95 % interval (goal: under 3 %)");
+    for (name, builder) in [
+        ("empty tasks, embedded", Runtime::builder()),
+        ("empty tasks in workers", Runtime::builder().address(cluster.address())),
+    ] {
+        let mut costs = Vec::new();
+        for round in 0..rounds {
+            costs.extend(costs_of_events(&builder, count, round % 2 == 0)?);
+        }
+        costs.sort_by(f64::total_cmp);
+        // The rank of the median is binomial: its standard deviation is half the root of the number of values.
+        let (middle, ranks) = (costs.len() / 2, (0.98 * (costs.len() as f64).sqrt()).ceil() as usize);
+        let (median, low, high) = (costs[middle], costs[middle - ranks], costs[middle + ranks]);
+        println!("  {name:29} {median:+4.1} % ({low:+.1} to {high:+.1} %, {} pairs)", costs.len());
+    }
+    Ok(())
+}
+
+/// The lost throughput in percent, for each pair of runs on two new runtimes.
+///
+/// Two equal runtimes differ by a few percent for as long as they live. So the caller takes many, and changes which one starts first.
+fn costs_of_events(builder: &RuntimeBuilder, count: usize, is_recording_first: bool) -> Outcome<Vec<f64>> {
+    const PAIRS: usize = 10;
+    let start = |records: bool| if records { builder.clone() } else { builder.clone().task_events(0) }.init();
+    let runtimes = [start(is_recording_first)?, start(!is_recording_first)?];
+    let seconds = |at: usize| {
+        let (_entered, began) = (runtimes[at].enter(), Instant::now());
+        empty_tasks(&runtimes[at], count, false).map(|()| began.elapsed().as_secs_f64())
+    };
+    let (recording, mut costs) = (usize::from(!is_recording_first), Vec::new());
+    // The first pair starts the workers, and uses up the budget that a new process has.
+    for pair in 0..=PAIRS {
+        let mut times = [0.0; 2];
+        for at in [pair % 2, 1 - pair % 2] {
+            times[at] = seconds(at)?;
+        }
+        costs.extend((pair > 0).then(|| 100.0 * (1.0 - times[1 - recording] / times[recording])));
+    }
+    Ok(costs)
 }
 
 /// Prints the rates of a load on a runtime without a feature, and on one with it.

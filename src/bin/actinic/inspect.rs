@@ -89,7 +89,7 @@ impl ValueEnum for KindName {
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
-        Some(PossibleValue::new(self.0.name).alias(self.0.name.trim_end_matches('s')).help(self.0.doc))
+        Some(PossibleValue::new(self.0.name).alias(self.0.singular()).help(self.0.doc))
     }
 }
 

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 15] = [
+    pub(crate) const SITUATIONS: [Self; 17] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -44,6 +44,8 @@ impl Make {
         Self::OwnKills,
         Self::AwaitedEnds,
         Self::CrashesInPools,
+        Self::StopsWithCrashes,
+        Self::LateTasksInGroups,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -95,6 +97,8 @@ impl Make {
             Self::OwnKills => ("own_kills", &["Fragile"], situations::own_kills),
             Self::AwaitedEnds => ("awaited_ends", &["Peer"], situations::awaited_ends),
             Self::CrashesInPools => ("crashes_in_pools", &["Fragile"], situations::crashes_in_pools),
+            Self::StopsWithCrashes => ("stops_with_crashes", &["Fragile"], situations::stops_with_crashes),
+            Self::LateTasksInGroups => ("late_tasks_in_groups", &["one"], situations::late_tasks_in_groups),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
         };

@@ -408,6 +408,10 @@ pub(crate) enum Make {
     AwaitedEnds,
     /// Pools in which one input crashes its actor.
     CrashesInPools,
+    /// Actors that are stopped while a call crashes them or ends their worker.
+    StopsWithCrashes,
+    /// Tasks for a group that was just removed, with other options than its earlier tasks.
+    LateTasksInGroups,
     TasksForHeldGpus,
     TasksForHeldCpus,
 }

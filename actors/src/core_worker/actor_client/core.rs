@@ -9,7 +9,7 @@
 //!   order. The others fail.
 //! - If the actor runs one call at a time, only the oldest of them has certainly started. For the others, the first loss does not count
 //!   as a retry. One of them may end the worker each time, so they are sent again one at a time.
-//! - When the actor has ended in a worker that lives, the worker answers the calls in flight.
+//! - When the actor has ended in a worker that lives, the worker answers the calls in flight. If the worker ends first, they fail.
 //! - While the actor is about to move, no call is sent.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
 //!
@@ -242,6 +242,11 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if self.under_way.len() < self.awaited {
             return self.await_answers(effects);
         }
+        self.on_host_ended(effects);
+    }
+
+    /// The host of a dead actor sends no further answer.
+    pub fn on_host_ended(&mut self, effects: &mut Vec<ActorCallEffect<T>>) {
         self.lose(&self.place.clone(), effects);
     }
 

@@ -14,7 +14,7 @@ use crate::{
     core_worker::{actor_timers::ActorTimers, actors::KeptRefs},
     panics,
     protocol::{ActorStatus, ProcessId},
-    recent::Recent,
+    recent::{push_pruned, Recent},
 };
 
 #[derive(Default)]
@@ -36,6 +36,10 @@ struct RemoteActors {
     /// Those of them that have not started. A constructor keeps its actor alive as a call does, since it may pass a handle on.
     starting: FxHashMap<ActorId, Arc<RemoteActor>>,
     dependants: FxHashMap<ActorId, Dependants>,
+    /// Dead actors with calls in flight, by the host that must answer those.
+    answering: FxHashMap<ProcessId, Vec<Weak<RemoteActor>>>,
+    /// The latest processes that have ended. The death of an actor can be reported after that of its host.
+    ended_hosts: Recent<ProcessId, (), ENDED_MAX>,
 }
 
 /// What an owner keeps until its actor is dead.
@@ -94,6 +98,31 @@ impl ActorClient {
     /// A call was answered. Returns it if it was in flight.
     pub(in crate::core_worker) fn on_answer(&self, actor: ActorId, call: TaskId) -> Option<PendingCall> {
         self.find(actor)?.on_answer(call)
+    }
+
+    /// A dead actor waits for the answers of its host. Returns `false` if the host has ended.
+    pub(in crate::core_worker) fn await_answers(&self, actor: &Arc<RemoteActor>, host: ProcessId) -> bool {
+        let mut state = self.state.lock();
+        if state.ended_hosts.contains(&host) {
+            return false;
+        }
+        let prune = |all: &mut Vec<Weak<RemoteActor>>| all.retain(|actor| actor.strong_count() > 0);
+        push_pruned(state.answering.entry(host).or_default(), Arc::downgrade(actor), prune);
+        true
+    }
+
+    /// An actor is alive in this process. A process of a lost node can connect again.
+    pub(in crate::core_worker) fn on_host_alive(&self, host: ProcessId) {
+        self.state.lock().ended_hosts.remove(&host);
+    }
+
+    /// A process has ended, and all its messages are handled. Fails the calls that it has not answered for its dead actors.
+    pub(in crate::core_worker) fn on_process_died(&self, process: ProcessId) {
+        let mut state = self.state.lock();
+        state.ended_hosts.insert(process, ());
+        let actors = state.answering.remove(&process).unwrap_or_default();
+        drop(state);
+        actors.iter().filter_map(Weak::upgrade).for_each(|actor| actor.on_host_ended());
     }
 
     /// The last handle of this process was dropped.

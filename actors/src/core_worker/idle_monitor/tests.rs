@@ -7,12 +7,13 @@ use super::*;
 const OWNER: ProcessId = ProcessId { node: NodeId(1), worker: WorkerId(1) };
 const LEASE: LeaseId = LeaseId { node: NodeId(1), number: 5 };
 /// A task blocks a thread.
-const BLOCKED: Look = Look { busy: true, progress: 1, all_wait: true, at_await: 0, can_take_more: true };
+const BLOCKED: Look =
+    Look { busy: true, progress: 1, all_wait: true, at_await: 0, lacks_argument: false, can_take_more: true };
 
 fn detector() -> BlockedDetector {
     let mut detector = BlockedDetector::default();
     detector.serve(LEASE, Some(OWNER), true);
-    detector.check(&Look { busy: true, progress: 1, all_wait: false, at_await: 0, can_take_more: true });
+    detector.check(&Look { all_wait: false, ..BLOCKED });
     detector
 }
 
@@ -29,6 +30,14 @@ fn a_blocked_worker_lends_its_cpus_until_it_continues() {
     let continues = Look { all_wait: false, progress: 2, ..BLOCKED };
     assert_eq!(for_node(&detector.check(&continues)), Some(false));
     assert_eq!(for_node(&detector.check(&continues)), None);
+}
+
+#[test]
+fn a_worker_keeps_its_cpus_during_a_short_transfer() {
+    let mut detector = detector();
+    let mut check = || for_node(&detector.check(&Look { lacks_argument: true, ..BLOCKED }));
+    assert!((1..LOOKS_FOR_ARGUMENT).all(|_| check().is_none()));
+    assert_eq!(check(), Some(true), "the argument may need this CPU to be computed again");
 }
 
 #[test]

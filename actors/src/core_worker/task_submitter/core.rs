@@ -58,6 +58,7 @@ use self::{
     class::Class,
     demand::SentDemands,
     durations::FunctionKey,
+    groups::RemovedGroups,
     leases::{HeldLease, Leases, Slot, StallState},
     spread::SpreadNodes,
     timer_wheel::{Timer, TimerWheel},
@@ -168,12 +169,19 @@ struct SentTask<T> {
     share_us: u64,
 }
 
+#[derive(Default)]
+struct ClassIndex {
+    by_spec: BTreeMap<ClassSpec, ClassId>,
+    /// The number of the next class.
+    next: u32,
+}
+
 pub struct TaskSubmitterCore<T> {
     classes: BTreeMap<ClassId, Class<T>>,
-    by_spec: BTreeMap<ClassSpec, ClassId>,
+    index: ClassIndex,
     held: Leases<T>,
     home: Option<NodeId>,
-    next_class: u32,
+    removed_groups: RemovedGroups,
     sent: SentDemands,
     submitted: u64,
     /// The numbers of queued tasks and of tasks in flight.
@@ -196,10 +204,10 @@ impl<T> Default for TaskSubmitterCore<T> {
     fn default() -> Self {
         Self {
             classes: BTreeMap::new(),
-            by_spec: BTreeMap::new(),
+            index: ClassIndex::default(),
             held: Leases::default(),
             home: None,
-            next_class: 0,
+            removed_groups: RemovedGroups::default(),
             sent: SentDemands::default(),
             submitted: 0,
             queued: 0,
@@ -225,13 +233,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// The id of the class with this specification, which is added if it is new. Submit a task to it.
     pub fn class(&mut self, spec: &ClassSpec) -> ClassId {
-        if let Some(class) = self.by_spec.get(spec) {
+        if let Some(class) = self.index.by_spec.get(spec) {
             return *class;
         }
-        let class = ClassId(self.next_class);
-        self.next_class += 1;
-        self.by_spec.insert(spec.clone(), class);
-        self.classes.insert(class, Class::new(spec.clone()));
+        let (class, mut new) = (ClassId(self.index.next), Class::new(spec.clone()));
+        self.index.next += 1;
+        self.index.by_spec.insert(spec.clone(), class);
+        new.over = self.refusal_of(&spec.strategy);
+        self.classes.insert(class, new);
         class
     }
 

@@ -362,6 +362,11 @@ impl ActorManagerCore {
         }
     }
 
+    /// An actor was told to stop. The request itself travels to its host behind the earlier calls.
+    pub fn on_stopping(&mut self, actor: ActorId) {
+        self.actors.get_mut(&actor).into_iter().for_each(|record| record.ties.is_stopping = true);
+    }
+
     // --- events: hosts -------------------------------------------------------------------------------------------------
 
     /// A lease was granted. Call [`ActorManagerCore::place`] after a batch of events.

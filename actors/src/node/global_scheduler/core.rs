@@ -11,6 +11,7 @@
 //! - If the owner's node can serve the demand itself, another node must be faster. A demand that has waited there is expected to
 //!   wait as long again, so that it does not starve.
 //! - Demands with the spread strategy go to all nodes in turn.
+//! - Leases that queue on a full node move to nodes with free resources, unless they queue for large inputs.
 //! - Hard label constraints exclude nodes; soft ones prefer nodes with free resources.
 //! - If no node meets the labels of a demand, its first fallback applies that a node meets.
 //! - Leases for which no node is faster also queue where other jobs hold resources to which their job has a claim.
@@ -162,6 +163,9 @@ impl GlobalSchedulerCore {
             leave_start_failure(asked, &self.nodes);
             fall_back(asked, &self.nodes);
             leave_full_node(asked, &self.nodes);
+            if asked.due {
+                place::shift(asked, &mut self.nodes);
+            }
             place::grow(now, asked, &mut self.nodes, &mut kinds);
             place::claim(now, asked, &self.nodes, &shared);
             let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };

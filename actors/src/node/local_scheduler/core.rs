@@ -27,8 +27,8 @@
 //!   lease when its task has ended, which can take hours. So the node recalls another one every [`RECALL_AGAIN_MS`], and each lease
 //!   once. If one lease is not enough, the node keeps the returned resources for that demand ([`room`]).
 //! - The lease of a **blocked** worker lends its CPUs and keeps its other resources. When the worker continues, it gets the next
-//!   free CPUs. Until then, more CPUs are in use than the node has, as in Ray. So nested tasks that wait for each other need more
-//!   processes, but not more CPUs.
+//!   free CPUs. Until then, more CPUs are in use than the node has, as in Ray. After [`OWED_MS_MAX`] a recall ends that with the
+//!   running task. So nested tasks that wait for each other need more processes, but not more CPUs.
 //!
 //! # Invariants
 //!
@@ -100,6 +100,8 @@ pub const LENT_PAUSE_MS_MAX: u64 = 50;
 pub const MOVING_PAUSE_MS_MAX: u64 = 1_000;
 /// The pause ends early if no blocked lease has continued for this time. Then they probably wait for tasks without a worker.
 pub const STILL_MS: u64 = 200;
+/// If a lease has continued without its CPUs for this time, the node recalls a lease.
+pub const OWED_MS_MAX: u64 = 100;
 /// Leases that lend their CPUs at the same time. Each is a worker process that waits for others.
 pub const LENT_MAX: usize = 1_024;
 
@@ -510,6 +512,7 @@ impl LocalSchedulerCore {
         self.loans.on_pass(now);
         self.lend();
         self.take_cpus_back();
+        self.recall_for_debts(now, effects);
         self.place_in_groups(now, effects);
         self.make_room(now, effects);
         let mut shares = self.job_shares();

@@ -241,19 +241,32 @@ struct Constructor<A> {
     dependencies: Mutex<Vec<Arc<dyn Object>>>,
     /// Whether a life of the actor has begun.
     has_begun: AtomicBool,
-    /// The timers of the last run. The next one starts them again.
-    timers: Mutex<Vec<TimerHandle>>,
+    /// The timers that a later start of the actor sets again.
+    timers: Mutex<Vec<(TimerHandle, TimerSpan)>>,
+}
+
+/// How long a timer lasts that was set during the start of an actor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TimerSpan {
+    /// Until the constructor runs again. A restart from a checkpoint does not run it.
+    Constructor,
+    /// Until the next life begins: the hook `started` and replayed calls run in each one.
+    Life,
 }
 
 impl<A> Constructor<A> {
     /// Runs the constructor, which is user code.
     fn run(&self) -> Result<A, TaskError> {
-        let timers = std::mem::take(&mut *self.timers.lock());
-        for timer in timers {
-            panics::contain("the drop of a timer's callback", || timer.cancel());
-        }
+        self.end_timers(TimerSpan::Constructor);
         let factory = self.factory.lock().clone();
         factory.expect("invariant: a dead actor builds no state")()
+    }
+
+    fn end_timers(&self, span: TimerSpan) {
+        let ended: Vec<_> = self.timers.lock().extract_if(.., |(_, of)| *of == span).collect();
+        for (timer, _) in ended {
+            panics::contain("the drop of a timer's callback", || timer.cancel());
+        }
     }
 
     /// Removes the constructor of a dead actor, with its arguments.

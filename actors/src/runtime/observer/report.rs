@@ -21,7 +21,7 @@ use crate::{
         metrics::{self, MetricType},
         query::{RowPage, Selection, StateQuery},
         report::{ActorUsage, GcsRows, NodeUsage},
-        rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
+        rows::{EntityRow, FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
         shortened, Report, Want,
     },
 };
@@ -40,6 +40,7 @@ impl Engine {
             Want::Usage | Want::Actors => self.add_usage(&mut report, want),
             Want::Tasks(query) => report.tasks = self.unfinished_tasks(query),
             Want::Objects(query) => report.objects = RowPage::select(query, &self.large_objects()).unwrap_or_default(),
+            Want::Entities(query) => report.entities = self.entities(query),
             Want::CancelTask(id) => {
                 let mut tasks = task_registry::snapshot(self.tag);
                 tasks.retain(|task| task.head().id == *id && !task.head().is_kept_here());
@@ -115,6 +116,14 @@ impl Engine {
             }
         }
         page
+    }
+
+    fn entities(&self, query: &StateQuery) -> RowPage<EntityRow> {
+        let (Ok(mut selection), Some(services)) = (Selection::new(query), self.actors.port.services.get()) else {
+            return RowPage::default();
+        };
+        services.each_entity(&mut |row| selection.offer(&row));
+        selection.finish()
     }
 
     fn large_objects(&self) -> Vec<ObjectRow> {

@@ -377,6 +377,36 @@ pub(crate) fn crashes_in_pools(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|crashing| actinic::put(failures(crashing)).unwrap()).collect()
 }
 
+/// Gives 1 for each actor that ends after `stop`, although it may restart and its last call crashes it.
+pub(crate) fn stops_with_crashes(count: u64) -> Vec<ObjectRef<u64>> {
+    let ends = |round: u64| {
+        let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
+        let (actor, driver) =
+            (options.max_restarts(-1).max_task_retries(round as i64 % 2).remote(), std::process::id());
+        let file = std::env::temp_dir().join(format!("actinic-model-{driver}-stop"));
+        actor.one().get().unwrap();
+        std::fs::write(&file, []).unwrap();
+        actor.crash_once(file, driver);
+        let (exit, is_dead) = (actor.stop(), actor.is_dead());
+        exit.get().unwrap();
+        actinic::put(u64::from(is_dead && actor.one().get().is_err())).unwrap()
+    };
+    (0..count).map(ends).collect()
+}
+
+/// Gives 1 for each task that fails because its group was removed before its submission.
+pub(crate) fn late_tasks_in_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    let fails = |_| {
+        let rt = Runtime::current().unwrap();
+        let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
+        let earlier = [(); 4].map(|()| one.options().placement_group(&group, None).remote());
+        earlier[0].get().unwrap();
+        rt.remove_placement_group(&group);
+        actinic::put(u64::from(one.options().placement_group(&group, 0).remote().get().is_err())).unwrap()
+    };
+    (0..count).map(fails).collect()
+}
+
 /// Gives 1 for each actor that runs no call after it has killed itself.
 pub(crate) fn own_kills(count: u64) -> Vec<ObjectRef<u64>> {
     let runs_none = |_| {

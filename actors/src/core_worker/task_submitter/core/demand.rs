@@ -67,7 +67,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let is_unused = |class: &Class<T>| class.queue.is_empty() && class.leases == 0 && class.notified == 0;
         if id != ClassId(0) && self.classes.get(&id).is_some_and(is_unused) {
             if let Some(removed) = self.classes.remove(&id) {
-                self.by_spec.remove(&removed.spec);
+                self.index.by_spec.remove(&removed.spec);
                 self.cancelled.1.remove(&id);
             }
         }

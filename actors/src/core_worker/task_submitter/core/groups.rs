@@ -4,13 +4,23 @@
 use actinic_gcs::PlacementGroupId;
 
 use super::{LeaseId, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{options::SchedulingStrategy, placement::GROUP_REMOVED, protocol::ClassId};
+use crate::{options::SchedulingStrategy, placement::GROUP_REMOVED, protocol::ClassId, recent::Recent};
+
+/// The latest groups that this process has removed. The nodes have ended the earlier ones long ago.
+pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;
 
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
+    /// Why no task with this strategy can run.
+    pub(super) fn refusal_of(&self, strategy: &SchedulingStrategy) -> Option<&'static str> {
+        matches!(strategy, SchedulingStrategy::PlacementGroup { group, .. } if self.removed_groups.contains(group))
+            .then_some(GROUP_REMOVED)
+    }
+
     /// This process has removed a group: queued tasks fail, and leases are returned once they are empty. Call
     /// [`TaskSubmitterCore::settle`] afterwards.
     pub fn on_group_removed(&mut self, removed: PlacementGroupId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
         let is_for = |strategy: &SchedulingStrategy| matches!(strategy, SchedulingStrategy::PlacementGroup { group, .. } if *group == removed);
+        self.removed_groups.insert(removed, ());
         let mut classes: Vec<ClassId> = Vec::new();
         for (id, class) in self.classes.iter_mut().filter(|(_, class)| is_for(&class.spec.strategy)) {
             class.over = Some(GROUP_REMOVED);

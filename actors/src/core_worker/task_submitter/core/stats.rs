@@ -25,7 +25,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Why a task of this class has not started.
     #[must_use]
     pub fn explain(&self, class: &ClassSpec) -> Option<String> {
-        let of = self.classes.get(self.by_spec.get(class)?)?;
+        let of = self.classes.get(self.index.by_spec.get(class)?)?;
         let unschedulable = of.unschedulable.as_ref().map_or_else(String::new, |why| format!("; {why}"));
         Some(format!(
             "it waits for {}: {} tasks of its kind are queued here, {} workers are leased for them, {} are wanted{unschedulable}",

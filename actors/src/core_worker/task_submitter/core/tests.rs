@@ -416,7 +416,7 @@ fn a_class_that_is_no_longer_used_is_removed_if_there_are_many() {
     }
     kit.core.on_time(Millis(LINGER_MS), &mut kit.effects);
     assert_eq!(returned(kit.take()).len() as u64, count);
-    assert_eq!((kit.core.classes.len(), kit.core.by_spec.len()), (CLASSES_MAX, CLASSES_MAX));
+    assert_eq!((kit.core.classes.len(), kit.core.index.by_spec.len()), (CLASSES_MAX, CLASSES_MAX));
     assert!(kit.core.classes.contains_key(&kit.class), "the first stays");
     assert!(kit.core.class(&spec(2)).0 as u64 > count, "a number is never used twice");
     // The node had an outdated demand.
@@ -496,6 +496,17 @@ fn an_idle_recalled_lease_is_not_requested_again() {
         "before the lease: {effects:?}"
     );
     assert_eq!(effects[1], TaskSubmitterEffect::Return(lease(1)));
+}
+
+#[test]
+fn a_new_class_of_a_removed_group_gets_no_lease() {
+    let mut kit = kit();
+    let (group, demand) = (actinic_gcs::PlacementGroupId(7), ResourceSet::new().with(CPU, 1.0));
+    kit.core.on_group_removed(group, &mut kit.effects);
+    let strategy = crate::options::SchedulingStrategy::PlacementGroup { group, bundle: Some(1) };
+    kit.class = kit.core.class(&ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() });
+    kit.submit(0..1);
+    assert!(matches!(&kit.take()[..], [TaskSubmitterEffect::Infeasible(_, why)] if why.contains("removed")));
 }
 
 #[test]

@@ -127,6 +127,10 @@ impl ActorManagerCore {
             return self.bury(actor, "no handle to it was left", Exit::Normal, ActorDeath::OutOfScope, effects);
         }
         let message = format!("its worker was lost: {reason}");
+        if record.ties.is_stopping {
+            let exit = Exit::Failed(message.clone());
+            return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
+        }
         record.on_exit(
             ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false },
             effects,

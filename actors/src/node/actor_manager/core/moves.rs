@@ -96,7 +96,7 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Stays(lease, text));
         }
         let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
-        let is_ending = record.drain || record.ties.is_down || record.ties.verdict.is_some();
+        let is_ending = record.drain || record.ties.is_stopping || record.ties.is_down || record.ties.verdict.is_some();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
         if record.immobility().is_some() || !runs || is_ending || !is_due {
             return;

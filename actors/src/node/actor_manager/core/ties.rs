@@ -28,6 +28,8 @@ pub(super) struct Ties {
     failures: VecDeque<Failure>,
     /// Whether a life has ended, and the next one has not begun.
     pub(super) is_down: bool,
+    /// Whether the actor was told to stop after its accepted calls.
+    pub(super) is_stopping: bool,
     /// The origin of a failure that has reached the actor while it had no host.
     pub(super) stopped_by: Option<ActorId>,
     /// The reason and the exit for which its supervisor ends the actor.

@@ -117,7 +117,8 @@ impl NodeEstimate {
     }
 
     /// How many times `demand` fits into the total resources.
-    fn slots(&self, demand: &ResourceSet) -> u64 {
+    #[must_use]
+    pub fn slots(&self, demand: &ResourceSet) -> u64 {
         slots(|name| self.spec.resources.of(name), demand)
     }
 

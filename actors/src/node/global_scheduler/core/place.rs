@@ -15,7 +15,10 @@ use super::{
     kinds::Kinds,
     PendingDemand, PLACED_MAX, SPREAD_NODES_MAX,
 };
-use crate::options::SchedulingStrategy;
+use crate::{
+    options::SchedulingStrategy,
+    protocol::{ClassSpec, SpilledDemand},
+};
 
 /// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.
 const MARGIN_US: u64 = 10_000;
@@ -57,6 +60,38 @@ pub(super) fn grow(
         known.promise(&spec.demand, work_us);
         best.push(Reverse(rank(asked, &inputs, known)));
     }
+}
+
+/// Moves leases for tasks that queue on full nodes to nodes with free resources, such as one that has joined.
+pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, NodeEstimate>) {
+    let SpilledDemand { owner, code, spec, work, .. } = &asked.last;
+    let is_spread = spec.strategy == SchedulingStrategy::Spread;
+    if owner.is_manager() || !(is_spread || work.inputs.is_empty()) {
+        return;
+    }
+    let queued = |(node, placed): (&NodeId, &u32)| Some((*node, queued_on(nodes.get(node)?, spec, *placed)));
+    let mut donors: Vec<_> = asked.placed.iter().filter_map(queued).filter(|(_, queued)| *queued > 0).collect();
+    for (node, known) in nodes.iter_mut().filter(|(node, _)| is_spread || asked.has_fallen_back || **node != owner.node)
+    {
+        if donors.is_empty() {
+            return;
+        }
+        let is_able = known.load.waiting == 0 && known.can_hold(spec) && known.is_fit(code.job);
+        while let Some((donor, queued)) = donors.last_mut().filter(|_| is_able && known.free_slots(&spec.demand) > 0) {
+            asked.placed.entry(*donor).and_modify(|placed| *placed -= 1);
+            *asked.placed.entry(*node).or_insert(0) += 1;
+            known.promise(&spec.demand, work.task_us);
+            *queued -= 1;
+            donors.pop_if(|(_, queued)| *queued == 0);
+        }
+    }
+}
+
+/// An estimate of how many of the leases that are placed on a node wait there. The last one stays, since it may be granted.
+fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
+    let beyond_total = u64::from(placed).saturating_sub(known.slots(&spec.demand)) as u32;
+    let reported = if known.has_room(&spec.demand) { 0 } else { known.load.waiting.min(placed.saturating_sub(1)) };
+    beyond_total.max(reported)
 }
 
 /// The jobs that hold leases for tasks on any node.

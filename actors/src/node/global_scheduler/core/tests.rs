@@ -83,6 +83,19 @@ fn an_actor_leaves_a_full_node_for_one_that_joins() {
 }
 
 #[test]
+fn queued_leases_move_to_a_node_that_joins() {
+    for strategy in [SchedulingStrategy::Default, SchedulingStrategy::Spread] {
+        let mut core = core(&[(1, 0.0), (2, 2.0)]);
+        core.on_spilled(Millis(0), spilled(40, 1.0, strategy.clone(), 1));
+        assert_eq!(placed(&mut core, 0), [(2, 40)]);
+        core.on_load(NodeId(2), NodeLoad { waiting: 38, revision: 1, ..NodeLoad::default() });
+        core.on_node(node(3, 3.0));
+        core.on_spilled(Millis(1), spilled(40, 1.0, strategy, 2));
+        assert_eq!(placed(&mut core, 1), [(2, 37), (3, 3)]);
+    }
+}
+
+#[test]
 fn no_node_is_assigned_more_than_its_resources() {
     let mut core = core(&[(1, 2.0), (2, 2.0)]);
     core.on_spilled(Millis(0), spilled(100, 1.0, SchedulingStrategy::Default, 1));

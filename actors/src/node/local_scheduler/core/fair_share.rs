@@ -7,7 +7,7 @@
 //! - For tasks, a job without a running task counts as holding nothing. So its actors cannot starve its tasks.
 //! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
 //!   keeps their resources for that demand. No task is interrupted.
-//! - A node with one job computes none of this.
+//! - A node with one job computes no shares.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 

@@ -68,6 +68,25 @@ impl LocalSchedulerCore {
         });
     }
 
+    /// Ends the excess use of CPUs after a loan. An owner keeps a lease as long as it has tasks, so no CPU would become free.
+    ///
+    /// A lease for tasks that runs without its CPUs is recalled. For an actor, a lease for tasks with CPUs is.
+    pub(super) fn recall_for_debts(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+        for number in self.loans.take_overdue(now) {
+            let (Some(debtor), candidates) = (self.leases.get(&number), self.recalls.candidates()) else { continue };
+            let frees_cpus = |other: &&u64| {
+                self.leases.get(other).is_some_and(|other| other.cpus.is_some() && other.bundle == debtor.bundle)
+            };
+            let recalled = match debtor.key.owner.is_manager() {
+                true => candidates.iter().find(frees_cpus),
+                false => candidates.get(&number),
+            };
+            if let Some(recalled) = recalled.copied() {
+                self.recall_lease(now, recalled, effects);
+            }
+        }
+    }
+
     /// Grants free resources: to the job with the best claim; within it, to the unmet demand with the fewest leases, then to the oldest.
     pub(super) fn grant_in_turn(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         let awaited_max = AWAITED_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
-    fair_share::EXPECT_MS_MAX, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, RECALL_AGAIN_MS,
-    STILL_MS,
+    fair_share::EXPECT_MS_MAX, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX,
+    RECALL_AGAIN_MS, STILL_MS,
 };
 use crate::protocol::ProcessId;
 
@@ -55,6 +55,16 @@ impl SpareWorkers {
     }
 }
 
+/// The state of a lease that runs without its CPUs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Debt {
+    /// No pass has seen it yet.
+    New,
+    /// At this time it has lasted for [`OWED_MS_MAX`].
+    Until(Millis),
+    Overdue,
+}
+
 /// Blocked leases lend their CPUs, up to [`LENT_MAX`] at the same time.
 #[derive(Default)]
 pub(super) struct CpuLoans {
@@ -65,7 +75,7 @@ pub(super) struct CpuLoans {
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: BTreeSet<u64>,
     /// Leases that wait to get their CPUs back.
-    owed: BTreeSet<u64>,
+    owed: BTreeMap<u64, Debt>,
     /// When the next lease may be granted on lent CPUs, if it needs another process.
     next_grant: Millis,
     /// Whether a lease that has lent its CPUs has continued or ended since such a grant.
@@ -106,7 +116,7 @@ impl CpuLoans {
         self.keeping.remove(&lease);
         if let Some(cpus) = lent {
             self.end_loan(cpus);
-            self.owed.insert(lease);
+            self.owed.insert(lease, Debt::New);
         }
     }
 
@@ -158,12 +168,33 @@ impl CpuLoans {
 
     /// The lease waits for its CPUs.
     pub(super) fn wait_for_cpus(&mut self, lease: u64) {
-        self.owed.insert(lease);
+        self.owed.insert(lease, Debt::New);
     }
 
     /// Offers CPUs to the leases that wait for them, in their order. `waits` tells whether a lease still does.
     pub(super) fn give_back(&mut self, mut waits: impl FnMut(u64) -> bool) {
-        self.owed.retain(|lease| waits(*lease));
+        self.owed.retain(|lease, _| waits(*lease));
+    }
+
+    /// The leases that have run without their CPUs for [`OWED_MS_MAX`] by now. Each is returned once.
+    pub(super) fn take_overdue(&mut self, now: Millis) -> Vec<u64> {
+        let mut overdue = Vec::new();
+        for (lease, debt) in &mut self.owed {
+            match *debt {
+                Debt::New => *debt = Debt::Until(now.after(OWED_MS_MAX)),
+                Debt::Until(until) if until <= now => {
+                    *debt = Debt::Overdue;
+                    overdue.push(*lease);
+                }
+                Debt::Until(_) | Debt::Overdue => {}
+            }
+        }
+        overdue
+    }
+
+    /// The next time at which a lease is overdue.
+    pub(super) fn next_overdue(&self) -> Option<Millis> {
+        self.owed.values().filter_map(|debt| if let Debt::Until(until) = debt { Some(*until) } else { None }).min()
     }
 
     /// The lease has ended. `lent` are the CPUs that it has lent.
@@ -175,7 +206,7 @@ impl CpuLoans {
 
     /// Asserts that this is consistent with the leases that wait for their CPUs, and with those that lend them.
     pub(super) fn sanity_check(&self, owed: &[u64], lending: &[u64]) {
-        assert!(owed.iter().eq(&self.owed), "`owed` lists the leases that wait for their CPUs");
+        assert!(owed.iter().eq(self.owed.keys()), "`owed` lists the leases that wait for their CPUs");
         assert!(
             !lending.iter().any(|lease| self.keeping.contains(lease)),
             "a lease that lends its CPUs does not keep them"

@@ -8,7 +8,7 @@ use std::{
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
+use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, TimerSpan, STOPPED};
 use crate::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
@@ -58,6 +58,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let _ = self.head.claim();
         self.node.wait_for_predecessor(&self.options);
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
+        self.constructor.end_timers(TimerSpan::Life);
         let built = self.build();
         // Another attempt would load the same checkpoint, or replay the same calls.
         let mut is_final = has_checkpoint || built.is_ok();
@@ -405,7 +406,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn on_constructor_timer(&self, timer: TimerHandle) {
-        self.constructor.timers.lock().push(timer);
+        let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0;
+        self.constructor.timers.lock().push((timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor }));
     }
 
     fn constructor_failure(&self) -> Option<String> {
@@ -549,6 +551,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn stop(self: Arc<Self>) {
+        self.node.managing_worker(self.id).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id));
         {
             let mut inner = self.inner.lock();
             inner.core.close();

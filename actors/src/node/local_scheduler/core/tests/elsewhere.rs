@@ -101,6 +101,24 @@ fn a_blocked_worker_lends_its_cpu_and_gets_the_next_free_one() {
 }
 
 #[test]
+fn a_lease_that_continues_without_its_cpu_is_recalled() {
+    let mut kit = kit(1.0);
+    let first = needed(&kit.demand(0, 1, 1.0, 100))[0];
+    kit.core.on_worker(lease(first), process(1, 50), &mut kit.effects);
+    kit.core.on_blocked(lease(first));
+    assert_eq!(needed(&kit.pass(1)).len(), 1);
+    kit.core.on_unblocked(lease(first));
+    let is_recall =
+        |effect: &LocalSchedulerEffect| matches!(effect, LocalSchedulerEffect::Recall(_, of) if *of == lease(first));
+    assert!(!kit.pass(50).iter().any(is_recall));
+    assert_eq!(kit.core.deadline(), Some(Millis(50 + OWED_MS_MAX)));
+    assert!(kit.pass(50 + OWED_MS_MAX).iter().any(is_recall));
+    kit.core.on_return(lease(first), LeaseEnd::Idle, &mut kit.effects);
+    assert!(needed(&kit.pass(1_000)).is_empty());
+    assert_eq!(kit.core.leases.len(), 1);
+}
+
+#[test]
 fn a_lease_that_ends_while_blocked_releases_its_remaining_resources() {
     let mut kit = kit(1.0);
     let first = needed(&kit.demand(0, 1, 1.0, 1))[0];
