@@ -216,7 +216,7 @@ macro_rules! __actor_options {
                 self.creation.options.max_pending_calls = calls_;
                 self
             }
-            /// What happens to a call if the mailbox is full.
+            /// What happens to a call if the mailbox is full: `OverflowPolicy::Fail` (the default), `DropOldest`, or `Block(longest_wait)`.
             pub fn overflow(mut self, policy_: $crate::options::OverflowPolicy) -> Self {
                 self.creation.options.overflow = policy_;
                 self

@@ -104,7 +104,7 @@ impl Keeper {
         let (draining, staying): (Vec<_>, Vec<_>) =
             core.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
-        if self.is_closed.load(Ordering::Acquire) {
+        if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
             return Ok(());
         }
         hosts.retain(|id, _| staying.iter().chain(&draining).any(|node| node.spec.id == *id));

@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{cancel, context, engine::Engine, task::TaskKind};
+use actinic_actors::runtime::{cancel, context, engine::Engine, observer::Ending, task::TaskKind};
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -174,7 +174,17 @@ impl EntityHost {
 
 impl Drop for EntityHost {
     fn drop(&mut self) {
-        self.member.host.close("its host has ended", Instant::now() + LEASE);
+        const REASON: &str = "its host has ended";
+        // The calls have not failed: their job ends, or their senders repeat them.
+        let open: Vec<_> =
+            self.member.open.iter().flat_map(|open| open.lock().values().cloned().collect::<Vec<_>>()).collect();
+        for call in open.iter().filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade()) {
+            self.member
+                .host
+                .engine()
+                .inspect(|node| node.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON)));
+        }
+        self.member.host.close(REASON, Instant::now() + LEASE);
         for partition in 0..PARTITIONS {
             self.member.set_generation(partition, None);
         }

@@ -1,6 +1,8 @@
 //! Says in sentences what a task, object, actor or placement group does or waits for.
 
-use super::{not_found, ActorRow, ActorState, NodeRow, PlacementGroupRow, Result, State, StateQuery, TaskRow};
+use super::{
+    not_found, ActorRow, ActorState, EntityRow, NodeRow, PlacementGroupRow, Result, State, StateQuery, TaskRow,
+};
 
 /// The number of subjects of each kind that are explained, if an id is short.
 const SUBJECTS_MAX: usize = 5;
@@ -13,7 +15,7 @@ fn about_task(task: &TaskRow) -> String {
 }
 
 impl State {
-    /// Explains the tasks, actors and placement groups with an id that begins with `id`. An object is explained by its task.
+    /// Explains the tasks, actors, entities and placement groups with an id that begins with `id`. An object is explained by its task.
     ///
     /// # Errors
     /// If nothing has such an id. The event of a finished task may have been dropped.
@@ -33,6 +35,12 @@ impl State {
             let busy = few().filter(format!("actor={id}")).filter("state=waiting|running");
             lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
             needs_resources |= matches!(state, ActorState::PendingCreation | ActorState::Restarting);
+        }
+        for entity in self.list::<EntityRow>(&few().filter(format!("actor={id}")))?.rows {
+            let EntityRow { class, key, actor, worker, waiting, running, .. } = &entity;
+            lines.push(format!("entity {class}({key}) is in process {worker}: {running} calls run, {waiting} wait"));
+            let busy = few().filter(format!("actor={actor}")).filter("state=waiting|running");
+            lines.extend(self.list::<TaskRow>(&busy)?.rows.iter().map(about_task));
         }
         for group in self.with_id::<PlacementGroupRow>(id, few())?.rows {
             let (placed, all) = (group.nodes.iter().flatten().count(), group.bundles.len());

@@ -1,6 +1,12 @@
 //! `Queue`: a queue that tasks and actors share.
 
-use std::{collections::VecDeque, future::IntoFuture, marker::PhantomData, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::IntoFuture,
+    marker::PhantomData,
+    pin::pin,
+    time::Duration,
+};
 
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
@@ -12,7 +18,7 @@ use bytes::Bytes;
 use futures::future::{self, Either};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::oneshot;
 
 use super::presence::Presence;
 use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel};
@@ -90,103 +96,150 @@ impl<'de> Deserialize<'de> for ItemRef {
     }
 }
 
-/// Operations wait at semaphores, which serve them in the order of the calls. An operation that is given up returns its permit.
+/// The items, and the operations that wait, by their tickets.
+///
+/// An operation is carried out when its turn comes, and then woken. Woken operations continue in any order.
+#[derive(Default, Serialize, Deserialize)]
+struct QueueState {
+    /// Restored items can exceed it.
+    bound: usize,
+    items: VecDeque<Item>,
+    /// An actor moves only while no operation waits.
+    #[serde(skip)]
+    waiting: WaitingOperations,
+}
+
+#[derive(Default)]
+struct WaitingOperations {
+    next_ticket: u64,
+    gets: BTreeMap<u64, oneshot::Sender<()>>,
+    puts: BTreeMap<u64, (Item, oneshot::Sender<()>)>,
+    /// The items of gets that are woken.
+    assigned: BTreeMap<u64, Item>,
+}
+
+impl QueueState {
+    /// Carries out the waiting operations that can end.
+    fn settle(&mut self) {
+        let Self { bound, items, waiting } = self;
+        loop {
+            if let Some(get) = waiting.gets.first_entry().filter(|_| !items.is_empty()) {
+                let (ticket, wake) = get.remove_entry();
+                waiting.assigned.extend(items.pop_front().map(|item| (ticket, item)));
+                let _ = wake.send(());
+            } else if let Some(put) = waiting.puts.first_entry().filter(|_| items.len() < *bound) {
+                let (item, wake) = put.remove();
+                items.push_back(item);
+                let _ = wake.send(());
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Takes back the item of a `get` that was given up.
+    fn restore(&mut self, item: Item) {
+        self.items.push_front(item);
+        self.settle();
+    }
+}
+
+/// The place of a waiting operation. Its drop withdraws the operation.
+struct Ticket<'a> {
+    state: &'a Mutex<QueueState>,
+    number: u64,
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let mut state = self.state.lock();
+        let withdrawn = (state.waiting.gets.remove(&self.number), state.waiting.puts.remove(&self.number));
+        if let Some(item) = state.waiting.assigned.remove(&self.number) {
+            state.restore(item);
+        }
+        // The drop of an item is user code.
+        drop((state, withdrawn));
+    }
+}
+
 #[remote]
 struct QueueActor {
-    items: Mutex<Items>,
-    /// A permit for each item.
-    filled: Semaphore,
-    /// A permit for each further item that fits.
-    room: Semaphore,
+    state: Mutex<QueueState>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Items {
-    all: VecDeque<Item>,
-    /// The number of items beyond the bound: they were restored after a `put` had taken their places.
-    excess: usize,
-}
-
-/// For a move to another node, while no operation waits.
 impl Serialize for QueueActor {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (&*self.items.lock(), self.room.available_permits()).serialize(serializer)
+        self.state.lock().serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for QueueActor {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (items, room) = <(Items, usize)>::deserialize(deserializer)?;
-        let (filled, room) = (Semaphore::new(items.all.len()), Semaphore::new(room.min(Semaphore::MAX_PERMITS)));
-        Ok(Self { items: Mutex::new(items), filled, room })
+        Ok(Self { state: Mutex::new(QueueState::deserialize(deserializer)?) })
+    }
+}
+
+impl QueueActor {
+    /// Adds an operation with `add`. The receiver is ready when the operation is carried out.
+    fn enqueue(
+        &self,
+        add: impl FnOnce(&mut WaitingOperations, u64, oneshot::Sender<()>),
+    ) -> (Ticket<'_>, oneshot::Receiver<()>) {
+        let (mut state, (wake, woken)) = (self.state.lock(), oneshot::channel());
+        let number = state.waiting.next_ticket;
+        state.waiting.next_ticket += 1;
+        add(&mut state.waiting, number, wake);
+        state.settle();
+        (Ticket { state: &self.state, number }, woken)
     }
 }
 
 #[remote]
 impl QueueActor {
     fn new(bound: usize) -> Self {
-        let room = Semaphore::new(bound.min(Semaphore::MAX_PERMITS));
-        Self { items: Mutex::default(), filled: Semaphore::new(0), room }
+        Self { state: Mutex::new(QueueState { bound, ..QueueState::default() }) }
     }
 
     async fn put(&self, item: Item, timeout: Option<Duration>) -> bool {
-        let has_room = take_permit(&self.room, timeout).await;
-        if has_room {
-            self.items.lock().all.push_back(item);
-            self.filled.add_permits(1);
-        }
-        has_room
+        let (ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.puts.insert(number, (item, wake)));
+        wait_at_most(woken, timeout).await;
+        let refused = self.state.lock().waiting.puts.remove(&ticket.number);
+        refused.is_none()
     }
 
     /// `caller` ends the wait when the process of the caller ends. Otherwise the next item would be lost.
     async fn get(&self, timeout: Option<Duration>, caller: Option<ObjectRef<()>>) -> Option<Item> {
-        let has_item = match (self.filled.try_acquire(), caller) {
-            (Ok(permit), _) => {
-                permit.forget();
-                true
-            }
-            (Err(_), None) => take_permit(&self.filled, timeout).await,
-            (Err(_), Some(caller)) => {
-                let taken = pin!(take_permit(&self.filled, timeout));
-                // The caller first: if it has ended, the next item is for another one.
-                match future::select(caller.into_future(), taken).await {
-                    Either::Left(_) => false,
-                    Either::Right((taken, _)) => taken,
+        let (ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.gets.insert(number, wake));
+        let caller = caller.filter(|_| woken.is_empty());
+        let waited = pin!(wait_at_most(woken, timeout));
+        match caller {
+            None => waited.await,
+            // The caller first: if it has ended, the next item is for another one.
+            Some(caller) => {
+                if let Either::Left(_) = future::select(caller.into_future(), waited).await {
+                    return None;
                 }
             }
-        };
-        if !has_item {
-            return None;
         }
-        let mut items = self.items.lock();
-        match items.excess.checked_sub(1) {
-            Some(excess) => items.excess = excess,
-            None => self.room.add_permits(1),
-        }
-        items.all.pop_front()
+        let item = self.state.lock().waiting.assigned.remove(&ticket.number);
+        item
     }
 
     /// Takes back the result of a `get` that was given up.
     async fn restore(&self, item: Option<Item>) {
-        let Some(item) = item else { return };
-        let mut items = self.items.lock();
-        items.excess += 1 - self.room.forget_permits(1);
-        items.all.push_front(item);
-        self.filled.add_permits(1);
+        item.into_iter().for_each(|item| self.state.lock().restore(item));
     }
 
     async fn len(&self) -> usize {
-        self.items.lock().all.len()
+        self.state.lock().items.len()
     }
 }
 
-/// Waits for a permit, but at most `timeout`. Returns whether there was one.
-async fn take_permit(permits: &Semaphore, timeout: Option<Duration>) -> bool {
-    let permit = match timeout.and_then(blocking::deadline_after) {
-        None => permits.acquire().await.ok(),
-        Some(at) => tokio::time::timeout_at(at.into(), permits.acquire()).await.ok().and_then(Result::ok),
-    };
-    permit.map(SemaphorePermit::forget).is_some()
+async fn wait_at_most(woken: oneshot::Receiver<()>, timeout: Option<Duration>) {
+    match timeout.and_then(blocking::deadline_after) {
+        None => _ = woken.await,
+        Some(at) => _ = tokio::time::timeout_at(at.into(), woken).await,
+    }
 }
 
 /// An `async` operation, which is undone if its future is dropped before it has ended.

@@ -183,6 +183,23 @@ fn a_restart_ends_all_timers_of_the_former_constructor() {
     });
 }
 
+#[test]
+fn waiting_operations_of_a_queue_keep_their_order() {
+    use futures::{executor::block_on, future::try_join_all, StreamExt};
+    on_both(|_rt, _| {
+        let queue = actinic::util::Queue::<u64>::new(2);
+        let producer = queue.clone();
+        let puts = std::thread::spawn(move || block_on(try_join_all((0..20).map(|n| producer.put_async(n)))).unwrap());
+        assert!((0..20).map(|_| queue.get().unwrap()).eq(0..20));
+        puts.join().unwrap();
+        let producer = queue.clone();
+        let puts = std::thread::spawn(move || (0..1_000).for_each(|n| producer.put(n).unwrap()));
+        let gets = futures::stream::iter(0..1_000).map(|_| queue.get_async()).buffered(8);
+        assert!(block_on(gets.map(Result::unwrap).collect::<Vec<_>>()).into_iter().eq(0..1_000));
+        puts.join().unwrap();
+    });
+}
+
 /// Sets a timer in each life. Its callback holds a token, so `timers` counts the callbacks that exist.
 #[remote]
 #[derive(serde::Serialize, serde::Deserialize)]

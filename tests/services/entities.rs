@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use actinic::{
     prelude::*,
-    state::{EntityRow, StateQuery},
+    state::{EntityRow, StateQuery, TaskRow},
     TaskErrorKind,
 };
 
@@ -133,10 +133,18 @@ both! {
         let first = list(StateQuery::new().sort("key").limit(20));
         let second = list(StateQuery::new().sort("key").after(first.next.unwrap()));
         assert_eq!((first.total, first.rows.len(), second.rows.len()), (30, 20, 10));
-        let _calls = (Device::of(7).never(), Device::of(7).add(2));
+        let (hung, behind) = (Device::of(7).never(), Device::of(7).add(2));
         wait_until("one call runs, and one waits", || {
             list(StateQuery::new().limit(1)).rows.iter().any(|row| (&*row.key, row.running, row.waiting) == ("7", 1, 1))
         });
+        let state = rt.state();
+        let actor = list(StateQuery::new().filter("key=7")).rows[0].actor.to_string();
+        assert!(state.explain(&actor).unwrap()[0].contains("Device(7)"));
+        assert!(rt.explain(&behind).contains("waits"), "{}", rt.explain(&behind));
+        let running = StateQuery::new().filter(format!("actor={actor}")).filter("state=running");
+        state.cancel_task(&state.list::<TaskRow>(&running).unwrap().rows[0].id.to_string()).unwrap();
+        assert!(rt.get(hung).unwrap_err().is_cancelled());
+        assert_eq!(rt.get(behind).unwrap(), [1, 2]);
     }
 
     fn calls_to_an_entity_keep_their_order_behind_an_argument(rt: Runtime) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
     engine::Engine,
-    task::{Object, Task, TaskKind, TaskState},
+    task::{Object, RunMark, Task, TaskKind, TaskState},
 };
 
 /// The maximum number of data edges to follow.
@@ -29,6 +29,9 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
     let name = head.name();
     match head.state() {
         TaskState::Done => format!("`{name}` has just ended"),
+        TaskState::Running if matches!((head.kind, head.run_mark()), (TaskKind::Method(_), RunMark::Elsewhere)) => {
+            format!("`{name}` was sent to its actor in another process, and waits or runs there; `actinic list tasks` tells which")
+        }
         TaskState::Running | TaskState::Notified => {
             // A separate statement, so that the lock is released before the object is examined and dropped.
             let waits_for = node.waits.lock().waits_for(head.id);

@@ -112,8 +112,8 @@ pub enum Ending<'a> {
     Failed(&'a TaskError),
     /// With this error; another attempt follows.
     Retried(&'a TaskError),
-    /// The task has not ended before its job.
-    Abandoned,
+    /// The task has not ended before its job or host, which this text says.
+    Abandoned(&'static str),
 }
 
 impl Observer {
@@ -158,7 +158,7 @@ impl Observer {
                     thread.counters.add(Count::TasksFinished, 1);
                     thread.counters.add(Count::TasksFailed, 1);
                 }
-                Ending::Retried(_) | Ending::Abandoned => {}
+                Ending::Retried(_) | Ending::Abandoned(_) => {}
             }
             if std::ptr::eq(self, &thread.node.observer) {
                 self.record(&thread.counters.functions, head, ending);
@@ -198,12 +198,12 @@ impl Observer {
         let tallies = counters.of(head.name);
         let (status, tally) = match ending {
             Ending::Finished => (TaskStatus::Finished, Some(Tally::Finished)),
-            Ending::Failed(error) if error.is_cancelled() || is_shutdown(error) => {
+            Ending::Failed(error) if error.is_cancelled() || self.is_of_shutdown(error) => {
                 (TaskStatus::Cancelled, Some(Tally::Cancelled))
             }
             Ending::Failed(_) => (TaskStatus::Failed, Some(Tally::Failed)),
             Ending::Retried(_) => (TaskStatus::Failed, None),
-            Ending::Abandoned => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
+            Ending::Abandoned(_) => (TaskStatus::Cancelled, Some(Tally::Cancelled)),
         };
         if let Some(tally) = tally.filter(|_| !head.is_kept_here() || is_constructor) {
             tallies.add(tally, 1);
@@ -216,6 +216,17 @@ impl Observer {
         }
     }
 
+    /// Whether the end of this runtime has caused an error. It also ends the actors that other processes host for it.
+    fn is_of_shutdown(&self, error: &TaskError) -> bool {
+        match error.kind() {
+            TaskErrorKind::NoRuntime { .. } => true,
+            TaskErrorKind::ActorDied { .. } | TaskErrorKind::ActorUnavailable { .. } => {
+                self.engine.upgrade().is_some_and(|engine| engine.actors.port.is_ending())
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the duration of the attempt.
     #[inline(never)]
     fn add_event(&self, head: &TaskHead, status: TaskStatus, ending: Ending<'_>) -> u64 {
@@ -225,7 +236,7 @@ impl Observer {
         row.detail = match ending {
             Ending::Finished => None,
             Ending::Failed(error) | Ending::Retried(error) => Some(shortened(&error.to_string(), DETAIL_BYTES_MAX)),
-            Ending::Abandoned => Some("its job has ended".to_owned()),
+            Ending::Abandoned(why) => Some(why.to_owned()),
         };
         row.started_at_us.get_or_insert(now);
         let duration = row.duration_us.unwrap_or(0);
@@ -360,10 +371,6 @@ impl Flushed {
         }
         self.history.add(batch);
     }
-}
-
-fn is_shutdown(error: &TaskError) -> bool {
-    matches!(error.kind(), TaskErrorKind::NoRuntime { .. })
 }
 
 /// A task has ended with an error, on any thread.

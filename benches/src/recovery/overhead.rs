@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::row::Outcome;

@@ -50,6 +50,9 @@ fn duration(micros: f64) -> String {
     scaled(micros, &[(1.0, "µs"), (1e3, "ms"), (1e6, "s"), (6e7, "min"), (36e8, "h"), (864e8, "d")])
 }
 
+/// The length of an entity's key in a table.
+const KEY_CHARS_MAX: usize = 48;
+
 /// A value for people. In a table (`is_brief`), ids and paths are shortened.
 fn cell(column: &str, value: &Value, is_brief: bool) -> String {
     match value {
@@ -75,7 +78,10 @@ fn cell(column: &str, value: &Value, is_brief: bool) -> String {
             let is_id = text.get(..32).is_some_and(|id| id.bytes().all(|digit| digit.is_ascii_hexdigit()));
             let is_path = ["name", "class", "running", "made_by"].contains(&column) && !text.contains([' ', '<']);
             match text.rsplit("::").next() {
-                _ if is_id && column != "text" => plain(format!("{}{}", &text[..8], &text[32..])),
+                _ if column == "key" && text.chars().count() > KEY_CHARS_MAX => {
+                    plain(text.chars().take(KEY_CHARS_MAX).chain(['…']).collect::<String>())
+                }
+                _ if is_id && column != "text" && column != "key" => plain(format!("{}{}", &text[..8], &text[32..])),
                 Some(last) if is_path => plain(last),
                 _ => plain(text),
             }

@@ -95,7 +95,7 @@ export function progress(row) {
 
 const LINKS = { node: "nodes", nodes: "nodes", worker: "workers", job: "jobs", actor: "actors", parent: "tasks" };
 const BADGES = ["state", "severity", "reference"];
-const LONG = ["detail", "message", "entrypoint"];
+const LONG = ["detail", "message", "entrypoint", "key"];
 
 export function cell(kind, name, value, isWhole) {
   if (value == null || value.length === 0) return h("span", { class: "soft" }, "–");

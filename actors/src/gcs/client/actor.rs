@@ -13,7 +13,7 @@ use std::{
 
 use actinic_gcs::{
     shard::{ClientId, Request, SubscriptionId},
-    spec::{ActorSpec, NodeDeath},
+    spec::{ActorSpec, ActorState, NodeDeath},
     tables::{
         ActorRead, ActorWrite, GroupWrite, HistoryRead, HistoryWrite, JobWrite, NodeWrite, Read, Reply, Table,
         TableError, Write,
@@ -227,8 +227,9 @@ impl GcsClient {
             (Waiter::Drop(actor), Ok(Reply::CallLogHead(head))) if head.first < head.next => {
                 self.record(HistoryWrite::Drop(actor).into());
             }
-            // Another process has recorded the same.
-            (Waiter::None, Err(GcsError::Refused(TableError::IllegalTransition { from, to, .. }))) if from == to => {}
+            // Another process has recorded the same, or the death of an actor that it has killed.
+            (Waiter::None, Err(GcsError::Refused(TableError::IllegalTransition { from, to, .. })))
+                if from == to || from == ActorState::Dead => {}
             // The node is alive after all.
             (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {

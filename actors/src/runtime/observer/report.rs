@@ -43,7 +43,7 @@ impl Engine {
             Want::Entities(query) => report.entities = self.entities(query),
             Want::CancelTask(id) => {
                 let mut tasks = task_registry::snapshot(self.tag);
-                tasks.retain(|task| task.head().id == *id && !task.head().is_kept_here());
+                tasks.retain(|task| task.head().id == *id && self.may_cancel(task.head()));
                 report.is_found = tasks.iter().filter(|task| cancel::cancel(task)).count() > 0;
             }
             Want::KillActor(id) => {
@@ -67,13 +67,19 @@ impl Engine {
         report
     }
 
+    /// The owner of a task cancels it. A call to an entity has another id in its host than in its caller, so the host does.
+    fn may_cancel(&self, head: &TaskHead) -> bool {
+        let is_of_entity = |actor| self.actors.get(actor).is_some_and(|actor| actor.companion().is_some());
+        !head.is_kept_here() || matches!(head.kind, TaskKind::Method(actor) if is_of_entity(actor))
+    }
+
     /// The job ends: records its unfinished tasks.
     pub(super) fn abandon_unfinished(&self) {
         for task in task_registry::snapshot(self.tag).iter().filter(|task| task.head().state() != TaskState::Done) {
             if self.status_of(task.head()).is_none() {
                 task.head().set_run_mark(RunMark::Elsewhere);
             }
-            self.observer.on_end_elsewhere(task.head(), Ending::Abandoned);
+            self.observer.on_end_elsewhere(task.head(), Ending::Abandoned("its job has ended"));
             task.head().set_run_mark(RunMark::Elsewhere);
         }
     }
