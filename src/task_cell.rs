@@ -401,8 +401,7 @@ impl<K: Invoke> TaskCell<K> {
                 Ok(true) if !node.is_down() => {
                     tracing::debug!(task = self.head.name(), %error, "a task runs again");
                     node.observer.on_end(&self.head, Ending::Retried(&error));
-                    self.head.mark_requeued();
-                    return node.enqueue(self.clone(), None);
+                    return node.retry(self.clone());
                 }
                 Ok(_) => error,
                 Err(panic) => self.panicked(panic),

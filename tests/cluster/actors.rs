@@ -596,6 +596,47 @@ fn a_stopped_actor_does_not_restart_in_another_worker() {
     }
 }
 
+#[remote]
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Batcher {
+    total: u64,
+    #[serde(skip)]
+    waiting: Vec<Reply<u64>>,
+}
+
+#[remote]
+impl Batcher {
+    fn new() -> Self {
+        Self { total: 0, waiting: Vec::new() }
+    }
+
+    fn deposit(&mut self, amount: u64, reply: Reply<u64>) {
+        self.total += amount;
+        self.waiting.push(reply);
+    }
+
+    fn total_and_worker(&mut self) -> (u64, u32) {
+        (self.total, std::process::id())
+    }
+}
+
+#[test]
+fn a_call_with_a_kept_reply_is_not_repeated_after_its_checkpoint() {
+    let cluster = Cluster::local(1).unwrap();
+    let rt = connect(cluster.address());
+    for every in [1, 100] {
+        let options = Batcher::options().max_restarts(1).max_task_retries(3);
+        let batcher = options.checkpoint_every(every).replay_calls(every > 1).remote();
+        let deposits = [(); 3].map(|()| batcher.deposit(10));
+        signal("-KILL", rt.get(batcher.total_and_worker().1).unwrap());
+        for deposit in deposits {
+            let error = rt.get_timeout(deposit, Duration::from_secs(30)).unwrap_err();
+            assert!(error.to_string().contains("`Reply` was lost"), "{error}");
+        }
+        assert_eq!(rt.get(batcher.total_and_worker().0).unwrap(), 30);
+    }
+}
+
 #[test]
 fn the_actors_of_a_remote_constructor_are_new_after_each_restart() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]).unwrap();

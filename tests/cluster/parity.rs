@@ -200,6 +200,47 @@ fn waiting_operations_of_a_queue_keep_their_order() {
     });
 }
 
+#[remote]
+fn reads(file: PathBuf, reports: PathBuf) -> std::io::Result<String> {
+    report_here(&reports);
+    fs::read_to_string(file)
+}
+
+#[remote]
+async fn reads_later(file: PathBuf, reports: PathBuf) -> std::io::Result<String> {
+    report_here(&reports);
+    tokio::task::yield_now().await;
+    fs::read_to_string(file)
+}
+
+#[remote]
+fn writes(file: PathBuf) {
+    fs::write(file, "").unwrap();
+}
+
+#[test]
+fn endless_retries_starve_no_task_that_needs_their_resources() {
+    on_both(|rt, _| {
+        for is_async in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let (file, reports) = (folder.path().join("file"), folder.path().to_owned());
+            let read = match is_async {
+                true => reads_later
+                    .options()
+                    .num_cpus(2)
+                    .max_retries(-1)
+                    .retry_exceptions(|_| true)
+                    .remote(file.clone(), reports),
+                false => {
+                    reads.options().num_cpus(2).max_retries(-1).retry_exceptions(|_| true).remote(file.clone(), reports)
+                }
+            };
+            wait_until("an attempt has run", || !here(folder.path()).is_empty());
+            rt.get_timeout((writes.remote(file), read), PATIENCE).unwrap();
+        }
+    });
+}
+
 /// Sets a timer in each life. Its callback holds a token, so `timers` counts the callbacks that exist.
 #[remote]
 #[derive(serde::Serialize, serde::Deserialize)]

@@ -542,6 +542,7 @@ impl CoreWorker {
             is_repeating,
             answered,
             unsaved,
+            deferred: None,
             description: None,
         };
         self.hosted.insert(actor, hosted);

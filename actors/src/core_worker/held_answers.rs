@@ -13,8 +13,10 @@ use bytes::Bytes;
 
 use super::{task_replies::ReplyTo, CoreWorker};
 use crate::{
+    error::TaskErrorKind,
     net::frame::decode,
     protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
+    runtime::task::TaskState,
 };
 
 /// Larger results are not saved with a checkpoint.
@@ -59,7 +61,23 @@ impl CoreWorker {
 
     /// A call of a hosted actor has ended. If a checkpoint with this number is taken now, the answer waits for it.
     pub fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
+        if let Some(answer) = checkpoint.and_then(|_| self.answer_for_lost_reply(actor, call)) {
+            self.hosted.on_deferred(actor, answer);
+        }
         self.send_answers(self.hosted.on_call_ended(actor, call, checkpoint));
+    }
+
+    /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running it again.
+    fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
+        let task = self.receiver.task(call, ReplyTo::Call(actor))?;
+        let method = (task.head().state() == TaskState::Suspended).then(|| task.head().name)?;
+        let error = TaskErrorKind::ActorUnavailable {
+            actor: method.split('.').next().unwrap_or_default().to_owned(),
+            method: method.to_owned(),
+            reason: "its `Reply` was lost with the worker, after the method had returned".to_owned(),
+        };
+        let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
+        Some(SavedAnswer { call, outcomes: rmp_serde::to_vec(&outcomes).ok()?.into() })
     }
 
     /// The managing node has a checkpoint of a hosted actor, or there is none with this number.

@@ -247,7 +247,7 @@ impl Engine {
     /// Adds a task in the state `Queued` to the right queue.
     pub fn enqueue(self: &Arc<Self>, task: Arc<dyn Task>, thread: Option<&context::ThreadState>) {
         if let Some(grant) = task.head().grant() {
-            self.run_queue.push_turn(GrantedTurn::of(task.clone(), grant));
+            self.run_queue.push_turn(GrantedTurn::of(task.clone(), &grant));
             return;
         }
         // The future of a started task cannot leave this process.
@@ -265,6 +265,15 @@ impl Engine {
             (_, Some(thread)) => self.run_queue.submit(Work::Task(task), &thread.lifo_slot),
             (_, None) => self.run_queue.push(task),
         }
+    }
+
+    /// Queues the next attempt of a task. It returns its resources first, so that tasks that wait for them come before it.
+    pub fn retry(self: &Arc<Self>, task: Arc<dyn Task>) {
+        if let Some(grant) = task.head().take_own_grant() {
+            self.scheduler.finished(grant.id);
+        }
+        task.head().mark_requeued();
+        self.enqueue(task, None);
     }
 
     /// Wakes a worker thread for the work that this thread has submitted. For threads that run no tasks themselves: otherwise the

@@ -201,7 +201,8 @@ pub struct TaskHead {
     missing: AtomicU32,
     live: LiveKey,
     children: Children,
-    grant: OnceLock<Arc<Grant>>,
+    /// Boxed, so that an ordinary task takes no lock and stays small. A retry gets a new grant.
+    grant: OnceLock<Box<parking_lot::Mutex<Option<Arc<Grant>>>>>,
 }
 
 /// The resources that were granted to a task.
@@ -264,12 +265,18 @@ impl TaskHead {
     /// The grant of the scheduler, if there is one.
     #[must_use]
     #[inline]
-    pub fn grant(&self) -> Option<&Arc<Grant>> {
-        self.grant.get()
+    pub fn grant(&self) -> Option<Arc<Grant>> {
+        self.grant.get()?.lock().clone()
     }
 
+    /// No effect if the task has a grant.
     pub fn set_grant(&self, grant: Arc<Grant>) {
-        let _ = self.grant.set(grant);
+        self.grant.get_or_init(Box::default).lock().get_or_insert(grant);
+    }
+
+    /// Removes the grant, if the scheduler of this process has made it.
+    pub(super) fn take_own_grant(&self) -> Option<Arc<Grant>> {
+        self.grant.get()?.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
     }
 
     #[must_use]

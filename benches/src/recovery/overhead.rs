@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
+use actinic_actors::runtime::observer::TASK_EVENTS_DEFAULT;
 use serde::{Deserialize, Serialize};
 
 use crate::row::Outcome;
@@ -75,46 +76,63 @@ pub(super) fn run(quick: bool) -> Outcome<()> {
 }
 
 /// Prints the cost of task events under full load.
+///
+/// The default budget costs less than timings vary. So a second row has a larger one, with a cost that grows in proportion.
 pub(crate) fn task_events(quick: bool) -> Outcome<()> {
-    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]])?;
-    let (rounds, count) = if quick { (1, 250) } else { (40, 50_000) };
+    // With one cluster, each run would begin with the recall of the other job's leases.
+    let clusters = [Cluster::with_resources(&[&[("CPU", 2.0)]])?, Cluster::with_resources(&[&[("CPU", 2.0)]])?];
+    let on_clusters = clusters.each_ref().map(|cluster| Runtime::builder().address(cluster.address()));
+    let (rounds, divisor) = if quick { (1, 1_000) } else { (16, 1) };
     println!("The cost of task events: the median of pairs of runs, and its 95 % interval (goal: under 3 %)");
-    for (name, builder) in [
-        ("empty tasks, embedded", Runtime::builder()),
-        ("empty tasks in workers", Runtime::builder().address(cluster.address())),
-    ] {
-        let mut costs = Vec::new();
-        for round in 0..rounds {
-            costs.extend(costs_of_events(&builder, count, round % 2 == 0)?);
+    for (place, builders, count) in
+        [("embedded", [Runtime::builder(), Runtime::builder()], 200_000), ("in workers", on_clusters, 50_000)]
+    {
+        for (budget, events) in
+            [("the default budget", TASK_EVENTS_DEFAULT), ("20 times that", 20 * TASK_EVENTS_DEFAULT)]
+        {
+            let mut costs = Vec::new();
+            for round in 0..rounds {
+                costs.extend(costs_of_events(&builders, (round % 2, events / divisor), count / divisor)?);
+            }
+            costs.sort_by(f64::total_cmp);
+            // The rank of the median is binomial: its standard deviation is half the root of the number of values.
+            let (middle, ranks) = (costs.len() / 2, (0.98 * (costs.len() as f64).sqrt()).ceil() as usize);
+            let (median, low, high) = (costs[middle], costs[middle - ranks], costs[middle + ranks]);
+            println!(
+                "  empty tasks {place:10}, {budget:18} {median:+5.1} % ({low:+.1} to {high:+.1} %, {} pairs)",
+                costs.len()
+            );
         }
-        costs.sort_by(f64::total_cmp);
-        // The rank of the median is binomial: its standard deviation is half the root of the number of values.
-        let (middle, ranks) = (costs.len() / 2, (0.98 * (costs.len() as f64).sqrt()).ceil() as usize);
-        let (median, low, high) = (costs[middle], costs[middle - ranks], costs[middle + ranks]);
-        println!("  {name:29} {median:+4.1} % ({low:+.1} to {high:+.1} %, {} pairs)", costs.len());
     }
     Ok(())
 }
 
-/// The lost throughput in percent, for each pair of runs on two new runtimes.
+/// The lost throughput in percent, for each pair of runs on two new runtimes. The one at `recording` has a budget of `events`.
 ///
-/// Two equal runtimes differ by a few percent for as long as they live. So the caller takes many, and changes which one starts first.
-fn costs_of_events(builder: &RuntimeBuilder, count: usize, is_recording_first: bool) -> Outcome<Vec<f64>> {
+/// The caller takes many runtimes and changes which one records, so that neither chance nor the order of their starts counts.
+fn costs_of_events(
+    builders: &[RuntimeBuilder; 2],
+    (recording, events): (usize, usize),
+    count: usize,
+) -> Outcome<Vec<f64>> {
     const PAIRS: usize = 10;
-    let start = |records: bool| if records { builder.clone() } else { builder.clone().task_events(0) }.init();
-    let runtimes = [start(is_recording_first)?, start(!is_recording_first)?];
-    let seconds = |at: usize| {
+    let start = |at: usize| builders[at].clone().task_events(if at == recording { events } else { 0 }).init();
+    let runtimes = [start(0)?, start(1)?];
+    let seconds = |at: usize, count: usize| {
         let (_entered, began) = (runtimes[at].enter(), Instant::now());
         empty_tasks(&runtimes[at], count, false).map(|()| began.elapsed().as_secs_f64())
     };
-    let (recording, mut costs) = (usize::from(!is_recording_first), Vec::new());
-    // The first pair starts the workers, and uses up the budget that a new process has.
-    for pair in 0..=PAIRS {
+    // This starts the workers, and uses up the first budget of each.
+    for at in 0..2 {
+        seconds(at, count.max(2 * events))?;
+    }
+    let mut costs = Vec::new();
+    for pair in 0..PAIRS {
         let mut times = [0.0; 2];
         for at in [pair % 2, 1 - pair % 2] {
-            times[at] = seconds(at)?;
+            times[at] = seconds(at, count)?;
         }
-        costs.extend((pair > 0).then(|| 100.0 * (1.0 - times[1 - recording] / times[recording])));
+        costs.push(100.0 * (1.0 - times[1 - recording] / times[recording]));
     }
     Ok(costs)
 }

@@ -412,6 +412,10 @@ pub(crate) enum Make {
     StopsWithCrashes,
     /// Tasks for a group that was just removed, with other options than its earlier tasks.
     LateTasksInGroups,
+    /// Tasks with a demand that are retried until a later task with the same demand has run.
+    RetriesThatWait,
+    /// Operations of one caller that wait in a queue together.
+    PrefetchedQueues,
     TasksForHeldGpus,
     TasksForHeldCpus,
 }

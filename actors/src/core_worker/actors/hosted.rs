@@ -33,6 +33,8 @@ pub(super) struct Hosted {
     pub(super) is_repeating: bool,
     /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
     pub(super) answered: SavedAnswers,
+    /// Goes with the next checkpoint: the answer to a repetition of the last call, which has kept its `Reply`.
+    pub(super) deferred: Option<SavedAnswer>,
     /// For a detached actor: the latest updates with their numbers of calls, until the managing node has saved them.
     pub(super) unsaved: Vec<(u64, StateUpdate)>,
     /// The content of a handle, the actor's owner, and how its state is saved for a move.
@@ -177,6 +179,13 @@ impl HostedActors {
         self.with_held(actor, |held| held.on_call_ended(call, checkpoint)).flatten()
     }
 
+    /// A call has returned without an answer, and the next checkpoint contains its effect.
+    pub(in crate::core_worker) fn on_deferred(&self, actor: ActorId, answer: SavedAnswer) {
+        if let Some(hosted) = self.state.lock().hosted.get_mut(&actor).filter(|hosted| hosted.is_repeating) {
+            hosted.deferred = Some(answer);
+        }
+    }
+
     pub(in crate::core_worker) fn on_saved(&self, actor: ActorId, checkpoint: u64) -> Vec<Answer> {
         let mut state = self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
@@ -206,6 +215,7 @@ impl HostedActors {
             if let Some(held) = &mut hosted.held {
                 held.on_checkpoint(checkpoint, |answer| answers.extend(is_repeating.then(|| answer.saved()).flatten()));
             }
+            answers.extend(hosted.deferred.take());
             for answer in &answers {
                 hosted.answered.add(answer.clone());
             }

@@ -407,6 +407,41 @@ pub(crate) fn late_tasks_in_groups(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(fails).collect()
 }
 
+#[remote]
+fn removes(file: std::path::PathBuf) -> std::io::Result<u64> {
+    std::fs::remove_file(file).map(|()| 1)
+}
+
+#[remote]
+fn creates(file: std::path::PathBuf) {
+    std::fs::write(file, []).unwrap();
+}
+
+/// Each task fails until a later one has run, which needs the same resource.
+pub(crate) fn retries_that_wait(count: u64) -> Vec<ObjectRef<u64>> {
+    let waits = |_| {
+        let file = std::env::temp_dir().join(format!("actinic-model-{}-retry", std::process::id()));
+        let options = removes.options().resource("licence", 2.0).max_retries(-1).retry_exceptions(|_| true);
+        let removed = options.remote(file.clone());
+        creates.options().resource("licence", 2.0).remote(file).get().unwrap();
+        removed.get().unwrap();
+        removed
+    };
+    (0..count).map(waits).collect()
+}
+
+/// Gives 1 for each queue in which waiting gets receive the items in their order.
+pub(crate) fn prefetched_queues(count: u64) -> Vec<ObjectRef<u64>> {
+    let is_in_order = |bound| {
+        let queue = actinic::util::Queue::<u64>::new(bound as usize);
+        let gets = futures::future::try_join_all((0..25).map(|_| queue.get_async()));
+        let puts = futures::future::try_join_all((0..25).map(|item| queue.put_async(item)));
+        let (items, _) = block_on(futures::future::try_join(gets, puts)).unwrap();
+        actinic::put(u64::from(items.into_iter().eq(0..25))).unwrap()
+    };
+    (0..count).map(is_in_order).collect()
+}
+
 /// Gives 1 for each actor that runs no call after it has killed itself.
 pub(crate) fn own_kills(count: u64) -> Vec<ObjectRef<u64>> {
     let runs_none = |_| {
