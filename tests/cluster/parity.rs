@@ -241,6 +241,18 @@ fn endless_retries_starve_no_task_that_needs_their_resources() {
     });
 }
 
+#[test]
+fn an_ordinary_task_starts_between_two_tasks_of_all_cpus() {
+    let rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let wide: Vec<_> = (0..500).map(|_| work.options().num_cpus(2).remote(20)).collect();
+    rt.get(&wide[0]).unwrap();
+    for _ in 0..10 {
+        rt.get_timeout(work.remote(0), PATIENCE).unwrap();
+    }
+    assert!(!wide[100].is_ready());
+    rt.cancel(&wide[..]);
+}
+
 /// Sets a timer in each life. Its callback holds a token, so `timers` counts the callbacks that exist.
 #[remote]
 #[derive(serde::Serialize, serde::Deserialize)]

@@ -104,11 +104,18 @@ impl LifoSlot {
     }
 }
 
+/// The permits that the scheduler has reclaimed.
+struct PermitDebt {
+    permits: AtomicI64,
+    /// Whether one task may start first. Otherwise a permit that is lent and reclaimed at once would never be used.
+    is_deferred: AtomicBool,
+}
+
 pub struct RunQueue {
     queue: Injector<Arc<dyn Task>>,
     turns: Injector<Arc<dyn Turn>>,
     permits: AtomicI64,
-    owed: AtomicI64,
+    owed: PermitDebt,
     lifo_slots: RwLock<Vec<std::sync::Weak<LifoSlot>>>,
     stealers: RwLock<Vec<WorkerStealer>>,
     sleepers: Mutex<Vec<Sleeper>>,
@@ -159,7 +166,7 @@ impl RunQueue {
             queue: Injector::new(),
             turns: Injector::new(),
             permits: AtomicI64::new(i64::from(permits)),
-            owed: AtomicI64::new(0),
+            owed: PermitDebt { permits: AtomicI64::new(0), is_deferred: AtomicBool::new(false) },
             lifo_slots: RwLock::default(),
             stealers: RwLock::default(),
             sleepers: Mutex::default(),
@@ -350,9 +357,11 @@ impl RunQueue {
 
     // --- permits ---------------------------------------------------------------------------------------------------
 
-    /// Takes a CPU permit if one is free and none is owed.
+    /// Takes a CPU permit if one is free and none is owed. After a loan, one task comes before the debt.
     pub fn take_permit(&self) -> bool {
-        if self.owed.load(Ordering::Relaxed) > 0 {
+        let is_deferred = &self.owed.is_deferred;
+        let comes_first = is_deferred.load(Ordering::Relaxed) && is_deferred.swap(false, Ordering::AcqRel);
+        if self.owes_permits() && !comes_first {
             return false;
         }
         let mut free = self.permits.load(Ordering::Relaxed);
@@ -377,13 +386,14 @@ impl RunQueue {
 
     /// Adds `count` permits from the scheduler.
     pub fn lend(&self, count: u32) {
+        self.owed.is_deferred.store(self.has_tasks(), Ordering::Release);
         self.permits.fetch_add(i64::from(count), Ordering::AcqRel);
         self.announce();
     }
 
     /// The scheduler reclaims `count` permits. [`RunQueue::settle`] returns them as they become free.
     pub fn reclaim(&self, count: u32) {
-        self.owed.fetch_add(i64::from(count), Ordering::AcqRel);
+        self.owed.permits.fetch_add(i64::from(count), Ordering::AcqRel);
         // A write, so that each thread that returns a permit from now on sees the debt. Earlier ones are seen by `settle`.
         self.permits.fetch_add(0, Ordering::AcqRel);
     }
@@ -395,14 +405,15 @@ impl RunQueue {
     /// Whether a worker should return its permit after the current task.
     #[must_use]
     pub fn owes_permits(&self) -> bool {
-        self.owed.load(Ordering::Relaxed) > 0
+        self.owed.permits.load(Ordering::Relaxed) > 0
     }
 
     /// Removes free permits that are owed. Returns their number, which the caller passes to the scheduler.
     pub fn settle(&self) -> u32 {
         let mut settled = 0;
-        while self.owes_permits() && self.take_one(&self.permits) {
-            if self.take_one(&self.owed) {
+        let is_kept = || self.owed.is_deferred.load(Ordering::Acquire) && self.free_permits() <= 1 && self.has_tasks();
+        while self.owes_permits() && !is_kept() && self.take_one(&self.permits) {
+            if self.take_one(&self.owed.permits) {
                 settled += 1;
             } else {
                 self.put_permit();
