@@ -300,6 +300,7 @@ mod tests {
             is_repeating,
             answered,
             unsaved,
+            deferred: None,
             description: None,
         };
         hosted.insert(ACTOR, new);
