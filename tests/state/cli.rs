@@ -137,6 +137,19 @@ fn run_and_submit_exit_with_the_status_of_their_program() {
 }
 
 #[test]
+fn a_stop_gives_the_children_of_a_shell_time_to_end() {
+    let machine = Machine::new();
+    machine.start("--head");
+    let child = "trap 'sleep 0.5; echo saved; exit' TERM; echo ready; while true; do sleep 0.1; done";
+    let mut submit = machine.actinic("job submit --no-wait");
+    submit.args(["--", "sh", "-c", "sh -c \"$0\"; true", child]);
+    output_of(submit).succeeds_with(&["s1"]);
+    wait_until("the child is ready", || machine.run("job logs s1").text.contains("ready"));
+    machine.run("job stop s1").succeeds_with(&["STOPPED"]);
+    machine.run("job logs s1").succeeds_with(&["saved"]);
+}
+
+#[test]
 fn with_several_clusters_each_command_names_its_own() {
     let machine = Machine::new();
     let (one, other) = (machine.start("--head"), machine.start("--head --dashboard 127.0.0.1:0"));

@@ -25,7 +25,7 @@ use actinic::{
 };
 use actinic_actors::state::now_us;
 use clap::{Args, Subcommand};
-use rustix::process::{getpgid, kill_process, kill_process_group, Pid, Signal};
+use rustix::process::{getpgid, kill_process, kill_process_group, test_kill_process_group, Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, Value};
 use tokio::signal::unix::{signal, SignalKind};
@@ -236,6 +236,10 @@ impl Submission {
             }
             thread::sleep(POLL);
         };
+        // A shell ends at once on SIGTERM, while its children may still save their work.
+        while stopped_at.is_some_and(|at| at.elapsed() < STOP_GRACE) && test_kill_process_group(group).is_ok() {
+            thread::sleep(POLL);
+        }
         // Processes that the program has left behind. One that has left the group may keep the pipe open.
         let _ = kill_process_group(group, Signal::KILL);
         (0..20).take_while(|_| !copying.is_finished()).for_each(|_| thread::sleep(POLL));
