@@ -97,7 +97,9 @@ impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
 }
 
 /// Cancels a call at its drop. A synchronous method runs on, so the call keeps its place until it has ended, or for the timeout of a request.
-struct Unanswered<Q: Data, R: Data>(Option<(Box<dyn Answer<R>>, Ongoing<Q, R>)>);
+struct Unanswered<Q: Data, R: Data>(Option<OpenRequest<Q, R>>);
+
+type OpenRequest<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
 
 impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
     fn drop(&mut self) {
