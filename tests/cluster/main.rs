@@ -337,6 +337,7 @@ fn lends_once(folder: PathBuf) {
 fn counts_running(reports: PathBuf, running: PathBuf) -> usize {
     let mark = running.join(report_here(&reports).to_string());
     std::fs::write(&mark, []).unwrap();
+    // This is the work of the task. The queue must outlast the 100 ms after which the node recalls a lease.
     std::thread::sleep(Duration::from_millis(20));
     let count = here(&running).len();
     std::fs::remove_file(mark).unwrap();
