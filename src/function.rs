@@ -147,14 +147,16 @@ impl<F: Function> Invoke for FunctionCall<F> {
             return false;
         }
         let plain = cell.head.options.as_ref().is_none_or(|options| options.is_plain());
-        plain && blocking::help_here(node, cell)
+        match plain {
+            true => blocking::help_here(node, cell),
+            false => !F::IS_ASYNC && blocking::help_with_grant(node, cell),
+        }
     }
 
     fn may_retry(cell: &TaskCell<Self>, error: Option<&TaskError>) -> bool {
         let Some(options) = &cell.head.options else { return false };
         let Some(predicate) = &options.retry_exceptions else { return false };
         cell.head.retries() < options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)
-            && !cell.head.is_cancelled()
             && error.is_none_or(|error| error.is_exception() && predicate(error))
     }
 }

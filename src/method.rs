@@ -323,6 +323,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
     type Out = M::Out;
     const CAN_LEAVE: bool = true;
     const IS_ASYNC: bool = M::INFO.is_async && !M::INFO.exclusive;
+    const IS_EXCLUSIVE: bool = M::INFO.exclusive;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
         // The call runs in the actor's process, so this cell is never in a queue of tasks.

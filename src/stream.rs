@@ -21,11 +21,11 @@ use actinic_actors::{
     options::TaskOptions,
     panics,
     runtime::{
-        blocking,
+        blocking, cancel,
         context::{self, PendingAwait},
         engine::Engine,
         slot::Stored,
-        task::{Object, RemoteStream, Task},
+        task::{Object, RemoteStream, Task, TaskKind},
         WireForm,
     },
 };
@@ -323,7 +323,7 @@ impl<T: Data> Output for Streaming<T> {
 /// References to the values of a streaming task, in order: a `Stream` for `async` code, and an `Iterator`.
 ///
 /// If the task fails, the last reference has its error. Dropping the stream ends the task: before its next value, or at once if
-/// it waits at an `await`.
+/// it waits at an `await`. A function that has not started is cancelled.
 ///
 /// If a synchronous task drops the future of an item, for instance after a timeout, its CPU stays available to others until it
 /// uses the stream again or drops it.
@@ -346,6 +346,11 @@ impl<T> Drop for ObjectRefStream<T> {
         producer.wake();
         // The task may run for long before its next value.
         drop(items);
+        // A call of a method runs in any case, since it may change the state of its actor.
+        let is_unstarted = |task: &&Arc<dyn Task>| task.head().kind == TaskKind::Function && !task.head().has_begun();
+        if let Some(task) = self.task.as_ref().filter(is_unstarted) {
+            cancel::cancel(task);
+        }
     }
 }
 

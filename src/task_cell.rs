@@ -109,6 +109,8 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     }
     /// See [`Task::is_async`].
     const IS_ASYNC: bool = false;
+    /// See [`Task::is_exclusive`].
+    const IS_EXCLUSIVE: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
     fn function() -> Option<FunctionId> {
         None
@@ -398,6 +400,7 @@ impl<K: Invoke> TaskCell<K> {
         self.let_go_of_future();
         if let Err(error) = result {
             let error = match self.is_retried(&error) {
+                Ok(true) if self.head.is_cancelled() => self.head.cancelled_error(),
                 Ok(true) if !node.is_down() => {
                     tracing::debug!(task = self.head.name(), %error, "a task runs again");
                     node.observer.on_end(&self.head, Ending::Retried(&error));
@@ -579,6 +582,10 @@ impl<K: Invoke> Task for TaskCell<K> {
 
     fn is_async(&self) -> bool {
         K::IS_ASYNC
+    }
+
+    fn is_exclusive(&self) -> bool {
+        K::IS_EXCLUSIVE
     }
 
     fn is_paused(&self) -> bool {

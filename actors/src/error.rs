@@ -124,7 +124,7 @@ pub enum TaskErrorKind {
         reason: String,
     },
     /// The mailbox of the actor was full. The call did not run, and can safely be retried.
-    #[error("actor `{actor}` has {limit} pending calls, its limit; `{method}` was not accepted and is safe to retry")]
+    #[error("actor `{actor}` has {limit} pending calls, its limit; `{method}` has not run and is safe to retry")]
     PendingCallsLimitExceeded {
         /// The class of the actor, with its name if it has one.
         actor: String,

@@ -189,3 +189,22 @@ fn the_calls_of_a_cancelled_task_run() {
 fn a_cancelled_task_does_not_wait_for_a_call() {
     test(|| crate::cancels::a_cancelled_task_does_not_wait_for_a_call(&runtime(2)));
 }
+
+#[remote]
+fn fails_once_cancelled(gate: Gate) -> Result<(), String> {
+    gate.arrive();
+    eventually("the task is cancelled", actinic::is_cancelled);
+    Err("on purpose".to_owned())
+}
+
+#[test]
+fn a_cancellation_instead_of_a_retry_is_reported() {
+    test(|| {
+        let (rt, gate) = (runtime(1), Gate::new());
+        let retried = fails_once_cancelled.options().retry_exceptions(|_| true).remote(gate);
+        gate.wait_for(1);
+        assert!(rt.cancel(&retried));
+        assert!(failure(rt.get_timeout(&retried, PATIENCE)).is_cancelled());
+        assert_eq!(gate.arrived(), 1);
+    });
+}

@@ -568,3 +568,23 @@ fn a_task_that_has_read_a_stream_holds_its_cpu_again() {
         assert_eq!(rt.get_timeout(&count, PATIENCE).unwrap(), 3);
     });
 }
+
+#[remote]
+fn numbers_after_arrival(gate: Gate) -> impl Iterator<Item = u64> {
+    gate.arrive();
+    0..10
+}
+
+#[test]
+fn a_stream_that_is_dropped_early_never_starts() {
+    test(|| {
+        let rt = runtime(1);
+        let (first, second) = (Gate::new(), Gate::new());
+        let _running = pass.remote(first);
+        first.wait_for(1);
+        drop(numbers_after_arrival.remote(second));
+        first.open();
+        assert_eq!(rt.get_timeout(&add.remote(1, 1), PATIENCE).unwrap(), 2);
+        assert_eq!(second.arrived(), 0);
+    });
+}

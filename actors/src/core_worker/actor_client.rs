@@ -91,6 +91,10 @@ impl QueuedCall for PendingCall {
         self.task.head().state() == TaskState::Waiting
     }
 
+    fn is_exclusive(&self) -> bool {
+        self.task.is_exclusive()
+    }
+
     fn was_lost(&self) -> bool {
         self.task.head().attempts() > 0
     }

@@ -39,7 +39,7 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     gcs::client::{GcsError, GcsPort},
     net::connection::SendError,
-    options::{Lifetime, SchedulingStrategy},
+    options::Lifetime,
     protocol::{
         checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, LeaseId, NewActor, ProcessId, Query, QueryResult,
         RunTask, SavedAnswers, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
@@ -149,11 +149,7 @@ impl CoreWorker {
     pub fn declare(self: &Arc<Self>, new: NewActor, wire: WireActor) -> Arc<RemoteActor> {
         let supervised = new.options.supervisor.map(|_| new.options.clone());
         let (object, owner) = (object_of(new.spec.id), new.owner);
-        let group = match new.options.strategy {
-            SchedulingStrategy::PlacementGroup { group, .. } => Some(group),
-            _ => None,
-        };
-        let actor = RemoteActor::new(wire, (object, owner), group, self);
+        let actor = RemoteActor::new(wire, (object, owner), new.options.strategy.group(), self);
         self.actors.insert(&actor);
         if owner == self.me() {
             self.actors.on_owned(&actor);

@@ -76,6 +76,29 @@ pub fn help_here(node: &Arc<Engine>, task: Arc<dyn Task>) -> bool {
     claimed
 }
 
+/// Runs a synchronous task with a demand on this thread, if its CPU suffices and the other resources are free. Only in an embedded
+/// runtime.
+///
+/// Otherwise a recursion of such tasks would run breadth-first, and each blocked task would hold a thread and its resources.
+pub fn help_with_grant(node: &Arc<Engine>, task: Arc<dyn Task>) -> bool {
+    let holder = match context::cpu_of(node) {
+        Cpu::Permit => None,
+        Cpu::Granted(grant) => Some(grant),
+        Cpu::None | Cpu::Lent => return false,
+    };
+    if node.config.cluster.is_some() || context::depth() >= HELP_DEPTH_MAX || context::is_in_executor(node) {
+        return false;
+    }
+    let Some(grant) = node.scheduler.grant_to_helper(task.clone(), holder) else { return false };
+    if !task.head().claim() {
+        node.scheduler.finished(grant.id);
+        return false;
+    }
+    task.head().set_grant(Arc::new(grant));
+    with_stack(|| context::with_io(node, || task.execute(node)));
+    true
+}
+
 /// Runs `f`, which calls user code on the thread of a waiting caller, with at least 1 MiB of stack.
 pub fn with_stack<R>(f: impl FnOnce() -> R) -> R {
     stacker::maybe_grow(STACK_LEFT_MIN, STACK_SEGMENT, || recursion::outside(f))

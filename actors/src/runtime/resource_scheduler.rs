@@ -38,6 +38,7 @@ pub type OnPlaced = Box<dyn FnOnce(Result<(), TaskError>) + Send>;
 
 enum SchedulerEvent {
     Submit(Arc<dyn Task>),
+    Help(Arc<dyn Task>, Option<u64>, mpsc::SyncSender<Option<Grant>>),
     Cancelled,
     Finished(u64),
     Blocked(u64),
@@ -69,6 +70,14 @@ impl SchedulerPort {
     /// Submits a task that needs anything other than one CPU.
     pub fn submit(&self, task: Arc<dyn Task>) {
         self.events.push(SchedulerEvent::Submit(task));
+    }
+
+    /// Takes a submitted task out of its queue, for a thread that waits for it. See [`SchedulerCore::on_help`].
+    #[must_use]
+    pub fn grant_to_helper(&self, task: Arc<dyn Task>, holder: Option<u64>) -> Option<Grant> {
+        let (reply, answer) = mpsc::sync_channel(1);
+        self.events.push(SchedulerEvent::Help(task, holder, reply));
+        answer.recv().ok().flatten()
     }
 
     /// A submitted task has ended before it got its resources.
@@ -276,6 +285,13 @@ impl ResourceScheduler {
                     None => (ResourceSet::new(), SchedulingStrategy::Default),
                 };
                 self.core.on_submit(task, demand, strategy, effects);
+            }
+            SchedulerEvent::Help(task, holder, reply) => {
+                let demand = task.head().options.as_ref().map(|options| options.resources()).unwrap_or_default();
+                let granted = self.core.on_help(|other| Arc::ptr_eq(other, &task), &demand, holder, effects);
+                // The helper has another reference, so no destructor of the user runs here.
+                drop(task);
+                let _ = reply.send(granted.map(|(id, gpus)| Grant { id, gpus: gpus.into() }));
             }
             SchedulerEvent::Cancelled => {
                 self.core.on_cancelled(|task| task.head().state() == TaskState::Done, effects);

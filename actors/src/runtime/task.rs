@@ -654,6 +654,11 @@ pub trait Task: Send + Sync {
         false
     }
 
+    /// Whether it is a call of a remote actor, beside which no other call runs.
+    fn is_exclusive(&self) -> bool {
+        false
+    }
+
     /// Whether the task is suspended until the consumer of its stream takes an item.
     fn is_paused(&self) -> bool {
         false

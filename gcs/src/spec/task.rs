@@ -129,6 +129,17 @@ pub enum SchedulingStrategy {
     LabelFallback(Vec<LabelSelector>),
 }
 
+impl SchedulingStrategy {
+    /// The placement group, if the strategy names one.
+    #[must_use]
+    pub fn group(&self) -> Option<PlacementGroupId> {
+        match self {
+            Self::PlacementGroup { group, .. } => Some(*group),
+            _ => None,
+        }
+    }
+}
+
 impl TaskSpec {
     /// The returned objects, in order.
     pub fn returns(&self) -> impl Iterator<Item = ObjectId> {

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 19] = [
+    pub(crate) const SITUATIONS: [Self; 20] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -45,6 +45,7 @@ impl Make {
         Self::AwaitedEnds,
         Self::CrashesInPools,
         Self::RetriesThatWait,
+        Self::CancelledRetries,
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
@@ -102,6 +103,7 @@ impl Make {
             Self::StopsWithCrashes => ("stops_with_crashes", &["Fragile"], situations::stops_with_crashes),
             Self::LateTasksInGroups => ("late_tasks_in_groups", &["one"], situations::late_tasks_in_groups),
             Self::RetriesThatWait => ("retries_that_wait", &["removes", "creates"], situations::retries_that_wait),
+            Self::CancelledRetries => ("cancelled_retries", &["removes"], situations::cancelled_retries),
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),

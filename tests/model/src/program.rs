@@ -414,6 +414,8 @@ pub(crate) enum Make {
     LateTasksInGroups,
     /// Tasks with a demand that are retried until a later task with the same demand has run.
     RetriesThatWait,
+    /// Tasks that fail in each attempt, until they are cancelled.
+    CancelledRetries,
     /// Operations of one caller that wait in a queue together.
     PrefetchedQueues,
     TasksForHeldGpus,

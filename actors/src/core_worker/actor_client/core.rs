@@ -7,8 +7,9 @@
 //! - Calls wait while the actor is not available.
 //! - When the actor is lost, calls in flight may have run. Those with retries left are sent first after the restart, in their
 //!   order. The others fail.
-//! - If the actor runs one call at a time, only the oldest of them has certainly started. For the others, the first loss does not count
-//!   as a retry. One of them may end the worker each time, so they are sent again one at a time.
+//! - A call *runs alone* if it is exclusive, or if the actor runs one call at a time. Such a call has certainly started only if it is
+//!   the oldest one, and then no later call has. For a call that may not have started, the first loss does not count as a retry.
+//! - A lost call may end the worker again. So if it runs alone, it is sent while no other call is in flight.
 //! - When the actor has ended in a worker that lives, the worker answers the calls in flight. If the worker ends first, they fail.
 //! - While the actor is about to move, no call is sent.
 //! - Calls also wait while the actor's process reads more slowly than this one sends.
@@ -46,6 +47,8 @@ pub trait QueuedCall {
     fn is_over(&self) -> bool;
     /// Takes the right to send the call. Returns false if it was cancelled.
     fn claim(&self) -> bool;
+    /// Whether no other call of the actor runs beside it.
+    fn is_exclusive(&self) -> bool;
     /// Whether the call was lost before.
     fn was_lost(&self) -> bool;
     /// Prepares the call to be sent again. Returns false if it has no retries left. If it may not have started, its first loss takes
@@ -113,6 +116,8 @@ struct Flow {
     relayed_bytes: usize,
     /// Checks since a call has left.
     checks: u32,
+    /// Whether the last call that has left runs alone.
+    last_runs_alone: bool,
 }
 
 impl Flow {
@@ -316,9 +321,10 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         };
         self.lost = self.sent;
         self.flow.relayed_bytes = 0;
-        let mut again = VecDeque::new();
+        let (mut again, mut all_share) = (VecDeque::new(), true);
         for (place, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
-            if !dead && call.try_again(place == 0 || self.limits.running > 1) {
+            all_share &= !self.runs_alone(&call);
+            if !dead && call.try_again(place == 0 || all_share) {
                 again.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));
@@ -386,7 +392,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     fn send_next(&mut self, process: ProcessId, effects: &mut Vec<ActorCallEffect<T>>) -> bool {
         let Some(call) = self.waiting.pop_front().filter(T::claim) else { return false };
         self.sent += 1;
-        self.flow.checks = 0;
+        (self.flow.checks, self.flow.last_runs_alone) = (0, self.runs_alone(&call));
         let (number, at_once) = (self.sent, self.under_way.is_empty());
         self.under_way.push(InFlight { id: call.id(), number, call: call.clone(), relayed_bytes: 0 });
         effects.push(ActorCallEffect::Send { process, call, number, at_once });
@@ -398,7 +404,11 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
     /// Whether the next call waits until no other one is in flight.
     #[must_use]
     pub fn is_next_alone(&self) -> bool {
-        self.limits.running <= 1 && self.waiting.front().is_some_and(T::was_lost)
+        self.waiting.front().is_some_and(|next| next.was_lost() && (self.flow.last_runs_alone || self.runs_alone(next)))
+    }
+
+    fn runs_alone(&self, call: &T) -> bool {
+        self.limits.running <= 1 || call.is_exclusive()
     }
 
     /// The last known status.

@@ -52,7 +52,7 @@ pub mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use actinic_gcs::{Millis, NodeId, TaskId};
+use actinic_gcs::{Millis, NodeId, PlacementGroupId, TaskId};
 
 use self::{
     class::Class,
@@ -172,6 +172,8 @@ struct SentTask<T> {
 #[derive(Default)]
 struct ClassIndex {
     by_spec: BTreeMap<ClassSpec, ClassId>,
+    /// The classes in placement groups.
+    by_group: BTreeSet<(PlacementGroupId, ClassId)>,
     /// The number of the next class.
     next: u32,
 }
@@ -239,6 +241,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let (class, mut new) = (ClassId(self.index.next), Class::new(spec.clone()));
         self.index.next += 1;
         self.index.by_spec.insert(spec.clone(), class);
+        self.index.by_group.extend(spec.strategy.group().map(|group| (group, class)));
         new.over = self.refusal_of(&spec.strategy);
         self.classes.insert(class, new);
         class

@@ -10,6 +10,7 @@
 //!   current task. A task that waits for other resources as well takes nothing from the run queue, since that could be for ever.
 //! - When a grant ends while the run queue has work but no CPU, it gets one CPU first. So neither kind of task starves.
 //! - A task that blocks returns its CPU, but keeps its GPUs.
+//! - A thread that waits for a queued task can run it on its own CPU. The task then needs only its other resources.
 //! - If a task in a bundle blocks while the run queue has no CPU, the run queue gets a spare one. The task may wait for an ordinary one.
 //!
 //! Invariants: other CPUs that are lent to the run queue are grants like any other, so no CPU is granted twice. The cost of a pass is
@@ -167,6 +168,38 @@ impl<T> SchedulerCore<T> {
         let (ticket, pool) = (self.number(), Pool::of(&strategy));
         self.fresh.insert(ticket, pool);
         self.waiting.entry(pool).or_default().push(ticket, demand, task);
+    }
+
+    /// A thread waits for the task that `is_it` selects, and holds the grant `holder` or else a permit of the run queue.
+    ///
+    /// If the thread's CPUs cover those of `demand` and the rest is free, the task leaves its queue. Returns its grant and its GPUs then.
+    pub fn on_help(
+        &mut self,
+        is_it: impl Fn(&T) -> bool,
+        demand: &ResourceSet,
+        holder: Option<u64>,
+        effects: &mut Vec<SchedulerEffect<T>>,
+    ) -> Option<(u64, Vec<u32>)> {
+        let cpus = match holder {
+            Some(holder) => self.grants.get(&holder).filter(|held| held.pool == Pool::Node)?.cpu_demand.of(CPU),
+            None => Quantity::ONE,
+        };
+        // Earlier tasks get the free resources first.
+        self.dispatch(effects);
+        let (place, ticket) = self.waiting.get(&Pool::Node)?.find_near_ends(demand, is_it)?;
+        let mut rest = demand.clone();
+        rest.set(CPU, Quantity::default());
+        if cpus < demand.of(CPU) || self.is_held_back(ticket, &rest) {
+            return None;
+        }
+        let granted = self.grant(&rest, Pool::Node).ok()?;
+        self.reservations.on_served(ticket);
+        let waiting = self.waiting.get_mut(&Pool::Node)?;
+        waiting.remove_at(demand, place);
+        if waiting.is_empty() {
+            self.waiting.remove(&Pool::Node);
+        }
+        Some(granted)
     }
 
     /// A task was cancelled, and may still wait here. `is_over` tells whether a task has ended.

@@ -17,6 +17,9 @@ const BITS: u32 = 4;
 /// The number of levels of the tree. A node of the top level covers 2^20 tickets.
 const LEVELS: usize = 6;
 
+/// The number of tasks at each end of a class that [`Waiting::find_near_ends`] examines.
+const NEAR_MAX: usize = 256;
+
 /// Tasks that wait for the resources of one pool.
 pub(super) struct Waiting<T> {
     classes: BTreeMap<ResourceSet, VecDeque<(u64, T)>>,
@@ -74,6 +77,25 @@ impl<T> Waiting<T> {
         }
         self.update(ticket);
         task
+    }
+
+    /// The place in its class and the ticket of the task that `is_it` selects, if it is one of the newest or oldest there.
+    pub(super) fn find_near_ends(&self, demand: &ResourceSet, is_it: impl Fn(&T) -> bool) -> Option<(usize, u64)> {
+        let all = self.classes.get(demand)?.iter().enumerate();
+        let mut near = all.clone().rev().take(NEAR_MAX).chain(all.take(NEAR_MAX));
+        near.find(|(_, (_, task))| is_it(task)).map(|(place, (ticket, _))| (place, *ticket))
+    }
+
+    /// Removes the task at this place of a class.
+    pub(super) fn remove_at(&mut self, demand: &ResourceSet, place: usize) -> Option<T> {
+        let class = self.classes.get_mut(demand)?;
+        if place == 0 {
+            let ticket = class.front()?.0;
+            return self.pop(ticket);
+        }
+        let (_, task) = class.remove(place)?;
+        self.len -= 1;
+        Some(task)
     }
 
     /// Removes a whole class.

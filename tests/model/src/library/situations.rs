@@ -271,6 +271,9 @@ impl Fragile {
         panic!("on purpose")
     }
 
+    /// It is never called. A class with such a method can run several calls at a time.
+    async fn read(&self) {}
+
     fn quit(&mut self) {
         FragileHandle::current().unwrap().kill();
     }
@@ -302,6 +305,7 @@ pub(crate) fn reopened_names(count: u64) -> Vec<ObjectRef<u64>> {
 /// Each call crashes the actor at its first attempt, and has one retry.
 pub(crate) fn flaky_calls(count: u64) -> Vec<ObjectRef<u64>> {
     let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
+    let options = if count % 2 == 0 { options } else { options.max_concurrency(1) };
     let (actor, driver) = (options.max_restarts(-1).max_task_retries(1).remote(), std::process::id());
     let file = |call| std::env::temp_dir().join(format!("actinic-model-{driver}-{call}"));
     (0..count).for_each(|call| std::fs::write(file(call), []).unwrap());
@@ -540,4 +544,14 @@ fn supervise() -> Result<u64, String> {
 
 pub(crate) fn supervised_groups(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|_| supervise.remote()).collect()
+}
+
+pub(crate) fn cancelled_retries(count: u64) -> Vec<ObjectRef<u64>> {
+    let is_cancelled = |round| {
+        let retried = removes.options().max_retries(-1).retry_exceptions(|_| true).remote(std::path::PathBuf::new());
+        let _ = retried.get_timeout(Duration::from_millis(round));
+        Runtime::current().unwrap().cancel(&retried);
+        actinic::put(u64::from(retried.get().unwrap_err().is_cancelled())).unwrap()
+    };
+    (0..count).map(is_cancelled).collect()
 }

@@ -98,6 +98,10 @@ impl QueuedCall for Call {
         true
     }
 
+    fn is_exclusive(&self) -> bool {
+        true
+    }
+
     fn was_lost(&self) -> bool {
         self.1.get() > 0
     }

@@ -13,6 +13,9 @@ struct State {
     claimable: Cell<bool>,
     over: Cell<bool>,
     retries: Cell<u32>,
+    is_exclusive: Cell<bool>,
+    /// After a loss: whether the call had certainly started.
+    had_started: Cell<Option<bool>>,
 }
 
 #[derive(Clone)]
@@ -57,11 +60,16 @@ impl QueuedCall for Fake {
         self.0.over.get()
     }
 
+    fn is_exclusive(&self) -> bool {
+        self.0.is_exclusive.get()
+    }
+
     fn was_lost(&self) -> bool {
         false
     }
 
-    fn try_again(&self, _has_started: bool) -> bool {
+    fn try_again(&self, has_started: bool) -> bool {
+        self.0.had_started.set(Some(has_started));
         let left = self.0.retries.get();
         self.0.retries.set(left.saturating_sub(1));
         self.0.claimable.set(left > 0);
@@ -80,6 +88,8 @@ fn call_of(caller: u128, id: u128, retries: u32) -> Fake {
         claimable: Cell::new(false),
         over: Cell::new(false),
         retries: Cell::new(retries),
+        is_exclusive: Cell::new(false),
+        had_started: Cell::new(None),
     }))
 }
 
@@ -117,6 +127,20 @@ fn calls_queue_until_the_actor_has_started_and_keep_their_order() {
     assert!(effects.is_empty());
     core.on_place(at(1), &mut effects);
     assert_eq!(sent(&mut effects), [1, 2, 3]);
+}
+
+#[test]
+fn lost_calls_behind_an_exclusive_one_have_not_started() {
+    let limits = CallLimits { waiting: 10, running: 1_000, overflow: OverflowPolicy::Fail };
+    for (exclusive, started) in [(0, [true, false, false, false]), (2, [true, true, false, false])] {
+        let (mut core, mut effects) = (ActorCallCore::new(limits), Vec::new());
+        core.on_place(at(1), &mut effects);
+        let calls = [1, 2, 3, 4].map(|id| call(id, 1));
+        calls[exclusive].0.is_exclusive.set(true);
+        calls.iter().for_each(|call| core.on_call(call.clone(), true, &mut effects));
+        core.on_place(ActorStatus::Unavailable { reason: "its worker has ended".to_owned() }, &mut effects);
+        assert_eq!(calls.map(|call| call.0.had_started.get()), started.map(Some));
+    }
 }
 
 #[test]

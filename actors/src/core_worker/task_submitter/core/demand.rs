@@ -68,6 +68,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if id != ClassId(0) && self.classes.get(&id).is_some_and(is_unused) {
             if let Some(removed) = self.classes.remove(&id) {
                 self.index.by_spec.remove(&removed.spec);
+                if let Some(group) = removed.spec.strategy.group() {
+                    self.index.by_group.remove(&(group, id));
+                }
                 self.cancelled.1.remove(&id);
             }
         }

@@ -12,19 +12,17 @@ pub(super) type RemovedGroups = Recent<PlacementGroupId, (), 1_024>;
 impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
     /// Why no task with this strategy can run.
     pub(super) fn refusal_of(&self, strategy: &SchedulingStrategy) -> Option<&'static str> {
-        matches!(strategy, SchedulingStrategy::PlacementGroup { group, .. } if self.removed_groups.contains(group))
-            .then_some(GROUP_REMOVED)
+        strategy.group().filter(|group| self.removed_groups.contains(group)).map(|_| GROUP_REMOVED)
     }
 
     /// This process has removed a group: queued tasks fail, and leases are returned once they are empty. Call
     /// [`TaskSubmitterCore::settle`] afterwards.
     pub fn on_group_removed(&mut self, removed: PlacementGroupId, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let is_for = |strategy: &SchedulingStrategy| matches!(strategy, SchedulingStrategy::PlacementGroup { group, .. } if *group == removed);
         self.removed_groups.insert(removed, ());
-        let mut classes: Vec<ClassId> = Vec::new();
-        for (id, class) in self.classes.iter_mut().filter(|(_, class)| is_for(&class.spec.strategy)) {
-            class.over = Some(GROUP_REMOVED);
-            classes.push(*id);
+        let listed = self.index.by_group.range((removed, ClassId(0))..=(removed, ClassId(u32::MAX)));
+        let classes: Vec<ClassId> = listed.map(|(_, class)| *class).collect();
+        for id in &classes {
+            self.classes.get_mut(id).into_iter().for_each(|class| class.over = Some(GROUP_REMOVED));
         }
         let of_group = |class: &ClassId| classes.contains(class);
         let leases: Vec<LeaseId> =

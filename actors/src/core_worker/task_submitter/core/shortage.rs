@@ -6,13 +6,10 @@
 //! Only idle leases of that node are returned, of a class without queued tasks. They hold some of the missing resources, and no
 //! more are returned than needed.
 
-use actinic_gcs::{NodeId, PlacementGroupId, Quantity, ResourceSet};
+use actinic_gcs::{NodeId, Quantity, ResourceSet};
 
 use super::{QueuedTask, Slot, TaskSubmitterCore, TaskSubmitterEffect};
-use crate::{
-    options::SchedulingStrategy,
-    protocol::{ClassId, ClassSpec, LeaseId},
-};
+use crate::protocol::{ClassId, ClassSpec, LeaseId};
 
 /// Limit of the classes that are checked for each idle lease.
 const LOOKS_MAX: usize = 16;
@@ -95,7 +92,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let helps = short.iter().take(LOOKS_MAX).find(|id| {
             let of = classes.get(id).filter(|_| **id != own && waits(id));
             let lacking = of.and_then(|of| Some((of, &of.short_of.as_ref()?.1)));
-            lacking.is_some_and(|(of, lacking)| takes_of(&idle, lacking) && group(&idle) == group(&of.spec))
+            lacking.is_some_and(|(of, lacking)| {
+                takes_of(&idle, lacking) && idle.strategy.group() == of.spec.strategy.group()
+            })
         });
         let helps = helps.copied();
         if short.is_empty() {
@@ -124,11 +123,4 @@ fn less(lacking: &ResourceSet, given: &ResourceSet) -> ResourceSet {
         left.set(name, Quantity(units.0.saturating_sub(given.of(name).0)));
     }
     left
-}
-
-fn group(spec: &ClassSpec) -> Option<PlacementGroupId> {
-    match spec.strategy {
-        SchedulingStrategy::PlacementGroup { group, .. } => Some(group),
-        _ => None,
-    }
 }

@@ -24,8 +24,8 @@ use crate::{
 /// A placement group, and optionally one of its bundles.
 type Group = (PlacementGroupId, Option<u32>);
 
-/// The place of a demand among those of its job: its number of leases, and its ticket.
-type Turn = Reverse<(u32, u64, DemandKey)>;
+/// The place of a demand among those of its job: whether it is not blocking, its number of leases, and its ticket.
+type Turn = Reverse<(bool, u32, u64, DemandKey)>;
 
 /// Number of different demands that are remembered in a pass as too large for the free resources.
 const KINDS_MAX: usize = 16;
@@ -97,7 +97,7 @@ impl LocalSchedulerCore {
         let mut queues: BTreeMap<(JobId, bool), BinaryHeap<Turn>> = BTreeMap::new();
         for (key, wanted) in unmet {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
-            queue.push(Reverse((wanted.held, wanted.ticket, *key)));
+            queue.push(Reverse((!self.is_blocking(key, wanted), wanted.held, wanted.ticket, *key)));
         }
         // If a demand does not fit, an equal one does not fit either.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
@@ -107,7 +107,7 @@ impl LocalSchedulerCore {
                 (shares.rank(*job, *is_actor), turns.peek().map(|Reverse(turn)| *turn))
             });
             let Some((&(job, is_actor), turns)) = best else { return };
-            let Some(Reverse((_, ticket, key))) = turns.pop() else { return };
+            let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let (group, demand) = (group_of(wanted), &wanted.spec.demand);
             let is_reserved = group.is_none() && shares.is_reserved(job, demand, |both| self.lacking(both));
@@ -123,8 +123,18 @@ impl LocalSchedulerCore {
             if group.is_none() {
                 shares.on_granted(job, &wanted.spec.demand, is_actor);
             }
-            turns.extend(needs_more(wanted).then_some(Reverse((wanted.held, ticket, key))));
+            turns.extend(needs_more(wanted).then_some(Reverse((true, wanted.held, ticket, key))));
         }
+    }
+
+    /// Whether a demand has no lease on any node, while its owner lends CPUs of this one.
+    fn is_blocking(&self, key: &DemandKey, wanted: &ClassDemand) -> bool {
+        if wanted.held > 0 || wanted.elsewhere > 0 || key.placed || !self.is_lending() {
+            return false;
+        }
+        let numbers = self.of_process.range((key.owner, 0)..=(key.owner, u64::MAX)).take(HELD_LOOKS_MAX);
+        let mut leases = numbers.filter_map(|(_, number)| self.leases.get(number));
+        leases.any(|granted| granted.lends && granted.worker == Some(key.owner))
     }
 
     fn total_cpus(&self) -> Quantity {
@@ -137,7 +147,8 @@ impl LocalSchedulerCore {
         // Actors do not come back again and again.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
-        if (is_on_loan && !self.loans.may_grant(now, job)) || (group.is_none() && self.is_held_back(key, &demand)) {
+        let is_paused = is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted));
+        if is_paused || (group.is_none() && self.is_held_back(key, &demand)) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.

@@ -78,6 +78,8 @@ pub(super) struct CpuLoans {
     owed: BTreeMap<u64, Debt>,
     /// When the next lease may be granted on lent CPUs, if it needs another process.
     next_grant: Millis,
+    /// The same for a blocking demand.
+    next_blocking_grant: Millis,
     /// Whether a lease that has lent its CPUs has continued or ended since such a grant.
     is_moving: bool,
     /// Whether that has happened since the last pass.
@@ -134,8 +136,13 @@ impl CpuLoans {
     }
 
     /// Whether the job may get a lease on lent CPUs.
-    pub(super) fn may_grant(&self, now: Millis, job: JobId) -> bool {
-        now >= self.next_grant() || self.spare.has_one(job)
+    pub(super) fn may_grant(&self, now: Millis, job: JobId, is_blocking: bool) -> bool {
+        now >= self.next_grant() || self.spare.has_one(job) || (is_blocking && now >= self.next_blocking_grant)
+    }
+
+    /// As [`CpuLoans::next_grant`], for a blocking demand.
+    pub(super) fn next_blocking_grant(&self) -> Millis {
+        self.next_blocking_grant
     }
 
     /// The time until which no lease is granted that needs another process.
@@ -149,12 +156,14 @@ impl CpuLoans {
             return;
         }
         let (cpus, lent) = ((total.0 / Quantity::UNIT).max(1), self.lent as u64);
+        let shortest = (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX);
         let pause = match std::mem::take(&mut self.is_moving) || self.is_machine_busy {
             // The blocked tasks may all wait for one that has no worker yet.
-            false => (LENT_PAUSE_MS * lent / cpus).min(LENT_PAUSE_MS_MAX),
+            false => shortest,
             true => (LENT_PAUSE_MS * lent * lent / (cpus * cpus)).min(MOVING_PAUSE_MS_MAX),
         };
-        (self.next_grant, self.still_since) = (Millis(now.0 + pause), now);
+        (self.next_grant, self.still_since) = (now.after(pause), now);
+        self.next_blocking_grant = now.after(shortest);
     }
 
     pub(super) fn set_machine_busy(&mut self, is_busy: bool) {

@@ -222,6 +222,7 @@ impl LocalSchedulerCore {
             };
             if wanted.unmet() > 0 {
                 at(next_grant.0);
+                at(self.loans.next_blocking_grant().0);
             }
             if let Some(since) = wanted.unmet_since {
                 if !served_elsewhere && wanted.spilled.leases() == 0 && !key.placed && !self.peers.is_empty() {

@@ -101,6 +101,18 @@ fn leases_never_exceed_the_free_resources() {
 }
 
 #[test]
+fn a_lent_cpu_goes_to_the_demand_of_its_lender_first() {
+    let mut kit = kit(1.0);
+    let first = needed(&kit.demand(0, 1, 1.0, 1))[0];
+    kit.core.on_worker(lease(first), process(1, 50), &mut kit.effects);
+    kit.demand(0, 2, 1.0, 1);
+    kit.demand(1, 50, 1.0, 1);
+    kit.core.on_blocked(lease(first));
+    let second = needed(&kit.pass(2))[0];
+    assert_eq!(kit.core.leases[&second].key.owner, process(1, 50));
+}
+
+#[test]
 fn two_owners_share_the_resources() {
     let mut kit = kit(4.0);
     kit.demand(0, 1, 1.0, 1);

@@ -62,6 +62,26 @@ fn each_task_gets_its_own_device() {
 }
 
 #[test]
+fn a_helper_takes_a_task_that_lacks_only_its_cpu() {
+    let mut core = core(1.0, 1.0);
+    let (with_gpu, wide) = (gpu(1.0).with(CPU, 1.0), ResourceSet::new().with(CPU, 1.0).with(MEMORY, 1.0));
+    for (task, demand) in [(1, &with_gpu), (2, &with_gpu), (3, &wide)] {
+        assert!(started(&submit(&mut core, task, demand.clone())).is_empty(), "the run queue has the CPU");
+    }
+    let mut help = |task: u32, demand: &ResourceSet, holder: Option<u64>| {
+        let granted = core.on_help(|other| *other == task, demand, holder, &mut Vec::new());
+        core.sanity_check();
+        granted
+    };
+    let (grant, gpus) = help(2, &with_gpu, None).unwrap();
+    assert_eq!(gpus, [0]);
+    assert_eq!(help(1, &with_gpu, None), None, "the GPU is taken");
+    assert_eq!(help(3, &wide, Some(grant)), None, "this grant has no CPU");
+    assert!(help(3, &wide, None).is_some());
+    assert_eq!(help(3, &wide, None), None, "it has left the queue");
+}
+
+#[test]
 fn two_halves_share_a_device() {
     let mut core = core(2.0, 1.0);
     let all: Vec<_> = (0..2).flat_map(|n| started(&submit(&mut core, n, gpu(0.5)))).map(|s| s.2).collect();
