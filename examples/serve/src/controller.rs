@@ -86,7 +86,7 @@ async fn poll_calls<Q: Data, R: Data>(router: Arc<Router<Q, R>>) {
             };
             calls = spawn_blocking(poll).await.unwrap_or_default();
         }
-        calls.append(&mut router.new_calls.lock());
+        calls.extend(router.calls.lock().iter_mut().filter_map(|(_, call)| call.take()));
     }
 }
 

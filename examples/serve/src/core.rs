@@ -145,7 +145,12 @@ impl<T> RouterCore<T> {
         request: Queued<T>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        self.queue.insert(ticket, request);
+        // Usually no other request waits, and this one need not pass through the queue.
+        let chosen = (self.queue.len() == 0).then(|| self.choose(&ticket.lane, Duration::ZERO)).flatten();
+        match chosen.filter(|id| self.replicas[id].intake.batch_wait.is_zero()) {
+            Some(id) => self.call(id, &ticket.lane, vec![request.request], effects),
+            None => self.queue.insert(ticket, request),
+        }
         if self.autoscaler.on_request() {
             self.reconcile(now, effects);
         }
@@ -207,26 +212,32 @@ impl<T> RouterCore<T> {
             let Some(head) = self.queue.head_from(from) else { break };
             let waited = now.saturating_sub(head.since);
             let is_due = |intake: &Intake| head.len >= intake.batch_max || head.is_alone || waited >= intake.batch_wait;
-            let chosen = self.choose(&head.ticket.lane, waited).and_then(|id| Some((id, self.replicas.get_mut(&id)?)));
-            let Some((id, replica)) = chosen.filter(|(_, replica)| is_due(&replica.intake)) else {
+            let chosen =
+                self.choose(&head.ticket.lane, waited).and_then(|id| Some((id, self.replicas.get(&id)?.intake)));
+            let Some((id, intake)) = chosen.filter(|(_, intake)| is_due(intake)) else {
                 (from, skipped) = (head.ticket.number + 1, skipped + 1);
                 continue;
             };
-            let requests = self.queue.take(&head.ticket.lane, replica.intake.batch_max);
-            if let Some(model) = head.ticket.lane.model {
-                replica.models.retain(|other| *other != model);
-                replica.models.push_front(model);
-                replica.models.truncate(self.limits.models_max);
-            }
-            replica.calls += 1;
-            self.ongoing += requests.len();
-            effects.push(Effect::Call(id, requests));
-            self.update(id, effects);
+            let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
+            self.call(id, &head.ticket.lane, requests, effects);
         }
         if self.is_closed && self.replicas.is_empty() && self.queue.len() > 0 {
             effects.push(Effect::Refuse(self.queue.take_all()));
         }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
+    }
+
+    fn call(&mut self, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
+        let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
+        if let Some(model) = &lane.model {
+            replica.models.retain(|other| other != model);
+            replica.models.push_front(model.clone());
+            replica.models.truncate(self.limits.models_max);
+        }
+        replica.calls += 1;
+        self.ongoing += requests.len();
+        effects.push(Effect::Call(id, requests));
+        self.update(id, effects);
     }
 
     /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two

@@ -168,7 +168,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             timers,
             rt,
             began: Instant::now(),
-            new_calls: Mutex::default(),
+            calls: Mutex::default(),
             streams: Arc::default(),
         });
         let own = router.clone();

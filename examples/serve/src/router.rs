@@ -21,6 +21,7 @@ use futures::{
     FutureExt,
 };
 use parking_lot::Mutex;
+use slab::Slab;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::{
@@ -79,8 +80,8 @@ pub(crate) struct Router<Q, R> {
     pub(crate) began: Instant,
     /// Each open stream has a clone. Its reader needs the executor of the controller.
     pub(crate) streams: Arc<()>,
-    /// The calls since the controller has last taken them.
-    pub(crate) new_calls: Mutex<Vec<WeakCall<R>>>,
+    /// An entry for each ongoing call. It is empty once the controller has taken the call.
+    pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
 }
 
 /// A call at a replica. Its drop tells the core.
@@ -88,10 +89,13 @@ struct Ongoing<Q: Data, R: Data> {
     router: Arc<Router<Q, R>>,
     replica: ReplicaId,
     requests: usize,
+    /// Its place in [`Router::calls`].
+    key: usize,
 }
 
 impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
+        self.router.calls.lock().remove(self.key);
         self.router.decide(|state, now, effects| state.core.on_call_ended(now, self.replica, self.requests, effects));
     }
 }
@@ -160,7 +164,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     fn seat(self: &Arc<Self>, id: ReplicaId, replica: Option<Arc<dyn Replica<Q, R>>>, waiters: Vec<Waiter<Q, R>>) {
-        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len() };
+        let key = self.calls.lock().insert(None);
+        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key };
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
         let call = async move {
             let (router, count) = (ongoing.router.clone(), ongoing.requests);
@@ -192,7 +197,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             }
         };
         let (call, is_shared) = (call.boxed().shared(), senders.len() > 1);
-        self.new_calls.lock().extend(call.downgrade());
+        self.calls.lock()[key] = call.downgrade();
         for (index, sender) in senders.into_iter().enumerate() {
             drop(sender.send(Seat { call: call.clone(), index, is_shared }));
         }
