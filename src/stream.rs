@@ -323,7 +323,8 @@ impl<T: Data> Output for Streaming<T> {
 /// References to the values of a streaming task, in order: a `Stream` for `async` code, and an `Iterator`.
 ///
 /// If the task fails, the last reference has its error. Dropping the stream ends the task: before its next value, or at once if
-/// it waits at an `await`. A function that has not started is cancelled.
+/// it waits at an `await`. A function that has not started is cancelled. The tasks that it has submitted continue, since items may
+/// refer to them; [`ObjectRefStream::cancel`] ends these, too.
 ///
 /// If a synchronous task drops the future of an item, for instance after a timeout, its CPU stays available to others until it
 /// uses the stream again or drops it.
@@ -355,6 +356,14 @@ impl<T> Drop for ObjectRefStream<T> {
 }
 
 impl<T: Data> ObjectRefStream<T> {
+    /// Cancels the task of the stream with its children, as [`Runtime::cancel`](crate::Runtime::cancel) does. Returns `false` if the task
+    /// has ended.
+    ///
+    /// The items so far remain, and the error `Cancelled` follows them.
+    pub fn cancel(&self) -> bool {
+        self.task.as_ref().is_some_and(cancel::cancel)
+    }
+
     /// Blocks until there is an item or the stream has ended. Returns at once if that may be the case already.
     fn wait(&self) -> Result<(), TaskError> {
         let Some(task) = &self.task else { return Ok(()) };

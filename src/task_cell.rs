@@ -195,7 +195,7 @@ impl<K: Invoke> TaskCell<K> {
         let (parent, id) = context::next_child(&thread.node);
         let out = K::Out::new(id, options.as_deref());
         let (dependencies, kind) = (args.as_ref().and_then(ArgSet::dependencies), kind(parent));
-        Arc::new(Self {
+        let cell = Arc::new(Self {
             head: TaskHead::new(id, parent, name, task_kind, dependencies, options),
             args: Mutex::new(args.map(Args::Own)),
             has_shared_args: AtomicBool::new(false),
@@ -204,7 +204,11 @@ impl<K: Invoke> TaskCell<K> {
             kind,
             #[cfg(feature = "opentelemetry")]
             trace: crate::telemetry::current(),
-        })
+        });
+        if matches!(task_kind, TaskKind::Method(_)) && thread.is_essential(parent) {
+            cell.head.mark_essential();
+        }
+        cell
     }
 
     /// Creates a call from another process, with its ids and the number of earlier attempts.
@@ -215,11 +219,14 @@ impl<K: Invoke> TaskCell<K> {
         options: Option<Arc<TaskOptions>>,
         kind: impl FnOnce() -> K,
     ) -> Arc<Self> {
-        let RunTask { id, parent, attempt, inputs, .. } = run;
+        let RunTask { id, parent, attempt, inputs, is_additional, .. } = run;
         let out = K::Out::new(id, options.as_deref());
         let dependencies = if inputs.is_empty() { args.dependencies() } else { Some(inputs.into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         head.set_attempts(attempt);
+        if is_additional && task_kind != TaskKind::Function {
+            head.mark_essential();
+        }
         Arc::new(Self {
             head,
             args: Mutex::new(Some(Args::Own(args))),
@@ -614,7 +621,7 @@ impl<K: Invoke> Task for TaskCell<K> {
             args,
             gpus: Vec::new(),
             has_cpu: self.head.options.as_ref().is_none_or(|options| options.has_cpu()),
-            is_additional: false,
+            is_additional: self.head.is_essential(),
             name: self.head.options.as_ref().and_then(|options| options.name.clone()),
             inputs: self
                 .head

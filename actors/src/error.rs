@@ -144,7 +144,7 @@ pub enum TaskErrorKind {
         reason: String,
     },
     /// The value was not ready before the timeout. The task continues.
-    #[error("no value within {waited:?}; the task continues unless it was cancelled, so it may still take effect")]
+    #[error("no value within {waited:?}; its task or call may still take effect")]
     TimedOut {
         /// The timeout.
         waited: Duration,

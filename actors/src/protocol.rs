@@ -497,7 +497,7 @@ pub struct RunTask {
     pub gpus: Vec<u32>,
     /// Whether the task demands a whole CPU. While it waits, its worker can run other tasks there.
     pub has_cpu: bool,
-    /// Whether it runs beside other tasks of its worker, which wait. It takes no CPU permit.
+    /// Whether it runs beside other tasks of its worker, which wait. It takes no CPU permit. For a call: whether it is essential.
     pub is_additional: bool,
     /// The name that the caller gave this call.
     pub name: Option<Arc<str>>,

@@ -172,7 +172,7 @@ pub fn child_watcher<A: ActorClass>(parent: Arc<dyn AnyActor>, call: fn(&A::Hand
             None => ActorHandle::to(&cell, true),
         };
         if let Some(handle) = parent.upgrade().filter(|cell| !cell.is_ending()).and_then(handle_to) {
-            call(&A::Handle::from_raw(handle), child, exit);
+            context::with_essential_calls(|| call(&A::Handle::from_raw(handle), child, exit));
         }
     })
 }

@@ -102,6 +102,10 @@ pub(super) fn deliver<M: Method>(
         // The process of its caller counts it.
         cell.head.keep_here();
     }
+    // An outbox bounds its messages, and a refusal would only bring them back later.
+    if delivery.is_essential || cell.kind.is_of_outbox() {
+        cell.head.mark_essential();
+    }
     let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);
     offer(thread, activation.actor(), cell, false);
 }
@@ -363,11 +367,6 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
         let ran =
             panics::catch(|| self.commit(node, (attempt, None), None, self.observed(|| M::run_shared(state, params))));
         ran.map_or_else(Ran::Crashed, |()| Ran::Done)
-    }
-
-    fn may_exceed_limit(&self) -> bool {
-        // Its outbox bounds it, and a refusal would only bring it back later.
-        self.kind.is_of_outbox()
     }
 
     fn keep(&self, future: Arc<Inflight>) {

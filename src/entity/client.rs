@@ -33,7 +33,7 @@ use super::{
     member::{EntityHostHandle, Request},
     remote_call::StalledCall,
     rows::PARTITIONS,
-    wire::{Delivery, Message, OnOutcome, Outcome},
+    wire::{Delivery, Message, Outcome},
 };
 use crate::{object_ref::ObjectRef, services::Services};
 
@@ -107,17 +107,10 @@ impl Client {
 
     /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
     ///
-    /// `receipt` is that of an outbox. `may_repeat` tells whether the message is sent again after the loss of its host.
-    pub(super) fn submit(
-        self: &Arc<Self>,
-        message: Message,
-        receipt: Option<Receipt>,
-        may_repeat: bool,
-        on_outcome: OnOutcome,
-    ) -> u64 {
+    /// `may_repeat` tells whether the message is sent again after the loss of its host.
+    pub(super) fn submit(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>, may_repeat: bool) -> u64 {
         let partition = message.to.partition();
-        let (lane, call) =
-            (&self.lanes[usize::from(partition)], Arc::new((message, Delivery::new(receipt, on_outcome))));
+        let (lane, call) = (&self.lanes[usize::from(partition)], Arc::new((message, delivery)));
         let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
         if self.is_closed.load(Ordering::Acquire) || core.len() >= MAX_PENDING_CALLS_DEFAULT {
             drop((core, frame));
@@ -156,7 +149,8 @@ impl Client {
 
     fn send(&self, (host, generation): &Route, number: u64, floor: Floor, call: &Outbound) -> ObjectRef<Outcome> {
         let receipt = call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor });
-        host.call(Request { generation: *generation, id: (self.session, number), receipt, message: call.0.clone() })
+        let (id, is_essential, message) = ((self.session, number), call.1.is_essential, call.0.clone());
+        host.call(Request { generation: *generation, id, receipt, is_essential, message })
     }
 
     fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {

@@ -271,9 +271,10 @@ impl Host {
 
     /// Sends a message of an outbox to the owner of its partition.
     pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, on_outcome: OnOutcome) {
+        let delivery = Delivery::new(Some(receipt), on_outcome);
         match &self.cluster {
-            Some((client, _)) => drop(client.submit(message, Some(receipt), true, on_outcome)),
-            None => self.accept(message, Delivery::new(Some(receipt), on_outcome)),
+            Some((client, _)) => drop(client.submit(message, delivery, true)),
+            None => self.accept(message, delivery),
         }
     }
 

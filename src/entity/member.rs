@@ -62,6 +62,7 @@ pub(crate) struct Request {
     /// The sending process, and its number for the request within the partition.
     pub(super) id: (u128, u64),
     pub(super) receipt: Receipt,
+    pub(super) is_essential: bool,
     pub(super) message: Message,
 }
 
@@ -143,7 +144,7 @@ impl EntityHost {
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
         let (member, id, partition) = (self.member.clone(), request.id, usize::from(request.message.to.partition()));
         self.member.host.wait_for_room();
-        let delivery = Delivery::new(Some(request.receipt.clone()), move |outcome| {
+        let on_outcome = Box::new(move |outcome| {
             member.open[partition].lock().remove(&id);
             // The calls that the end of the host fails go to the next owner.
             reply.send(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
@@ -152,6 +153,7 @@ impl EntityHost {
                 outcome
             });
         });
+        let delivery = Delivery::of_call(Some(request.receipt.clone()), request.is_essential, on_outcome);
         self.member.open[partition].lock().insert(id, Arc::downgrade(&delivery));
         self.member.admit(&mut self.member.gates[partition].lock(), request, delivery);
     }

@@ -29,7 +29,7 @@ use super::{
     activation::Activation,
     address::{Address, EntityRef},
     client::Client,
-    wire::{Action, Input, Message, Outcome},
+    wire::{Action, Delivery, Input, Message, Outcome},
 };
 use crate::{
     actor::remote::own_name,
@@ -171,7 +171,8 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
                 Err(error) => cell.end_without_retry(&node, error),
             }
         };
-        self.kind.number.store(client.submit(message, None, *is_durable, Box::new(on_outcome)), Ordering::SeqCst);
+        let delivery = Delivery::of_call(None, self.head.is_essential(), Box::new(on_outcome));
+        self.kind.number.store(client.submit(message, delivery, *is_durable), Ordering::SeqCst);
         if self.head.is_cancelled() {
             ToHost::on_cancel(&self);
         }

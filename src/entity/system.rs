@@ -109,7 +109,7 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
                 host.wait_for_room();
                 host.accept(message, Delivery::new(None, on_outcome));
             }
-            Access::Cluster(client) => drop(client.submit(message, None, true, Box::new(on_outcome))),
+            Access::Cluster(client) => drop(client.submit(message, Delivery::new(None, on_outcome), true)),
         }
         Ok(ObjectRef::of(object))
     });

@@ -103,6 +103,8 @@ pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 /// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
 pub(crate) struct Delivery {
     pub(crate) receipt: Option<Receipt>,
+    /// Whether a full mailbox accepts the call.
+    pub(crate) is_essential: bool,
     on_outcome: Mutex<Option<OnOutcome>>,
     /// The call that runs the message.
     pub(crate) task: OnceLock<Weak<dyn Task>>,
@@ -110,7 +112,11 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     pub(crate) fn new(receipt: Option<Receipt>, on_outcome: impl FnOnce(Outcome) + Send + 'static) -> Arc<Self> {
-        Arc::new(Self { receipt, on_outcome: Mutex::new(Some(Box::new(on_outcome))), task: OnceLock::new() })
+        Self::of_call(receipt, false, Box::new(on_outcome))
+    }
+
+    pub(crate) fn of_call(receipt: Option<Receipt>, is_essential: bool, on_outcome: OnOutcome) -> Arc<Self> {
+        Arc::new(Self { receipt, is_essential, on_outcome: Mutex::new(Some(on_outcome)), task: OnceLock::new() })
     }
 
     /// Only the first outcome counts.

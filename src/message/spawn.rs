@@ -88,7 +88,7 @@ type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
 /// Any panic of the actor is a crash: in a handler, a response future, a timer, a stream or `started`. The state and everything in
 /// the actor's context are dropped. After a back-off of at most 30 s, `restarting` and `started` are called on a new state. There
 /// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set. An actor that stops its context has ended,
-/// and does not restart.
+/// and does not restart. As in Actix, a timer or stream in its context keeps it alive after its last reference is dropped.
 ///
 /// # Errors
 /// `NoRuntime` if no runtime is running, or if a thread cannot be started.

@@ -6,7 +6,7 @@ use std::{
     sync::{mpsc, Arc},
 };
 
-use actinic::{ids::ActorId, prelude::*, supervision::Exit, TaskErrorKind};
+use actinic::{ids::ActorId, options::OverflowPolicy, prelude::*, supervision::Exit, TaskErrorKind};
 
 use crate::{
     append, both, lines,
@@ -101,6 +101,20 @@ impl Member {
         wait_until("its call waits", || me.load().unwrap().0 > waiting);
         me.cancel_timer("late")
     }
+
+    /// Fills a mailbox for one call. A timer, the death of a child, and another call follow.
+    fn overflow(&self) {
+        let me = MemberHandle::current().unwrap();
+        me.takes_nothing();
+        me.start_timer("late", Duration::ZERO, |me| me.note("timer"));
+        wait_until("the call of the timer waits", || me.load().unwrap().0 == 2);
+        Notes::remote().kill();
+        wait_until("the call of the hook waits", || me.load().unwrap().0 == 3);
+        me.takes_nothing();
+        me.takes_nothing();
+    }
+
+    fn takes_nothing(&self) {}
 
     fn wait(&mut self, reply: Reply<u64>) {
         self.waiting.push(reply);
@@ -236,6 +250,16 @@ both! {
         member.start_interval("tick", Duration::from_millis(1), |member| member.note("tick"));
         notes.wait_for(5);
         assert!(member.cancel_timer("tick") && !member.cancel_timer("tick"));
+    }
+
+    fn a_full_mailbox_takes_timers_and_deaths(rt: Runtime) {
+        for overflow in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
+            let notes = Notes::remote();
+            let member = Member::options().max_pending_calls(1).overflow(overflow).remote("a", notes.clone());
+            notes.wait_for(1);
+            rt.get(member.overflow()).unwrap();
+            assert_eq!(notes.wait_for(3), ["a started", "a timer", "a lost a child: true"]);
+        }
     }
 
     fn a_reply_answers_fails_or_reports_its_drop(rt: Runtime) {

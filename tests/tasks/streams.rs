@@ -588,3 +588,27 @@ fn a_stream_that_is_dropped_early_never_starts() {
         assert_eq!(second.arrived(), 0);
     });
 }
+
+#[remote]
+fn runs_until_cancelled(gate: Gate) {
+    gate.arrive();
+    eventually("the task is cancelled", actinic::is_cancelled);
+    gate.arrive();
+}
+
+#[remote]
+fn results_of_children(gate: Gate) -> impl Stream<Item = bool> {
+    stream::once(async move { runs_until_cancelled.remote(gate).await.is_ok() })
+}
+
+#[test]
+fn a_cancelled_stream_ends_its_children() {
+    test(|| {
+        let (_rt, gate) = (runtime(2), Gate::new());
+        let items = results_of_children.remote(gate);
+        gate.wait_for(1);
+        assert!(items.cancel());
+        gate.wait_for(2);
+        assert!(failure(items.last().unwrap().get()).is_cancelled());
+    });
+}

@@ -95,6 +95,10 @@ impl QueuedCall for PendingCall {
         self.task.is_exclusive()
     }
 
+    fn is_essential(&self) -> bool {
+        self.task.head().is_essential()
+    }
+
     fn was_lost(&self) -> bool {
         self.task.head().attempts() > 0
     }
@@ -267,6 +271,7 @@ impl RemoteActor {
             return task.fail(super::disconnected());
         }
         actor_timers::on_call(self.id(), caller, &task);
+        let may_wait = !task.head().is_essential();
         let mut call = Some(PendingCall { task, caller, actor: self.clone() });
         // Dropped without a lock, since a destructor is user code.
         let mut cancelled = Vec::new();
@@ -283,7 +288,7 @@ impl RemoteActor {
             });
             call.is_none()
         };
-        let OverflowPolicy::Block(longest) = self.wire.overflow else {
+        let (OverflowPolicy::Block(longest), true) = (self.wire.overflow, may_wait) else {
             offer(false);
             return;
         };

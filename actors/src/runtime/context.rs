@@ -81,6 +81,8 @@ pub struct ThreadState {
     helped: Cell<usize>,
     /// Whether the thread belongs to the program, and not to the engine or one of its tasks.
     is_of_program: Cell<bool>,
+    /// The callback on this thread that makes essential calls.
+    essential_parent: Cell<Option<TaskId>>,
     /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_submitted`.
     pub deferred_start: RefCell<Option<Waker>>,
 }
@@ -101,6 +103,7 @@ impl ThreadState {
             is_of_task,
             helped: Cell::new(0),
             is_of_program: Cell::new(false),
+            essential_parent: Cell::new(None),
         }
     }
 
@@ -112,6 +115,13 @@ impl ThreadState {
         if helped == HELPED_BATCH {
             self.node.run_queue.on_helped(helped);
         }
+    }
+
+    /// Whether a new call of `parent` is essential ([`with_essential_calls`]).
+    #[must_use]
+    #[inline]
+    pub fn is_essential(&self, parent: TaskId) -> bool {
+        self.essential_parent.get() == Some(parent)
     }
 
     /// Whether a drain refuses a new task or call of `parent`. It accepts those that running work needs.
@@ -380,6 +390,18 @@ pub fn runs_cancelled() -> bool {
 #[must_use]
 pub fn current_id(node: &Engine) -> TaskId {
     with_stack(|stack| stack.last().map(|frame| frame.id)).unwrap_or(node.driver.id())
+}
+
+/// Runs a callback of the runtime. Its calls are [essential](super::task::TaskHead::mark_essential).
+pub fn with_essential_calls<R>(callback: impl FnOnce() -> R) -> R {
+    struct Restore(Option<TaskId>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            let _ = with_thread(|thread| thread.essential_parent.set(self.0));
+        }
+    }
+    let _restore = with_thread(|thread| Restore(thread.essential_parent.replace(Some(current_id(&thread.node)))));
+    callback()
 }
 
 /// The GPUs of the current task.

@@ -17,11 +17,21 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     if let Some(error) = object.error() {
         return format!("it is ready, with an error: {error}");
     }
+    if let Some(remote) = object.remote().filter(|remote| is_elsewhere(node, remote)) {
+        let (bytes, place) = (remote.size_bytes(), remote.locator().stored.node.short());
+        return format!(
+            "it is ready on node {place}; a read from another machine waits for {bytes} free bytes in the local store"
+        );
+    }
     if object.is_ready() {
         return "it is ready".to_owned();
     }
     let Some(task) = object.clone().producer() else { return without_task(object) };
     explain_task(node, &task, 0)
+}
+
+fn is_elsewhere(node: &Engine, object: &super::RemoteObject) -> bool {
+    node.config.cluster.as_ref().is_some_and(|cluster| !object.places().contains(&cluster.me().node))
 }
 
 pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {

@@ -10,7 +10,7 @@ use std::{
     any::Any,
     fmt,
     sync::{Arc, OnceLock, Weak},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use actinic_gcs::{NodeId, ObjectId};
@@ -61,6 +61,9 @@ pub trait ObjectAccess: Send + Sync {
     /// may recover it.
     fn recover(&self, locator: &Locator, sender: Option<ProcessId>, then: OnRecovered);
 }
+
+/// The shortest wait for an object. Even one on this node needs a request, which a timeout of zero would never allow.
+const PIN_WAIT_MIN: Duration = Duration::from_millis(5);
 
 pub struct RemoteObject {
     locator: Locator,
@@ -260,7 +263,7 @@ impl RemoteObject {
         }
         let fetching = self.fetch();
         let object: Arc<dyn Object> = fetching.clone();
-        blocking::wait_ready(node, &object, deadline)?;
+        blocking::wait_ready(node, &object, deadline.map(|deadline| deadline.max(Instant::now() + PIN_WAIT_MIN)))?;
         fetching.parts().unwrap_or_else(|| Err(super::cluster_port::disconnected()))
     }
 }

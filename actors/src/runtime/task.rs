@@ -107,6 +107,7 @@ struct TaskMarks {
     abandoned: AtomicBool,
     /// Its arguments remain after its end.
     keeps_args: AtomicBool,
+    is_essential: AtomicBool,
     /// Its outcome was counted.
     counted: AtomicBool,
     arguments_hash: AtomicU32,
@@ -124,6 +125,7 @@ impl TaskMarks {
             suspect: unset(),
             abandoned: unset(),
             keeps_args: unset(),
+            is_essential: unset(),
             counted: unset(),
             arguments_hash: AtomicU32::new(0),
             run: AtomicU64::new(0),
@@ -354,6 +356,18 @@ impl TaskHead {
     #[inline]
     pub fn keeps_args(&self) -> bool {
         self.marks.keeps_args.load(Ordering::Acquire)
+    }
+
+    /// Makes this an *essential* call: a full mailbox neither refuses nor drops it. No caller would notice its error.
+    pub fn mark_essential(&self) {
+        self.marks.is_essential.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`TaskHead::mark_essential`] was called.
+    #[must_use]
+    #[inline]
+    pub fn is_essential(&self) -> bool {
+        self.marks.is_essential.load(Ordering::Relaxed)
     }
 
     /// The hash of the arguments, once a worker has sent the task to another process. Otherwise zero.

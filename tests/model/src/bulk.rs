@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 20] = [
+    pub(crate) const SITUATIONS: [Self; 21] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -46,6 +46,7 @@ impl Make {
         Self::CrashesInPools,
         Self::RetriesThatWait,
         Self::CancelledRetries,
+        Self::TimersInFullMailboxes,
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
@@ -104,6 +105,9 @@ impl Make {
             Self::LateTasksInGroups => ("late_tasks_in_groups", &["one"], situations::late_tasks_in_groups),
             Self::RetriesThatWait => ("retries_that_wait", &["removes", "creates"], situations::retries_that_wait),
             Self::CancelledRetries => ("cancelled_retries", &["removes"], situations::cancelled_retries),
+            Self::TimersInFullMailboxes => {
+                ("timers_in_full_mailboxes", &["Batcher"], situations::timers_in_full_mailboxes)
+            }
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),

@@ -416,6 +416,8 @@ pub(crate) enum Make {
     RetriesThatWait,
     /// Tasks that fail in each attempt, until they are cancelled.
     CancelledRetries,
+    /// Answers that wait for a timer, which ticks while the mailbox is full.
+    TimersInFullMailboxes,
     /// Operations of one caller that wait in a queue together.
     PrefetchedQueues,
     TasksForHeldGpus,

@@ -49,6 +49,10 @@ pub trait QueuedCall {
     fn claim(&self) -> bool;
     /// Whether no other call of the actor runs beside it.
     fn is_exclusive(&self) -> bool;
+    /// Whether the limits do not apply to the call.
+    fn is_essential(&self) -> bool {
+        false
+    }
     /// Whether the call was lost before.
     fn was_lost(&self) -> bool;
     /// Prepares the call to be sent again. Returns false if it has no retries left. If it may not have started, its first loss takes
@@ -173,7 +177,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         if let (ActorStatus::Dead { reason, .. }, _) | (_, Some(reason)) = (&self.place, &self.ending) {
             return effects.push(ActorCallEffect::Dead(call, reason.clone()));
         }
-        if self.is_full() && !self.may_exceed_limit(call.caller(), ready) {
+        if self.is_full() && !call.is_essential() && !self.may_exceed_limit(call.caller(), ready) {
             let oldest = match self.limits.overflow {
                 OverflowPolicy::DropOldest => self.take_oldest(call.caller()),
                 OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
@@ -342,8 +346,8 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
 
     /// Removes the oldest call that can be sent. If there is none, the oldest of `caller`, or else of another caller.
     fn take_oldest(&mut self, caller: TaskId) -> Option<T> {
-        if let Some(oldest) = self.waiting.pop_front() {
-            return Some(oldest);
+        if let Some(oldest) = self.waiting.iter().position(|call| !call.is_essential()) {
+            return self.waiting.remove(oldest);
         }
         let caller = if self.stalled.contains_key(&caller) { caller } else { *self.stalled.first_key_value()?.0 };
         let oldest = self.stalled.get_mut(&caller)?.pop_front()?;

@@ -21,7 +21,7 @@
 //! - On CPUs that blocked leases lend, leases that need another process are granted slower the more there are ([`LENT_PAUSE_MS`]).
 //!   On a busy machine even short waits take long, and without a pause the processes would multiply. The pause is longest while
 //!   blocked tasks continue by themselves, so that none of them needs a task without a worker, and while the machine is busy.
-//! - A demand is *blocking* if it has no lease and its owner lends CPUs. It comes first within its job, and only the shortest pause
+//! - A demand is *blocking* if it has no lease and its owner lends CPUs. The newest one comes first within its job, and only the shortest pause
 //!   applies to it. So a recursion runs depth-first, and needs about one process for each level and CPU.
 //! - A demand has at most [`AWAITED_MAX`] leases without a worker for each CPU. Leases get workers in their order, and resources do
 //!   not limit a demand without CPUs. So thousands of its leases would delay all others, even after its tasks have ended.

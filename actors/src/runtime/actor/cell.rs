@@ -100,10 +100,6 @@ pub trait Call<A>: Task {
     fn run_shared(self: Arc<Self>, state: &A) -> Ran;
     /// Starts an `async` method. It holds the lock of the state until it ends, and fills its own result slot.
     fn start(self: Arc<Self>, state: StateLock<A>) -> BoxFuture<'static, ()>;
-    /// Whether a full mailbox accepts the call.
-    fn may_exceed_limit(&self) -> bool {
-        false
-    }
     /// Keeps the started method alive until the call ends, even if no waker refers to it.
     fn keep(&self, future: Arc<Inflight>);
 }
@@ -437,6 +433,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Adds a call to the mailbox. `ready` tells whether all its arguments are.
     pub fn offer(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool, thread: Option<&context::ThreadState>) {
         let waits = self.signals.callers.has_precedence()
+            && !call.head().is_essential()
             && self.cycle_through_mailbox().is_none()
             && !self.inner.lock().core.may_exceed_limit(call.caller(), ready);
         let refused = if waits { Some(call) } else { self.try_offer(call, ready, thread) };
@@ -464,8 +461,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
         // Set before the call becomes visible. A refused call has no number.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
-        let offered = match inner.core.is_full() && call.may_exceed_limit() {
-            true => inner.core.offer_beyond_limit(call, caller, group, access),
+        let offered = match call.head().is_essential() {
+            true => inner.core.offer_essential(call, caller, group, access, ready),
             false => inner.core.offer(call, caller, group, access, ready),
         };
         match offered {

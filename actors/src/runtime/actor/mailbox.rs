@@ -108,6 +108,8 @@ struct Queued<C> {
     call: C,
     access: Access,
     sequence: u64,
+    /// Whether no newer call takes its place.
+    is_essential: bool,
 }
 
 struct ConcurrencyGroup<C> {
@@ -316,28 +318,35 @@ impl<C> MailboxCore<C> {
                 return Offer::Full(call);
             }
         }
-        let group = group.min(self.groups.len() - 1);
-        self.sequence += 1;
-        self.pending += 1;
-        let queued = Queued { call, access, sequence: self.sequence };
-        if !ready || self.stalled.contains_key(&caller) {
-            self.stalled.entry(caller).or_default().push_back(Stalled { queued, group, ready });
-        } else {
-            self.groups[group].queue.push_back(queued);
-        }
-        let wake = self.wants_turn();
+        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: false };
+        let wake = self.accept(queued, caller, group, ready);
         match displaced {
             Some(oldest) => Offer::Displaced { wake, oldest },
             None => Offer::Accepted { wake },
         }
     }
 
-    /// As [`MailboxCore::offer`] for a call with ready arguments, even if the mailbox is full.
-    pub fn offer_beyond_limit(&mut self, call: C, caller: TaskId, group: usize, access: Access) -> Offer<C> {
-        let limit = std::mem::replace(&mut self.limit, usize::MAX);
-        let offered = self.offer(call, caller, group, access, true);
-        self.limit = limit;
-        offered
+    /// As [`MailboxCore::offer`], even if the mailbox is full. No newer call takes the place of this one.
+    pub fn offer_essential(&mut self, call: C, caller: TaskId, group: usize, access: Access, ready: bool) -> Offer<C> {
+        if self.refuses_calls() {
+            return Offer::Dead(call);
+        }
+        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
+        Offer::Accepted { wake: self.accept(queued, caller, group, ready) }
+    }
+
+    /// Returns whether to queue a turn.
+    #[inline]
+    fn accept(&mut self, queued: Queued<C>, caller: TaskId, group: usize, ready: bool) -> bool {
+        let group = group.min(self.groups.len() - 1);
+        self.sequence = queued.sequence;
+        self.pending += 1;
+        if !ready || self.stalled.contains_key(&caller) {
+            self.stalled.entry(caller).or_default().push_back(Stalled { queued, group, ready });
+        } else {
+            self.groups[group].queue.push_back(queued);
+        }
+        self.wants_turn()
     }
 
     /// A call was cancelled. If it still waits, it needs no exclusive access, so it delays no other call. Returns whether to queue a
@@ -378,10 +387,13 @@ impl<C> MailboxCore<C> {
         ended
     }
 
-    /// Removes the oldest call with ready arguments. If there is none, the oldest of all.
+    /// Removes the oldest call with ready arguments that is not essential. If there is none, the oldest of those without.
     fn take_oldest(&mut self) -> Option<C> {
-        let oldest = |group: &&mut ConcurrencyGroup<C>| group.queue.front().map_or(u64::MAX, |queued| queued.sequence);
-        let queued = self.groups.iter_mut().min_by_key(oldest).and_then(|group| group.queue.pop_front());
+        let oldest = self.groups.iter_mut().filter_map(|group| {
+            let at = group.queue.iter().position(|queued| !queued.is_essential)?;
+            Some((&mut group.queue, at))
+        });
+        let queued = oldest.min_by_key(|(queue, at)| queue[*at].sequence).and_then(|(queue, at)| queue.remove(at));
         let queued = queued.or_else(|| self.take_oldest_stalled())?;
         self.pending -= 1;
         Some(queued.call)
@@ -427,7 +439,7 @@ impl<C> MailboxCore<C> {
             return Err(call);
         }
         self.pending += 1;
-        self.groups[group].insert(Queued { call, access, sequence });
+        self.groups[group].insert(Queued { call, access, sequence, is_essential: false });
         Ok(())
     }
 
@@ -519,7 +531,7 @@ impl<C> MailboxCore<C> {
         }
         while let Some(call) = calls.pop_back() {
             let (access, sequence) = of(&call);
-            self.groups[group].insert(Queued { call, access, sequence });
+            self.groups[group].insert(Queued { call, access, sequence, is_essential: false });
         }
     }
 

@@ -212,7 +212,9 @@ impl Timer {
         drop(calls);
         let first = actor.latest_call() + 1;
         context::push_frame(frame);
-        let goes_on = panics::catch(|| context::with_cpu(Cpu::None, || (self.tick)()));
+        // A repeating timer makes up for a refused call at its next tick.
+        let tick = || if self.repeat { (self.tick)() } else { context::with_essential_calls(&self.tick) };
+        let goes_on = panics::catch(|| context::with_cpu(Cpu::None, tick));
         let frame = context::pop_frame();
         *self.calls.lock() = Calls { frame, of_last_tick: first..=actor.latest_call() };
         if !goes_on.as_ref().copied().unwrap_or(self.repeat) {

@@ -555,3 +555,31 @@ pub(crate) fn cancelled_retries(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(is_cancelled).collect()
 }
+
+#[remote]
+struct Batcher(Vec<actinic::Reply<u64>>);
+
+#[remote]
+impl Batcher {
+    fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    fn write(&mut self, reply: actinic::Reply<u64>) {
+        self.0.push(reply);
+        let me = BatcherHandle::current().unwrap();
+        me.pause();
+        me.start_timer("flush", Duration::ZERO, |me| me.flush());
+        std::thread::sleep(Duration::from_millis(5));
+    }
+
+    fn pause(&mut self) {}
+
+    fn flush(&mut self) {
+        self.0.drain(..).for_each(|reply| reply.send(1));
+    }
+}
+
+pub(crate) fn timers_in_full_mailboxes(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| Batcher::options().max_pending_calls(1).remote().write()).collect()
+}

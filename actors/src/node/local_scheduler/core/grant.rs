@@ -24,8 +24,8 @@ use crate::{
 /// A placement group, and optionally one of its bundles.
 type Group = (PlacementGroupId, Option<u32>);
 
-/// The place of a demand among those of its job: whether it is not blocking, its number of leases, and its ticket.
-type Turn = Reverse<(bool, u32, u64, DemandKey)>;
+/// The place of a demand among those of its job: its ticket if it is blocking, its number of leases, and its ticket.
+type Turn = Reverse<(Reverse<Option<u64>>, u32, u64, DemandKey)>;
 
 /// Number of different demands that are remembered in a pass as too large for the free resources.
 const KINDS_MAX: usize = 16;
@@ -97,7 +97,9 @@ impl LocalSchedulerCore {
         let mut queues: BTreeMap<(JobId, bool), BinaryHeap<Turn>> = BTreeMap::new();
         for (key, wanted) in unmet {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
-            queue.push(Reverse((!self.is_blocking(key, wanted), wanted.held, wanted.ticket, *key)));
+            // The newest blocking demand is the deepest one.
+            let blocking = Reverse(self.is_blocking(key, wanted).then_some(wanted.ticket));
+            queue.push(Reverse((blocking, wanted.held, wanted.ticket, *key)));
         }
         // If a demand does not fit, an equal one does not fit either.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
@@ -123,14 +125,19 @@ impl LocalSchedulerCore {
             if group.is_none() {
                 shares.on_granted(job, &wanted.spec.demand, is_actor);
             }
-            turns.extend(needs_more(wanted).then_some(Reverse((true, wanted.held, ticket, key))));
+            turns.extend(needs_more(wanted).then_some(Reverse((Reverse(None), wanted.held, ticket, key))));
         }
     }
 
-    /// Whether a demand has no lease on any node, while its owner lends CPUs of this one.
+    /// Whether a demand has no lease on any node, while its owner lends CPUs of this one. A worker with tasks to spread probably waits
+    /// for a lease on each node.
     fn is_blocking(&self, key: &DemandKey, wanted: &ClassDemand) -> bool {
-        if wanted.held > 0 || wanted.elsewhere > 0 || key.placed || !self.is_lending() {
+        if wanted.held > 0 || wanted.elsewhere > 0 || !self.is_lending() {
             return false;
+        }
+        if key.placed {
+            let is_of_worker = key.owner != wanted.code.driver && !key.owner.is_manager();
+            return is_of_worker && wanted.spec.strategy == SchedulingStrategy::Spread;
         }
         let numbers = self.of_process.range((key.owner, 0)..=(key.owner, u64::MAX)).take(HELD_LOOKS_MAX);
         let mut leases = numbers.filter_map(|(_, number)| self.leases.get(number));
