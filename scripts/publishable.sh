@@ -44,11 +44,11 @@ semver() {
     "$cargo" semver-checks --workspace --baseline-rev "$release" --only-explicit-features
 }
 
-# The same build as that of `cargo install`.
+# The same build as that of `cargo install --profile dist`.
 command_size() {
-    "$cargo" build --release --locked --bin actinic
+    "$cargo" build --profile dist --locked --bin actinic
     local bytes
-    bytes=$(wc -c <"$target/release/actinic")
+    bytes=$(wc -c <"$target/dist/actinic")
     echo "the command has $bytes bytes"
     ((bytes < COMMAND_BYTES_MAX))
 }
