@@ -146,8 +146,9 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if node.config.cluster.is_some() && !context::cpu().is_held() && hosts_actors() {
             return false;
         }
-        let plain = cell.head.options.as_ref().is_none_or(|options| options.is_plain());
-        match plain {
+        // An embedded runtime starts a task without a demand at once.
+        let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
+        match cell.head.options.as_ref().is_none_or(|options| options.is_plain() || needs_nothing(options)) {
             true => blocking::help_here(node, cell),
             false => !F::IS_ASYNC && blocking::help_with_grant(node, cell),
         }

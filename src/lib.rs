@@ -276,8 +276,8 @@ pub fn put<T: Data>(value: T) -> Result<ObjectRef<T>, TaskError> {
 ///
 /// # Errors
 /// As [`Runtime::wait`].
-pub fn wait<T: Data>(
-    refs: &[ObjectRef<T>],
+pub fn wait<'a, T: Data>(
+    refs: impl Into<std::borrow::Cow<'a, [ObjectRef<T>]>>,
     count: usize,
     timeout: impl Into<Option<std::time::Duration>>,
 ) -> Result<Waited<T>, TaskError> {

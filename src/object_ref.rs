@@ -147,9 +147,15 @@ impl<T: Data> ObjectRef<T> {
         if let Some(outcome) = self.cell().slot().outcome() {
             return read(outcome, deadline);
         }
-        blocking::help_or_wait(|| self.as_object(), || self.cell().slot().outcome().is_some(), deadline)?;
-        let outcome = self.cell().slot().outcome();
-        outcome.map_or_else(|| Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()), |o| read(o, deadline))
+        let waited = blocking::help_or_wait(|| self.as_object(), || self.has_come(), deadline);
+        if waited.as_ref().is_err_and(TaskError::is_timeout) {
+            // With a short timeout the state of another process's object may still be unknown.
+            borrowed::catch_up(&[self.as_object()]);
+        }
+        match self.cell().slot().outcome() {
+            Some(outcome) => read(outcome, deadline),
+            None => Err(waited.err().unwrap_or_else(|| TaskErrorKind::TimedOut { waited: Duration::ZERO }.into())),
+        }
     }
 
     /// The wire form of the value.

@@ -1,6 +1,7 @@
 //! `Runtime`: starts the runtime, waits for objects, and reports its state.
 
 use std::{
+    borrow::Cow,
     marker::PhantomData,
     sync::Arc,
     time::{Duration, Instant},
@@ -370,8 +371,8 @@ impl Runtime {
     /// Waits until `count` of `refs` are ready, or until the timeout (OSDI 2018, Table 1). Returns at most `count` references that
     /// are ready, and all others, both in the order of `refs` (as Ray does). With `None` it waits without a limit.
     ///
-    /// A reference that occurs twice counts twice, while Ray refuses it. Each call checks all references; to process many results
-    /// one by one, use [`Runtime::as_completed`].
+    /// A reference that occurs twice counts twice, while Ray refuses it. Borrowed references are cloned into the result. So in a
+    /// loop, pass the vector of the pending ones by value, or use [`Runtime::as_completed`].
     ///
     /// Unlike [`Runtime::get`], the caller runs no tasks. So a task that calls this method or `get_timeout` blocks a thread while
     /// it waits. Nesting with `get` or `await` is limited only by memory. Nesting with `wait` or `get_timeout` is limited by the
@@ -379,13 +380,14 @@ impl Runtime {
     ///
     /// # Errors
     /// `NoRuntime` if no runtime is running.
-    pub fn wait<T: Data>(
+    pub fn wait<'a, T: Data>(
         &self,
-        refs: &[ObjectRef<T>],
+        refs: impl Into<Cow<'a, [ObjectRef<T>]>>,
         count: usize,
         timeout: impl Into<Option<Duration>>,
     ) -> Result<Waited<T>, TaskError> {
         let deadline = timeout.into().and_then(blocking::deadline_after);
+        let mut refs = refs.into().into_owned();
         let count = count.min(refs.len());
         if refs.iter().filter(|object| object.has_come()).take(count).count() < count {
             let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
@@ -393,15 +395,8 @@ impl Runtime {
             // With a short timeout the state of other processes' objects may still be unknown.
             borrowed::catch_up(&objects);
         }
-        let (mut ready, mut pending) = (Vec::with_capacity(count), Vec::with_capacity(refs.len() - count));
-        for object in refs {
-            if ready.len() < count && object.has_come() {
-                ready.push(object.clone());
-            } else {
-                pending.push(object.clone());
-            }
-        }
-        Ok((ready, pending))
+        let ready = refs.extract_if(.., |object| object.has_come()).take(count).collect();
+        Ok((ready, refs))
     }
 
     /// Returns the references in the order in which their values or errors become ready: as an iterator that blocks, and as a

@@ -67,9 +67,17 @@ impl TaskOptions {
     /// Whether the task needs one CPU and has no constraint on its node.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        self.strategy == SchedulingStrategy::Default
-            && self.labels.is_empty()
-            && self.demand.as_ref().is_none_or(|demand| demand.iter().eq([(CPU, Quantity::ONE)]))
+        self.runs_anywhere() && self.demand.as_ref().is_none_or(|demand| demand.iter().eq([(CPU, Quantity::ONE)]))
+    }
+
+    /// Whether the task needs no resource and has no constraint on its node.
+    #[must_use]
+    pub fn needs_nothing(&self) -> bool {
+        self.runs_anywhere() && self.demand.as_ref().is_some_and(ResourceSet::is_empty)
+    }
+
+    fn runs_anywhere(&self) -> bool {
+        self.strategy == SchedulingStrategy::Default && self.labels.is_empty()
     }
 }
 

@@ -35,7 +35,8 @@ use crate::{actor::Place as ActorPlace, services::Services, ActorHandle, Local, 
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
-    pub(super) address: Addr<A>,
+    /// Shared by all clones of a reference, since Actix gives each clone of an address another place in a full mailbox.
+    pub(super) address: Arc<Addr<A>>,
     pub(super) hosting: Arc<Hosting<A>>,
 }
 
@@ -107,7 +108,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 
     /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
-    /// message is sent when the future is polled and there is room.
+    /// message is sent when the future is polled and there is room. An actor from a value accepts it at once.
     ///
     /// As in Actix, a message is skipped if its future is dropped before the actor handles it, for example because the client of a
     /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
@@ -123,7 +124,9 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(hosted) if hosted.is_open() => Ok(Either::Left(hosted.address.send(hosted.guarded(message)))),
             Some(_) => Err(gone::<A, M>()),
             None => {
-                self.deliver(&message).map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
+                // A future that waited for room would keep its message just as long.
+                let delivered = context::with_essential_calls(|| self.deliver(&message));
+                delivered.map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
             }
         };
         async move {
@@ -175,7 +178,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
                 return hosted.address.do_send(hosted.guarded(message))
             }
             Some(_) => Some(gone::<A, M>()),
-            None => self.try_send(message).err().map(|(error, _)| error),
+            None => context::with_essential_calls(|| self.try_send(message)).err().map(|(error, _)| error),
         };
         error.iter().for_each(|error| tracing::warn!(%error, "dead letter"));
     }
@@ -191,7 +194,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         A: Handler<M> + Handler<Guarded<A, M>>,
     {
         if let Some(hosted) = &self.hosted {
-            return Ok(hosted.address.clone().recipient());
+            return Ok(Addr::clone(&hosted.address).recipient());
         }
         let (node, id) = (context::with_thread(|thread| thread.node.clone())?, self.proxy.id()?);
         let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
@@ -240,7 +243,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// If a handler panics on a message that was sent to this address, the caller gets `MailboxError::Closed`; the actor restarts as usual.
     #[must_use]
     pub fn address(&self) -> Option<&Addr<A>> {
-        self.hosted.as_ref().map(|hosted| &hosted.address)
+        self.hosted.as_ref().map(|hosted| &*hosted.address)
     }
 }
 

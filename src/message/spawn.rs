@@ -114,7 +114,7 @@ where
     let (address, hosting) = host::start(Place::new(&node, options.own_thread, options.mailbox)?, Box::new(factory));
     let (lives, weak) = (hosting.lives.clone(), (address.downgrade(), Arc::downgrade(&hosting)));
     let _ = lives.reference.set(Box::new(Box::new(move || {
-        Some(Hosted { address: weak.0.upgrade()?, hosting: weak.1.upgrade()? })
+        Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
     }) as Lookup<A>));
     let (may_exist, is_detached) =
         (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Detached);
@@ -143,7 +143,7 @@ where
         drop(kept);
         on_death(exit);
     });
-    Ok(ActorRef { proxy, hosted: Some(Hosted { address, hosting }) })
+    Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }) })
 }
 
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.

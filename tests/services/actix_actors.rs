@@ -271,3 +271,15 @@ both! {
         assert_eq!(value.try_recv().unwrap(), 10_000);
     }
 }
+
+both! {
+    fn a_full_mailbox_refuses_only_try_send(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(1), Sum::default()).unwrap();
+        (0..50).for_each(|_| sum.do_send(Add(1)));
+        let answers: Vec<_> = (0..50).map(|_| sum.send(Add(1))).collect();
+        assert_eq!(answers.into_iter().map(|answer| block_on(answer).unwrap()).last(), Some(100));
+
+        let (sum, _release) = held(Sum::default);
+        assert!((0..100_000).any(|_| sum.clone().try_send(Add(1)).is_err()));
+    }
+}

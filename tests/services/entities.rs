@@ -333,3 +333,36 @@ fn a_hundred_thousand_entities_fit_into_a_process() {
         assert!(rt.get(calls).unwrap().iter().all(|readings| readings.len() == round));
     }
 }
+
+/// Its key is a folder and a side.
+#[remote(entity)]
+struct Partner(PathBuf, bool);
+
+#[remote]
+impl Partner {
+    fn new((folder, side): (PathBuf, bool)) -> Self {
+        Self(folder, side)
+    }
+
+    fn ping(&self) {}
+
+    /// At the first time, it waits until the other side stops, too, and calls it.
+    #[hook]
+    fn stopping(&mut self) {
+        let Self(folder, side) = self;
+        if std::fs::create_dir(folder.join(side.to_string())).is_ok() {
+            wait_until("the other side stops", || folder.join((!*side).to_string()).exists());
+            let _ = Partner::of((folder.clone(), !*side)).ping().get();
+        }
+    }
+}
+
+both! {
+    fn entities_that_wait_for_each_other_still_stop(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let both = [false, true].map(|side| Partner::of((folder.path().to_owned(), side)));
+        rt.get(both.each_ref().map(|partner| partner.ping())).unwrap();
+        rt.get(both.each_ref().map(|partner| partner.stop())).unwrap();
+        rt.get(both.each_ref().map(|partner| partner.ping())).unwrap();
+    }
+}

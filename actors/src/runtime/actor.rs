@@ -21,5 +21,6 @@ pub use cell::{
     is_replaying, ActorCell, AnyActor, Call, CheckpointFns, Extras, Factory, Hooks, MethodInfo, Ran, StateLock,
 };
 pub use directory::Directory;
+pub(super) use names::wait_max;
 pub use names::{dropping_here, is_dropping_here};
 pub use timer::TimerHandle;

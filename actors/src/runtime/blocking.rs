@@ -20,7 +20,7 @@ use actinic_gcs::TaskId;
 use crate::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        cancel,
+        actor, cancel,
         context::{self, Cpu, PendingAwait},
         counters::Count,
         engine::Engine,
@@ -209,6 +209,7 @@ pub fn wait_ready(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option
 /// Sleeps until `object` is ready.
 fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
     let began = Instant::now();
+    let deadline = deadline.or_else(|| actor::wait_max().map(|longest| began + longest));
     let signal = Latch::after(1);
     let Some(key) = object.register(Waiter::Latch(signal.clone())) else { return Ok(()) };
     cancel::on_wait(object);

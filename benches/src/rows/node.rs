@@ -27,7 +27,7 @@ pub(crate) fn get_all<T: Data>(runtime: &Runtime, refs: &[ObjectRef<T>]) -> Outc
 pub(crate) fn wait_one_by_one<T: Data>(runtime: &Runtime, mut pending: Vec<ObjectRef<T>>) -> Outcome<()> {
     while !pending.is_empty() {
         let before = pending.len();
-        let (ready, rest) = runtime.wait(&pending, 1, PATIENCE)?;
+        let (ready, rest) = runtime.wait(pending, 1, PATIENCE)?;
         if ready.is_empty() || rest.len() >= before {
             return Err("a wait ended without a ready reference".into());
         }

@@ -34,13 +34,22 @@ const DROP_BRIEF: Duration = Duration::from_millis(100);
 
 thread_local! {
     static DROPPING: Cell<Option<ActorId>> = const { Cell::new(None) };
+    /// Whether that actor is the activation of an entity.
+    static HAS_SUCCESSOR: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs the drop of an actor's state, which must not panic.
-pub(super) fn dropping(actor: ActorId, drop_state: impl FnOnce()) {
-    let outer = DROPPING.replace(Some(actor));
+/// Runs the drop of an actor's state, which must not panic. `has_successor` tells whether another actor may wait for its end.
+pub(super) fn dropping(actor: ActorId, has_successor: bool, drop_state: impl FnOnce()) {
+    let outer = (DROPPING.replace(Some(actor)), HAS_SUCCESSOR.replace(has_successor));
     drop_state();
-    DROPPING.set(outer);
+    DROPPING.set(outer.0);
+    HAS_SUCCESSOR.set(outer.1);
+}
+
+/// The limit of a wait for an object on this thread. Entities that end together may wait for each other's next activations, in any
+/// processes (as Orleans' `DeactivationTimeout`).
+pub(in crate::runtime) fn wait_max() -> Option<Duration> {
+    HAS_SUCCESSOR.get().then_some(DROP_MAX)
 }
 
 /// Whether this thread drops the state of an actor. A wait for the end of that actor would be in vain.

@@ -192,7 +192,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let mut state = self.state.write().take();
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
         let stopping = stopping.filter(|_| !self.signals.has_crashed.load(Ordering::Relaxed));
-        names::dropping(self.id, || {
+        let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
+        names::dropping(self.id, has_successor, || {
             if let Some((stopping, state)) = stopping.zip(state.as_mut()) {
                 if let Err(Panic { message, location }) = panics::catch(|| stopping(state)) {
                     tracing::error!(actor = %self.label, message, location, "the hook `stopping` panicked");
