@@ -12,6 +12,7 @@ pub(crate) mod timers;
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
 
 use std::{
+    collections::btree_map::Entry,
     fmt,
     hash::{Hash, Hasher},
     sync::{Arc, OnceLock, Weak},
@@ -379,7 +380,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Ends the actor in order: it refuses further calls with `ActorDied`, completes those that it has accepted, and runs its hook
-    /// `stopping`. It does not restart. The result is ready when the state is dropped, and tells how the actor has ended.
+    /// `stopping`. The result is ready when the state is dropped, and tells how the actor has ended. A panic in that hook is only logged.
+    ///
+    /// It restarts only after a panic, to complete the accepted calls. Its timers end at once, so no call may wait for one of them.
     ///
     /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
     ///
@@ -454,10 +457,18 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             if let Place::Entity(entity) = self.place()? {
                 return Err(entity.unsupported("a watch"));
             }
-            let id = context::with_thread(|thread| context::next_put(&thread.node).1)?;
-            let object = ObjectCell::<Exit>::pending(id);
-            let watcher = Watcher(object.clone());
-            self.on_death(move |exit| watcher.fill(exit));
+            let (node, actor) = (context::with_thread(|thread| thread.node.clone())?, self.id()?);
+            let object = ObjectCell::<Exit>::pending(context::next_put(&node).1);
+            // A callback cannot be removed, so all handles of this process share one.
+            match Services::of(&node).watches.lock().entry(actor) {
+                Entry::Occupied(shared) => return Ok(shared.get().clone()),
+                Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
+            };
+            let (watcher, node) = (Watcher(object.clone()), Arc::downgrade(&node));
+            self.on_death(move |exit| {
+                node.upgrade().map(|node| Services::of(&node).watches.lock().remove(&actor));
+                watcher.fill(exit);
+            });
             Ok(ObjectRef::of(object))
         };
         match watched() {

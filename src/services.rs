@@ -42,6 +42,8 @@ pub(crate) struct Services {
     node: Weak<Engine>,
     pub(crate) entities: EntitySystem,
     pub(crate) timers: NamedTimers,
+    /// The watches of living actors.
+    pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) forwarders: Forwarders,
     pub(crate) local_actors: LocalActors,
     /// The actors that a drain stops one by one.
@@ -66,6 +68,7 @@ impl Services {
                 node: Arc::downgrade(node),
                 entities: EntitySystem::default(),
                 timers: NamedTimers::default(),
+                watches: Mutex::default(),
                 forwarders: Forwarders::default(),
                 local_actors: LocalActors::default(),
                 stoppers: Mutex::default(),

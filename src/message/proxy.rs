@@ -85,6 +85,12 @@ pub struct MessageCodec {
 /// Dropped when the handler of a message has returned.
 pub(super) type Handled = mpsc::Sender<()>;
 
+pub(super) fn actor_codec(actor: &str) -> Result<ActorCodec, TaskError> {
+    let mut entries = inventory::iter::<RegisteredMessage>.into_iter().filter(|entry| (entry.actor)() == actor);
+    let unknown = || TaskErrorKind::codec(actor, "it has no handler with #[remote_message]".to_owned());
+    entries.find_map(|entry| (entry.start)()).ok_or_else(unknown)
+}
+
 pub(super) fn codec_of(actor: &str, message: &str) -> Option<MessageCodec> {
     static CODECS: LazyLock<HashMap<&str, HashMap<&str, MessageCodec>>> = LazyLock::new(|| {
         let mut codecs = HashMap::<_, HashMap<_, _>>::new();
@@ -201,10 +207,7 @@ impl ActixActor {
         let (lives, own) = match source {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
-                let mut entries =
-                    inventory::iter::<RegisteredMessage>.into_iter().filter(|entry| (entry.actor)() == actor);
-                let unknown = || TaskErrorKind::codec(&actor, "it has no handler with #[remote_message]".to_owned());
-                let start = entries.find_map(|entry| (entry.start)()).ok_or_else(unknown)?;
+                let start = actor_codec(&actor)?;
                 let (address, lives) =
                     start.0(&state, Place { has_one_life: true, ..Place::new(&node, own_thread, None)? })?;
                 (lives, Some((actor, address)))

@@ -187,11 +187,12 @@ where
 /// ```
 ///
 /// # Errors
-/// If no runtime is running, the state cannot be encoded, the name is taken, or an option is invalid.
+/// If no runtime is running, the state cannot be encoded, no handler has `#[remote_message]`, the name is taken, or an option is invalid.
 pub fn spawn_remote_actor<A>(options: SpawnOptions, state: A) -> Result<ActorRef<A>>
 where
     A: Actor<Context = Context<A>> + Supervised + Serialize + DeserializeOwned,
 {
+    super::proxy::actor_codec(type_name::<A>())?;
     let source = Source::Value {
         actor: type_name::<A>().to_owned(),
         state: Opaque::of(&state)?,

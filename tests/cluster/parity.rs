@@ -56,7 +56,7 @@ fn an_async_timeout_fires_while_children_hold_all_cpus() {
 fn a_steady_flow_of_tasks_does_not_starve_a_group() {
     on_both(|rt, _| {
         let mut flow: VecDeque<_> = (0..8).map(|_| work.remote(10)).collect();
-        rt.wait(flow.make_contiguous(), 1, None).unwrap();
+        rt.wait(&*flow.make_contiguous(), 1, None).unwrap();
         let (group, began) = (rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap(), Instant::now());
         while !group.ready().is_ready() {
             assert!(began.elapsed() < PATIENCE / 2, "the group is not placed");

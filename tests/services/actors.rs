@@ -337,3 +337,33 @@ fn an_inline_method_of_an_idle_actor_runs_at_once() {
     rt.get(stack.push(1)).unwrap();
     wait_until("a call is answered when it returns", || (0..100).all(|number| stack.push(number).is_ready()));
 }
+
+#[remote(max_restarts = -1)]
+struct Unbuildable;
+
+#[remote]
+impl Unbuildable {
+    fn new() -> Result<Self, String> {
+        Err("on purpose".to_owned())
+    }
+
+    fn ping(&self) {}
+}
+
+both! {
+    fn a_stopped_actor_ends_if_its_constructor_fails(rt: Runtime) {
+        let actor = Unbuildable::remote();
+        let call = actor.ping();
+        rt.get_timeout(actor.stop(), crate::processes::PATIENCE).unwrap();
+        assert!(rt.get(call).is_err());
+    }
+
+    fn handles_from_lookups_share_one_watch(rt: Runtime) {
+        let notes = Notes::options().name("notes").remote();
+        let watch = || rt.get_actor::<NotesHandle>("notes").unwrap().watch();
+        let first = watch();
+        assert_eq!(first, watch());
+        notes.kill();
+        assert_eq!(rt.get(first).unwrap(), Exit::Killed);
+    }
+}

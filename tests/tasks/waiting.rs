@@ -268,3 +268,19 @@ fn tasks_that_block_in_their_own_executor_lend_their_cpu() {
         rt.get_timeout(&meeting, PATIENCE).unwrap();
     });
 }
+
+#[remote]
+fn polls_its_child() -> i64 {
+    let child = [super::add.remote(1, 1)];
+    while actinic::wait(&child, 1, Duration::ZERO).unwrap().0.is_empty() {}
+    child[0].get().unwrap()
+}
+
+#[test]
+fn tasks_that_poll_let_their_children_run() {
+    test(|| {
+        let rt = runtime(1);
+        let parents: Vec<_> = (0..8).map(|_| polls_its_child.remote()).collect();
+        assert_eq!(rt.get_timeout(&parents, PATIENCE).unwrap(), [2; 8]);
+    });
+}

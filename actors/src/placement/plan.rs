@@ -7,6 +7,8 @@
 //! | `StrictSpread` | a matching of bundles to different nodes (augmenting paths; Kuhn, 1955), if there is one      |
 //! | `Spread`       | as `StrictSpread`; if there is none, each bundle goes to the node with the fewest of the group |
 //!
+//! If `Spread` finds no placement, it falls back to `Pack`.
+//!
 //! A reservation has two phases: each bundle is *prepared* (allocated on its node), then all are *committed*, or all are released.
 //!
 //! Larger bundles are tried first. `Pack`, `Spread` and the devices of `StrictPack` are heuristics for bin packing: they may miss a
@@ -58,7 +60,10 @@ pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Option<Vec<Rese
         PlacementStrategy::Pack => plan.pack(bundles, &wanted.placed),
         PlacementStrategy::StrictSpread => plan.strict_spread(&bundles, &wanted.placed),
         PlacementStrategy::Spread => {
-            plan.strict_spread(&bundles, &wanted.placed) || plan.spread(&bundles, &wanted.placed)
+            plan.strict_spread(&bundles, &wanted.placed) || plan.spread(&bundles, &wanted.placed) || {
+                plan.abort();
+                plan.pack(bundles, &wanted.placed)
+            }
         }
     };
     if whole {
@@ -221,5 +226,19 @@ impl<F: Fn(usize, usize) -> bool> Matching<F> {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spread_packs_bundles_that_fit_in_no_other_way() {
+        let cpus = |units: f64| ResourceSet::new().with(CPU, units);
+        let mut nodes = [1, 2].map(|node| (NodeId(node), NodeResources::new(cpus(6.0)))).into();
+        let bundles = [3.0, 3.0, 2.0, 2.0, 2.0].map(cpus);
+        let bundles: Vec<_> = bundles.iter().enumerate().collect();
+        assert!(plan_bundles(&mut nodes, PlacementStrategy::Spread, &bundles, &[]).is_some());
     }
 }

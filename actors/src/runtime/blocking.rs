@@ -44,6 +44,9 @@ const STACK_SEGMENT: usize = 8 << 20;
 /// The maximum number of tasks that a thread examines to find one that it can run.
 const HELP_CHAIN_MAX: usize = 1 << 20;
 
+/// The shortest time for which a waiting task lends its CPU to queued ones.
+const LOAN_MIN: Duration = Duration::from_millis(1);
+
 /// The end of a wait of this length. `None` if it never ends, as for `Duration::MAX`.
 #[must_use]
 pub fn deadline_after(timeout: Duration) -> Option<Instant> {
@@ -287,6 +290,9 @@ pub fn wait_some(node: &Arc<Engine>, objects: &[Arc<dyn Object>], count: usize, 
 /// Sleeps until the latch is reached or the deadline has passed, and returns whether it was reached. The thread processes messages
 /// of other processes meanwhile. Its CPU is available to other threads.
 pub fn sleep_on(node: &Arc<Engine>, signal: &Arc<Latch>, deadline: Option<Instant>) -> bool {
+    // Otherwise tasks that poll with a timeout of zero could keep all CPUs from the tasks that they wait for.
+    let is_cpu_needed = || context::cpu().is_held() && node.run_queue.free_permits() <= 0 && node.run_queue.has_tasks();
+    let deadline = deadline.map(|at| if is_cpu_needed() { at.max(Instant::now() + LOAN_MIN) } else { at });
     blocked(node, || match &node.config.cluster {
         // A message may contain a task, but this thread is waiting: another one must run it.
         Some(cluster) => cluster.wait(signal, deadline, &|| {

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 21] = [
+    pub(crate) const SITUATIONS: [Self; 22] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -47,6 +47,7 @@ impl Make {
         Self::RetriesThatWait,
         Self::CancelledRetries,
         Self::TimersInFullMailboxes,
+        Self::PollingParents,
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
@@ -108,6 +109,7 @@ impl Make {
             Self::TimersInFullMailboxes => {
                 ("timers_in_full_mailboxes", &["Batcher"], situations::timers_in_full_mailboxes)
             }
+            Self::PollingParents => ("polling_parents", &["one", "polls_child"], situations::polling_parents),
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),

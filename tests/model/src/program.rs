@@ -418,6 +418,8 @@ pub(crate) enum Make {
     CancelledRetries,
     /// Answers that wait for a timer, which ticks while the mailbox is full.
     TimersInFullMailboxes,
+    /// Tasks that poll for a child with a timeout of zero.
+    PollingParents,
     /// Operations of one caller that wait in a queue together.
     PrefetchedQueues,
     TasksForHeldGpus,

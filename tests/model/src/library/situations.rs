@@ -583,3 +583,16 @@ impl Batcher {
 pub(crate) fn timers_in_full_mailboxes(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|_| Batcher::options().max_pending_calls(1).remote().write()).collect()
 }
+
+#[remote]
+fn polls_child() -> u64 {
+    let child = [one.remote()];
+    while actinic::wait(&child, 1, Duration::ZERO).unwrap().0.is_empty() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    child[0].get().unwrap()
+}
+
+pub(crate) fn polling_parents(count: u64) -> Vec<ObjectRef<u64>> {
+    (0..count).map(|_| polls_child.remote()).collect()
+}

@@ -72,6 +72,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let counts = {
             let mut inner = self.inner.lock();
             inner.on_constructed(failure.as_deref());
+            // Further attempts could delay the end of a stopped actor for ever.
+            is_final |= inner.core.refuses_calls();
             inner.core.created(failure.is_none())
         };
         match failure {
