@@ -17,8 +17,14 @@ use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::core::{help::HelpedTask, TaskSubmitterCore, TaskSubmitterEffect};
-use super::{objects::locality::inputs_of, submitted_task::SubmittedTask, MAX_RETRIES_DEFAULT};
+use self::core::{
+    help::HelpedTask,
+    ticks::{Activity, TickPace},
+    TaskSubmitterCore, TaskSubmitterEffect,
+};
+use super::{
+    idle_monitor::REST_TICK, objects::locality::inputs_of, submitted_task::SubmittedTask, MAX_RETRIES_DEFAULT,
+};
 use crate::{
     options::TaskOptions,
     protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
@@ -39,6 +45,7 @@ struct State {
     core: Core,
     /// The class of tasks with default options.
     plain: ClassId,
+    pace: TickPace,
 }
 
 impl State {
@@ -72,7 +79,7 @@ impl TaskSubmitter {
     pub(super) fn new(home: NodeId) -> Self {
         let mut core = Core::at(home);
         let plain = core.class(&class_of(None));
-        let state = Mutex::new(State { core, plain });
+        let state = Mutex::new(State { core, plain, pace: TickPace::default() });
         let (gpus, wake) = (LeasedGpus::default(), Notify::new());
         Self { state, gpus, helped: Mutex::default(), wake, began: Instant::now() }
     }
@@ -250,15 +257,14 @@ impl TaskSubmitter {
 
     /// One tick. Returns the time until the next one; none without tasks and leases.
     pub(super) fn on_tick(&self) -> (Effects, Option<Duration>) {
-        let (mut pause, now) = (None, self.now());
-        let effects = self.decide(|core, effects| {
-            core.on_time(now, effects);
-            pause = match (core.has_queued(), core.has_under_way(), core.holds_any()) {
-                (true, ..) => Some(BUSY_TICK),
-                (_, true, _) => Some(WORK_TICK),
-                (.., true) => Some(IDLE_TICK),
-                _ => None,
-            };
+        let (mut effects, now) = (Vec::new(), self.now());
+        let State { core, pace, .. } = &mut *self.state.lock();
+        core.on_time(now, &mut effects);
+        let pause = pace.on_tick(core).map(|activity| match activity {
+            Activity::Queueing => BUSY_TICK,
+            Activity::Working => WORK_TICK,
+            Activity::Holding => IDLE_TICK,
+            Activity::AtRest => REST_TICK,
         });
         (effects, pause)
     }

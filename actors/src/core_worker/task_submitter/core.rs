@@ -47,6 +47,7 @@ mod shortage;
 pub mod spread;
 mod stats;
 mod steal;
+pub mod ticks;
 mod timer_wheel;
 pub mod waiting;
 

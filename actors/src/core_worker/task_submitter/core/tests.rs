@@ -593,3 +593,17 @@ fn short_tasks_without_a_demand_request_few_workers() {
     kit.submit(1..10_000);
     assert_eq!(kit.wanted(), [16]);
 }
+
+#[test]
+fn an_owner_without_leases_rests_until_something_changes() {
+    use super::ticks::{Activity, TickPace};
+    let (mut kit, mut pace) = (kit(), TickPace::default());
+    assert_eq!(pace.on_tick(&kit.core), None);
+    for task in 0..2 {
+        kit.submit(task..task + 1);
+        assert_eq!(pace.on_tick(&kit.core), Some(Activity::Queueing));
+        assert!((0..100).any(|_| pace.on_tick(&kit.core) == Some(Activity::AtRest)));
+    }
+    kit.grant(1);
+    assert!((0..100).all(|_| pace.on_tick(&kit.core) == Some(Activity::Queueing)));
+}

@@ -1,0 +1,44 @@
+//! Decides how often an owner needs a tick.
+//!
+//! An owner without leases has nothing to decide until it gets one, or another task. It may wait for hours, and each task that waits
+//! for its children can be such an owner. So its ticks are rare once nothing changes.
+
+use super::{QueuedTask, TaskSubmitterCore};
+
+/// Ticks without a change after which an owner without leases is at rest.
+const QUIET_TICKS_MIN: u32 = 8;
+
+/// The state of an owner, from the one that needs the most frequent ticks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    /// Tasks are queued.
+    Queueing,
+    /// Tasks are at workers.
+    Working,
+    /// All leases are idle.
+    Holding,
+    /// Tasks wait for a first lease. A grant or a submission must cause a tick.
+    AtRest,
+}
+
+#[derive(Default)]
+pub struct TickPace {
+    /// The number of queued tasks at the last tick.
+    queued: usize,
+    quiet_ticks: u32,
+}
+
+impl TickPace {
+    /// A tick of `core` has ended. Returns `None` if no further one is needed.
+    pub fn on_tick<T: QueuedTask + Clone>(&mut self, core: &TaskSubmitterCore<T>) -> Option<Activity> {
+        let is_quiet = std::mem::replace(&mut self.queued, core.queued) == core.queued && !core.holds_any();
+        self.quiet_ticks = if is_quiet && core.has_queued() { self.quiet_ticks.saturating_add(1) } else { 0 };
+        match (core.has_queued(), core.has_under_way(), core.holds_any()) {
+            _ if self.quiet_ticks >= QUIET_TICKS_MIN => Some(Activity::AtRest),
+            (true, ..) => Some(Activity::Queueing),
+            (_, true, _) => Some(Activity::Working),
+            (.., true) => Some(Activity::Holding),
+            _ => None,
+        }
+    }
+}
