@@ -257,6 +257,20 @@ fn objects_beyond_the_memory_are_on_disk() {
 }
 
 #[test]
+fn remote_objects_beyond_the_memory_are_fetched_to_disk() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("object_store_memory", 20.0 * MIB as f64)]]).unwrap();
+    cluster.add_node_apart(&[("CPU", 1.0), ("b", 1.0)]).unwrap();
+    let cards = cards(&mut cluster);
+    let rt = connect(cluster.address());
+    let sizes = [8, 8, 8, 8, 30];
+    let all: Vec<_> = (0..).zip(sizes).map(|(n, mib)| make.options().resource("b", 1.0).remote(mib, n)).collect();
+    let read = rt.get_timeout(&all, Duration::from_secs(60)).unwrap();
+    assert!((0..).zip(sizes).zip(&read).all(|((n, mib), tensor)| tensor.as_slice() == numbers(mib, n)));
+    drop((read, all));
+    cards.iter().for_each(nothing_is_left);
+}
+
+#[test]
 fn tasks_run_in_turn_if_their_arguments_exceed_the_memory() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
     cluster.add_node_apart(&[("CPU", 5.0), ("b", 5.0), ("object_store_memory", 40.0 * MIB as f64)]).unwrap();

@@ -272,7 +272,7 @@ impl ObjectManager {
         actix_rt::task::spawn_blocking(move || {
             let room = match requester {
                 For::Process(..) => store.room_or_file(bytes),
-                For::Pull(..) => store.room(bytes),
+                For::Pull(..) => store.room_for_transfer(bytes),
             };
             let room = room.map_err(|error| NoRoom::of(&error));
             me.do_send(RoomFound { requester, room });

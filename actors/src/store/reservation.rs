@@ -11,10 +11,13 @@ use super::{
     allocator::Extent,
     core::{FileId, Key, Pinned, ReserveOutcome as Answer},
     object::{ObjectBytes, View, PAGE_BYTES},
-    shm::Shares,
-    spill::HEADER_BYTES,
+    shm::{FileShares, Shares},
+    spill::{self, SpillError, HEADER_BYTES},
     ObjectStore, StoreError, SPILL_ROUNDS_MAX,
 };
+
+/// How long a transfer waits for memory before it uses a file.
+const TRANSFER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Where other processes of the machine find the bytes of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,11 +83,40 @@ impl Reservation {
         sealed
     }
 
-    /// Allows several threads of this process to fill the object, which has room in memory.
+    /// Allows several threads of this process to fill the object.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Spill`] if its file cannot be mapped.
+    pub fn fill(mut self) -> Result<Arc<ObjectWriter>, StoreError> {
+        let (store, len) = (self.store.clone(), self.len);
+        let target = match self.room.take().expect("invariant: a reservation has its room until it is sealed") {
+            Room::Memory(extent) => Target::Memory(Shares::new(extent)),
+            Room::File(file, path) => {
+                let shares = FileShares::open(&path, HEADER_BYTES, len);
+                self.room = Some(Room::File(file, path.clone()));
+                Target::File(shares.map_err(|source| SpillError::Io { path, source })?, self)
+            }
+        };
+        Ok(Arc::new(ObjectWriter { store, target: Some(target), len }))
+    }
+
+    /// Whether the object is in a file.
     #[must_use]
-    pub fn fill(mut self) -> Arc<ObjectWriter> {
-        let Some(Room::Memory(extent)) = self.room.take() else { panic!("invariant: `room` reserves memory") };
-        Arc::new(ObjectWriter { store: self.store.clone(), shares: Some(Shares::new(extent)), len: self.len })
+    pub fn is_file(&self) -> bool {
+        matches!(self.room, Some(Room::File(..)))
+    }
+
+    /// Writes the checksum of an object that an [`ObjectWriter`] has written to a file. Reads the whole file.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Spill`].
+    pub fn write_checksum(&self) -> Result<(), StoreError> {
+        match &self.room {
+            Some(Room::File(_, path)) => Ok(spill::write_header(path)?),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -98,11 +130,17 @@ impl Drop for Reservation {
     }
 }
 
-/// A reserved extent that several threads fill.
+#[derive(Debug)]
+enum Target {
+    Memory(Shares),
+    File(FileShares, Reservation),
+}
+
+/// A reservation that several threads fill.
 #[derive(Debug)]
 pub struct ObjectWriter {
     store: Arc<ObjectStore>,
-    shares: Option<Shares>,
+    target: Option<Target>,
     len: usize,
 }
 
@@ -110,22 +148,28 @@ impl ObjectWriter {
     /// A part for one writer. `None` if it overlaps with a part in use, or is out of bounds.
     #[must_use]
     pub fn part(self: &Arc<Self>, range: Range<usize>) -> Option<Part> {
-        let lent = self.shares.as_ref()?.lend(range)?;
+        let lent = match self.target.as_ref()? {
+            Target::Memory(shares) => shares.lend(range)?,
+            Target::File(shares, _) => shares.lend(range)?,
+        };
         Some(Part { filling: self.clone(), lent })
     }
 
-    /// Ends writing. `None` if a part is still in use.
+    /// Ends writing. `None` if a part is still in use. A file then needs [`Reservation::write_checksum`].
     #[must_use]
     pub fn finish(self: Arc<Self>) -> Option<Reservation> {
         let mut filling = Arc::into_inner(self)?;
-        let extent = filling.shares.take()?.into_extent();
+        let extent = match filling.target.take()? {
+            Target::Memory(shares) => shares.into_extent(),
+            Target::File(_, reservation) => return Some(reservation),
+        };
         Some(Reservation { store: filling.store.clone(), room: Some(Room::Memory(extent)), len: filling.len })
     }
 }
 
 impl Drop for ObjectWriter {
     fn drop(&mut self) {
-        if let Some(shares) = self.shares.take() {
+        if let Some(Target::Memory(shares)) = self.target.take() {
             self.store.give_back(shares.into_extent());
         }
     }
@@ -140,16 +184,22 @@ pub struct Part {
 
 impl Part {
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        let segment = self.filling.store.segment.get().expect("invariant: a filled extent is within the segment");
-        let shares = self.filling.shares.as_ref().expect("invariant: writing cannot end while a part is in use");
-        shares.bytes_mut(segment, &mut self.lent)
+        match self.filling.target.as_ref().expect("invariant: writing cannot end while a part is in use") {
+            Target::Memory(shares) => {
+                let segment = self.filling.store.segment.get().expect("invariant: an extent is within the segment");
+                shares.bytes_mut(segment, &mut self.lent)
+            }
+            Target::File(shares, _) => shares.bytes_mut(&mut self.lent),
+        }
     }
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        if let Some(shares) = &self.filling.shares {
-            shares.give_back(&self.lent);
+        match &self.filling.target {
+            Some(Target::Memory(shares)) => shares.give_back(&self.lent),
+            Some(Target::File(shares, _)) => shares.give_back(&self.lent),
+            None => {}
         }
     }
 }
@@ -299,11 +349,26 @@ impl ObjectStore {
     ///
     /// As [`ObjectStore::put`].
     pub fn room_or_file(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
-        let on_disk = || {
-            let (file, path) = self.reserve_file(len)?;
-            Ok(Reservation { store: self.clone(), room: Some(Room::File(file, path)), len })
-        };
-        self.in_memory_or_on_disk(len, |longest| self.room_within(len, longest, SPILL_ROUNDS_MAX), on_disk)
+        let in_memory = |longest| self.room_within(len, longest, SPILL_ROUNDS_MAX);
+        self.in_memory_or_on_disk(len, in_memory, || self.room_in_file(len))
+    }
+
+    /// Reserves room for a transfer. It prefers memory, and waits briefly for it: readers often end soon. Then it takes a file. If
+    /// the disk has no room either, it waits for memory as [`ObjectStore::room`] does.
+    ///
+    /// # Errors
+    ///
+    /// As [`ObjectStore::put`].
+    pub fn room_for_transfer(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
+        match self.room_within(len, TRANSFER_WAIT_MAX.min(self.config.put_timeout), u32::MAX) {
+            Err(error) if error.is_lack_of_room() => self.room_in_file(len).or_else(|_| self.room(len)),
+            reserved => reserved,
+        }
+    }
+
+    fn room_in_file(self: &Arc<Self>, len: usize) -> Result<Reservation, StoreError> {
+        let (file, path) = self.reserve_file(len)?;
+        Ok(Reservation { store: self.clone(), room: Some(Room::File(file, path)), len })
     }
 
     /// The name of the segment, for processes that map it.
@@ -331,7 +396,7 @@ mod tests {
         assert_eq!(store.stats().used_bytes, 1_024);
         drop(room);
         assert_eq!(store.stats().used_bytes, 0);
-        let filling = store.room(1_000).unwrap().fill();
+        let filling = store.room(1_000).unwrap().fill().unwrap();
         let part = filling.part(0..10).unwrap();
         assert!(filling.clone().finish().is_none(), "a part is still in use");
         drop((filling, part));
@@ -341,7 +406,7 @@ mod tests {
     #[test]
     fn reservations_never_overlap() {
         let store = store();
-        let filling = store.room(100).unwrap().fill();
+        let filling = store.room(100).unwrap().fill().unwrap();
         let mut first = filling.part(0..50).unwrap();
         assert!(filling.part(49..60).is_none() && filling.part(0..100).is_none() && filling.part(90..200).is_none());
         first.bytes_mut().fill(1);
@@ -353,9 +418,27 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_without_memory_fills_a_file() {
+        let store = store();
+        let filling = store.room_for_transfer(3 << 20).unwrap().fill().unwrap();
+        let mut first = filling.part(0..5_000).unwrap();
+        assert!(filling.part(4_999..6_000).is_none() && filling.part(5_000..4 << 20).is_none());
+        first.bytes_mut().fill(1);
+        filling.part(5_000..3 << 20).unwrap().bytes_mut().fill(2);
+        drop(first);
+        let room = filling.finish().unwrap();
+        room.write_checksum().unwrap();
+        let sealed = room.seal_copy();
+        assert_eq!(sealed.view().unwrap().as_ref()[4_999..5_001], [1, 2]);
+        drop(sealed);
+        drop(store.room_for_transfer(3 << 20).unwrap().fill().unwrap());
+        assert_eq!(store.stats().spill_file_bytes, 0);
+    }
+
+    #[test]
     fn a_spilled_object_is_viewed_in_its_file() {
         let store = store();
-        let filling = store.room(600_000).unwrap().fill();
+        let filling = store.room(600_000).unwrap().fill().unwrap();
         filling.part(0..600_000).unwrap().bytes_mut().fill(7);
         let spilled = filling.finish().unwrap().seal();
         let _other = store.room(600_000).unwrap();

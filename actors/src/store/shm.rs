@@ -22,7 +22,7 @@ use std::{
     sync::atomic::{AtomicU8, Ordering},
 };
 
-use memmap2::{Mmap, MmapMut};
+use memmap2::{Mmap, MmapMut, MmapOptions, MmapRaw};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use shared_memory::{Shmem, ShmemConf, ShmemError};
@@ -143,17 +143,41 @@ impl Segment {
     }
 }
 
+/// The start and end of the parts of an object that have a writer.
+#[derive(Debug, Default)]
+struct LentParts(Mutex<BTreeMap<usize, usize>>);
+
+impl LentParts {
+    /// Lends a part of `len` bytes. `None` if it overlaps with one in use, or is out of bounds.
+    fn lend(&self, part: Range<usize>, len: usize) -> Option<Range<usize>> {
+        let mut lent = self.0.lock();
+        let within = part.start < part.end && part.end <= len;
+        let before = lent.range(..part.end).next_back().is_none_or(|(_, end)| *end <= part.start);
+        (within && before).then(|| {
+            lent.insert(part.start, part.end);
+            part
+        })
+    }
+
+    fn assert_lent(&self, part: &Range<usize>) {
+        assert!(self.0.lock().get(&part.start) == Some(&part.end), "invariant: a written part was lent");
+    }
+
+    fn give_back(&self, part: &Range<usize>) {
+        self.0.lock().remove(&part.start);
+    }
+}
+
 /// An extent that several writers fill, each in its own part.
 #[derive(Debug)]
 pub(super) struct Shares {
     extent: Extent,
-    /// The start and end of the parts in use.
-    lent: Mutex<BTreeMap<usize, usize>>,
+    lent: LentParts,
 }
 
 impl Shares {
     pub(super) fn new(extent: Extent) -> Self {
-        Self { extent, lent: Mutex::default() }
+        Self { extent, lent: LentParts::default() }
     }
 
     /// Returns the extent, when no writer is left.
@@ -163,20 +187,13 @@ impl Shares {
 
     /// Lends a part. `None` if it overlaps with one in use, or is out of bounds.
     pub(super) fn lend(&self, part: Range<usize>) -> Option<Range<usize>> {
-        let mut lent = self.lent.lock();
-        let within = part.start < part.end && part.end <= self.extent.len();
-        let before = lent.range(..part.end).next_back().is_none_or(|(_, end)| *end <= part.start);
-        (within && before).then(|| {
-            lent.insert(part.start, part.end);
-            part
-        })
+        self.lent.lend(part, self.extent.len())
     }
 
     /// The bytes of a part that the caller has borrowed.
     #[allow(clippy::mut_from_ref, reason = "exclusive by the loan")]
     pub(super) fn bytes_mut<'a>(&'a self, segment: &'a Segment, lent: &'a mut Range<usize>) -> &'a mut [u8] {
-        let is_lent = self.lent.lock().get(&lent.start) == Some(&lent.end);
-        assert!(is_lent, "invariant: a written part was lent");
+        self.lent.assert_lent(lent);
         // SAFETY: lent parts do not overlap. Each has one borrower, which borrows it mutably here. `self` owns the extent and
         // returns it only by value.
         unsafe { segment.part_mut(&self.extent, lent) }
@@ -184,7 +201,42 @@ impl Shares {
 
     /// Ends the use of a part.
     pub(super) fn give_back(&self, part: &Range<usize>) {
-        self.lent.lock().remove(&part.start);
+        self.lent.give_back(part);
+    }
+}
+
+/// The new file of an object that several writers fill, each in its own part.
+#[derive(Debug)]
+pub(super) struct FileShares {
+    object: MmapRaw,
+    lent: LentParts,
+}
+
+impl FileShares {
+    /// Maps the `len` bytes from `offset` on. The file must have them, and no other writer.
+    pub(super) fn open(path: &Path, offset: usize, len: usize) -> io::Result<Self> {
+        let file = fs::File::options().read(true).write(true).open(path)?;
+        let object = MmapOptions::new().offset(offset as u64).len(len).map_raw(&file)?;
+        Ok(Self { object, lent: LentParts::default() })
+    }
+
+    /// As [`Shares::lend`].
+    pub(super) fn lend(&self, part: Range<usize>) -> Option<Range<usize>> {
+        self.lent.lend(part, self.object.len())
+    }
+
+    /// As [`Shares::bytes_mut`].
+    #[allow(clippy::mut_from_ref, reason = "exclusive by the loan")]
+    pub(super) fn bytes_mut<'a>(&'a self, lent: &'a mut Range<usize>) -> &'a mut [u8] {
+        self.lent.assert_lent(lent);
+        // SAFETY: a lent part is within the mapping, and overlaps with no other. It has one borrower, which borrows it mutably
+        // here. The file has no reader before it is complete.
+        unsafe { std::slice::from_raw_parts_mut(self.object.as_mut_ptr().add(lent.start), lent.len()) }
+    }
+
+    /// As [`Shares::give_back`].
+    pub(super) fn give_back(&self, part: &Range<usize>) {
+        self.lent.give_back(part);
     }
 }
 

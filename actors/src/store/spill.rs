@@ -180,6 +180,16 @@ pub(super) fn write_encoded(path: &Path, encoded: &Encoded) -> io::Result<Layout
     Ok(layout)
 }
 
+/// Writes the header of a file from [`SpillFolder::create_room`], once the file has all bytes of its object.
+pub(super) fn write_header(path: &Path) -> Result<(), SpillError> {
+    let failed = |source| SpillError::Io { path: path.to_owned(), source };
+    let mut file = NewFile::open(path).map_err(failed)?;
+    let too_short = || failed(io::ErrorKind::InvalidData.into());
+    let (head, object) = file.bytes_mut().split_at_mut_checked(HEADER_BYTES).ok_or_else(too_short)?;
+    head.copy_from_slice(&header(object.len(), &checksum_of(object)));
+    Ok(())
+}
+
 /// Whether a disk with `free` of `total` bytes has room for `len` more, without its reserve. The control store may be on the same
 /// disk, and a full disk would end it. Some file systems have no size.
 fn has_space(free: u64, total: u64, len: u64) -> bool {

@@ -10,7 +10,9 @@ use super::{
     For, ObjectManager, PullEffect, Reservation, StoredId,
 };
 use crate::{
+    error::sentence,
     node::object_manager::{
+        local_objects::core::LocalObjectsEffect,
         pull::core::Chunk,
         transfer::{Job, TransferClient},
     },
@@ -84,7 +86,8 @@ impl ObjectManager {
             ctx.run_later(pause, move |this, ctx| this.reserve(For::Pull(stored, pull), bytes, ctx));
             return;
         }
-        let found = room.map_err(NoRoom::why).map(|room| drop(self.fillings.insert(stored, room.fill())));
+        let filling = room.and_then(|room| room.fill().map_err(|error| NoRoom::of(&error)));
+        let found = filling.map_err(NoRoom::why).map(|filling| drop(self.fillings.insert(stored, filling)));
         let mut pulling = Vec::new();
         self.pulls.on_room(stored, pull, found, &mut pulling);
         self.carry_out(pulling, ctx);
@@ -113,16 +116,52 @@ impl ObjectManager {
     }
 
     fn complete(&mut self, stored: StoredId, owner: ProcessId, ctx: &mut Context<Self>) {
+        let room = self.fillings.remove(&stored).and_then(|filling| filling.finish());
+        match room.ok_or_else(|| "its reservation was lost during the transfer".to_owned()) {
+            Ok(room) if room.is_file() => {
+                let checked = actix_rt::task::spawn_blocking(move || room.write_checksum().map(|()| room));
+                ctx.spawn(checked.into_actor(self).map(move |checked, this, ctx| {
+                    let room = checked.map_err(|error| error.to_string());
+                    this.on_checksum(stored, owner, room.and_then(|room| room.map_err(|error| sentence(&error))), ctx);
+                }));
+            }
+            room => self.seal_copy(stored, owner, room, ctx),
+        }
+    }
+
+    /// The file of a copy is complete. Meanwhile its readers may have left, and later ones may have begun another pull.
+    fn on_checksum(
+        &mut self,
+        stored: StoredId,
+        owner: ProcessId,
+        room: Result<Reservation, String>,
+        ctx: &mut Context<Self>,
+    ) {
+        if self.table.is_pulling(stored) {
+            self.carry_out(vec![LocalObjectsEffect::CancelPull(stored)], ctx);
+            self.seal_copy(stored, owner, room, ctx);
+        } else if !self.served.sealed.read().contains_key(&stored) {
+            self.notify(owner, ObjectUpdate::Dropped { stored, at: self.shared.spec.id });
+        }
+    }
+
+    fn seal_copy(
+        &mut self,
+        stored: StoredId,
+        owner: ProcessId,
+        room: Result<Reservation, String>,
+        ctx: &mut Context<Self>,
+    ) {
         let mut effects = Vec::new();
-        match self.fillings.remove(&stored).and_then(|filling| filling.finish()) {
-            Some(room) => {
+        match room {
+            Ok(room) => {
                 self.served.sealed.write().insert(stored, std::sync::Arc::new(room.seal_copy()));
                 self.notify(owner, ObjectUpdate::Copied { stored, at: self.shared.spec.id });
                 self.table.on_pulled(stored, self.is_connected(stored.node), &mut effects);
             }
-            None => {
+            Err(why) => {
                 self.notify(owner, ObjectUpdate::Dropped { stored, at: self.shared.spec.id });
-                self.table.on_pull_failed(stored, "its reservation was lost during the transfer", &mut effects);
+                self.table.on_pull_failed(stored, &why, &mut effects);
             }
         }
         self.carry_out(effects, ctx);

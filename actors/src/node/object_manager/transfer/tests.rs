@@ -19,7 +19,7 @@ fn on_a_runtime(test: impl Future<Output = ()>) {
 
 fn served() -> (Arc<ObjectStore>, Arc<Served>) {
     let store = ObjectStore::open(StoreConfig { capacity_bytes: 4 << 20, ..StoreConfig::default() }).unwrap();
-    let filling = store.room(BYTES).unwrap().fill();
+    let filling = store.room(BYTES).unwrap().fill().unwrap();
     for (at, byte) in filling.part(0..BYTES).unwrap().bytes_mut().iter_mut().enumerate() {
         *byte = (at % 251) as u8;
     }
@@ -133,7 +133,7 @@ fn requests_to_a_lost_source_fail_at_once() {
     let (address, membership) = (source.local_addr().unwrap().to_string(), Membership::new(7, None).unwrap());
     let client = TransferClient::start(&[arbiter.handle()], NodeId(1), &address, &membership, &Arc::default());
     let store = ObjectStore::open(StoreConfig { capacity_bytes: 4 << 20, ..StoreConfig::default() }).unwrap();
-    let filling = store.room(100).unwrap().fill();
+    let filling = store.room(100).unwrap().fill().unwrap();
     let (done, results) = std::sync::mpsc::channel();
     for offset in 0..10 {
         let (part, done) = (filling.part(offset..offset + 1).unwrap(), done.clone());
