@@ -13,6 +13,7 @@
 //! Handlers run on an arbiter, which several message-style actors share, as in Actix. A handler that blocks its thread delays the
 //! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
 
+pub(crate) mod delivery;
 mod host;
 pub(crate) mod lives;
 pub(crate) mod proxy;
@@ -33,7 +34,7 @@ use actix::{
 };
 use tokio::sync::oneshot;
 
-use self::{host::Hosting, proxy::Handled};
+use self::{delivery::Handled, host::Hosting};
 pub use self::{
     proxy::{ActixActor, ActixActorHandle},
     reference::ActorRef,
@@ -106,7 +107,7 @@ pub struct Guarded<A, M> {
     message: M,
     hosting: Arc<Hosting<A>>,
     /// Set if the proxy waits for the handler.
-    handled: Option<Handled>,
+    completion: Option<Handled>,
 }
 
 impl<A: 'static, M: Message> Message for Guarded<A, M> {
@@ -122,7 +123,8 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting, handled: _handled } = self;
+        let Self { message, hosting, completion } = self;
+        completion.iter().for_each(Handled::on_taken);
         let life = hosting.on_message();
         let handled = panics::catch(|| {
             let mut response = Some(run_handler(actor, message, ctx)?);
@@ -143,7 +145,7 @@ where
             Ok(None) => Reply::Later(oneshot::channel().1),
             Err(panic) => Reply::Panicked(panic),
         };
-        GuardedReply { reply, hosting, life, _handled }
+        GuardedReply { reply, hosting, life, completion }
     }
 }
 
@@ -184,7 +186,7 @@ pub struct GuardedReply<A: Actor, M: Message> {
     reply: Reply<A, M>,
     hosting: Arc<Hosting<A>>,
     life: u32,
-    _handled: Option<Handled>,
+    completion: Option<Handled>,
 }
 
 type AnswerSender<M> = OneshotSender<std::result::Result<<M as Message>::Result, AskError>>;
@@ -234,7 +236,7 @@ where
     M::Result: Send,
 {
     fn handle(self, ctx: &mut Context<A>, sender: Option<AnswerSender<M>>) {
-        let Self { reply, hosting, life, _handled } = self;
+        let Self { reply, hosting, life, completion } = self;
         hosting.on_answer_begun();
         let thread = hosting.keep_thread();
         let answer = Answer::<A, M> { sender, hosting, life };
@@ -274,6 +276,10 @@ where
                     });
                 }
             },
+        }
+        if let Some(handled) = completion.filter(|_| ctx.waiting()) {
+            // The context polls no other future during a `ctx.wait`.
+            ctx.spawn(fut::ready(()).map(move |(), _, _| drop(handled)));
         }
     }
 }

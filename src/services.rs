@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use crate::{
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
-    message::{lives::LocalActors, reference::Forwarders},
+    message::{delivery::Backlogs, lives::LocalActors, reference::Forwarders},
     object_ref::ObjectRef,
 };
 
@@ -45,6 +45,7 @@ pub(crate) struct Services {
     /// The watches of living actors.
     pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) forwarders: Forwarders,
+    pub(crate) backlogs: Backlogs,
     pub(crate) local_actors: LocalActors,
     /// The actors that a drain stops one by one.
     stoppers: Mutex<BTreeMap<ActorId, Stop>>,
@@ -70,6 +71,7 @@ impl Services {
                 timers: NamedTimers::default(),
                 watches: Mutex::default(),
                 forwarders: Forwarders::default(),
+                backlogs: Backlogs::default(),
                 local_actors: LocalActors::default(),
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),

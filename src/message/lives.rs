@@ -67,7 +67,7 @@ const NO_LIFE: u32 = u32::MAX;
 pub struct Lives {
     pub(super) type_name: &'static str,
     pub(super) arbiter: ArbiterHandle,
-    node: Weak<Engine>,
+    pub(super) node: Weak<Engine>,
     state: Mutex<State>,
     /// Locked while the crash is reported.
     crash: Mutex<Option<Crash>>,

@@ -10,7 +10,7 @@ use std::{
     any::{type_name, Any},
     collections::HashMap,
     marker::PhantomData,
-    sync::{mpsc, Arc, LazyLock},
+    sync::{mpsc::RecvTimeoutError, Arc, LazyLock},
     time::Duration,
 };
 
@@ -23,14 +23,21 @@ use actix::prelude::*;
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use super::{
+    delivery::{Backlog, Backlogs, Delivery, Handled},
     host::{self, Hosting, Place},
     lives::Lives,
     AskError, Guarded,
 };
-use crate::{opaque::Opaque, remote, Local, Reply};
+use crate::{opaque::Opaque, remote, services::Services, Local, Reply};
 
 /// The longest wait for the hooks `stopping` and `stopped` of a plain actor, when its proxy ends.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait for the response futures of a plain actor, when its proxy ends in order.
+const ANSWERS_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The interval at which a proxy that waits for a handler checks whether its own life has ended.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Why a message to an actor in another process has no answer.
 #[derive(Clone, Serialize, Deserialize)]
@@ -79,11 +86,8 @@ pub struct ActorCodec(fn(&Opaque, Place) -> Result<Started, TaskError>);
 pub struct MessageCodec {
     pub(super) encode: fn(&dyn Any) -> Result<Opaque, TaskError>,
     pub(super) decode_result: fn(&Opaque) -> Result<Box<dyn Any + Send>, TaskError>,
-    deliver: fn(&dyn Any, &Opaque, Handled, Reply<Answer>),
+    deliver: fn(&dyn Any, Handled),
 }
-
-/// Dropped when the handler of a message has returned.
-pub(super) type Handled = mpsc::Sender<()>;
 
 pub(super) fn actor_codec(actor: &str) -> Result<ActorCodec, TaskError> {
     let mut entries = inventory::iter::<RegisteredMessage>.into_iter().filter(|entry| (entry.actor)() == actor);
@@ -159,33 +163,36 @@ where
     }
 }
 
-fn deliver<A, M>(actor: &dyn Any, message: &Opaque, handled: Handled, reply: Reply<Answer>)
+fn deliver<A, M>(actor: &dyn Any, handled: Handled)
 where
     A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
     M: Message<Result: Serialize + Send> + DeserializeOwned + Send + 'static,
 {
     let (address, hosting): &(Addr<A>, Arc<Hosting<A>>) =
         actor.downcast_ref().expect("invariant: a codec is found by its type");
-    let message = match message.decode::<M>() {
+    let delivery = handled.delivery().clone();
+    let message = match delivery.message.decode::<M>() {
         Ok(message) => message,
-        Err(error) => return reply.fail(error),
+        Err(error) => return delivery.take_reply().map_or((), |reply| reply.fail(error)),
     };
-    let answer = address.send(Guarded { message, hosting: hosting.clone(), handled: Some(handled) });
+    let answer = address.send(Guarded { message, hosting: hosting.clone(), completion: Some(handled) });
     hosting.lives.arbiter.spawn(async move {
         let encode = |result| {
             panics::catch(|| Opaque::of(&result))
                 .unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name::<M::Result>(), panic.message)))
         };
-        match answer.await {
-            Ok(Ok(result)) => match encode(result) {
+        // Without an answer, this life has not taken the message.
+        let Some((answer, reply)) = answer.await.ok().and_then(|answer| Some((answer, delivery.take_reply()?))) else {
+            return;
+        };
+        match answer {
+            Ok(result) => match encode(result) {
                 Ok(result) => reply.send(Ok(result)),
                 Err(error) => reply.fail(error),
             },
-            Ok(Err(AskError::Panicked { text, location, .. })) => {
-                reply.send(Err(Unanswered::Panicked { text, location }))
-            }
-            Ok(Err(AskError::Lost { reason, .. })) => reply.send(Err(Unanswered::Lost(reason))),
-            Ok(Err(_)) | Err(_) => reply.send(Err(Unanswered::Gone)),
+            Err(AskError::Panicked { text, location, .. }) => reply.send(Err(Unanswered::Panicked { text, location })),
+            Err(AskError::Lost { reason, .. }) => reply.send(Err(Unanswered::Lost(reason))),
+            Err(_) => reply.send(Err(Unanswered::Gone)),
         }
     });
 }
@@ -196,6 +203,8 @@ pub struct ActixActor {
     lives: Arc<Lives>,
     /// For a plain actor from a value: its type, and its address with its host.
     own: Option<(String, Box<dyn Any + Send + Sync>)>,
+    /// The messages that were passed on, from the first that the plain actor may not have taken.
+    passed: Backlog,
 }
 
 #[remote]
@@ -214,7 +223,11 @@ impl ActixActor {
             }
         };
         lives.permit(cell.as_ref());
-        Ok(Self { lives, own })
+        let passed = cell.map(|cell| Services::of(&node).backlogs.take(cell.id())).unwrap_or_default();
+        for (delivery, (_, address)) in passed.iter().zip(own.iter().cycle()) {
+            (delivery.codec.deliver)(&**address, Handled::of(delivery).0);
+        }
+        Ok(Self { lives, own, passed })
     }
 
     /// Internal: the type of the plain actor, and its link if it is from a factory.
@@ -232,10 +245,22 @@ impl ActixActor {
         else {
             return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
         };
-        let (handled, is_handled) = mpsc::channel();
-        (codec.deliver)(&**address, &message, handled, reply);
+        let delivery = Delivery::new(codec, message, reply);
+        let (handled, is_handled) = Handled::of(&delivery);
+        self.passed.push_back(delivery);
+        (codec.deliver)(&**address, handled);
         // The other messages stay in the mailbox of the proxy, which a crash of the plain actor does not affect.
-        crate::block_in_place(|| is_handled.recv().ok());
+        crate::block_in_place(|| {
+            while is_handled.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                // A kill or a restart does not wait for a `ctx.wait`.
+                if self.lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) {
+                    self.lives.end();
+                }
+            }
+        });
+        while self.passed.front().is_some_and(|delivery| delivery.is_taken()) {
+            self.passed.pop_front();
+        }
         self.lives.report_crash();
     }
 }
@@ -245,7 +270,18 @@ impl Drop for ActixActor {
         if self.own.is_none() {
             return self.lives.revoke();
         }
-        self.lives.end();
-        crate::block_in_place(|| wait_until(blocking::deadline_after(STOP_WAIT_MAX), || self.lives.has_ended()));
+        let (lives, proxy) = (&self.lives, self.lives.proxy());
+        let wait =
+            |longest| crate::block_in_place(|| wait_until(blocking::deadline_after(longest), || lives.has_ended()));
+        if proxy.as_ref().is_some_and(|proxy| proxy.ends_in_order()) {
+            lives.close();
+            wait(ANSWERS_WAIT_MAX);
+        }
+        lives.end();
+        wait(STOP_WAIT_MAX);
+        self.passed.retain(|delivery| !delivery.is_taken());
+        if let Some((node, proxy)) = lives.node.upgrade().zip(proxy).filter(|_| !self.passed.is_empty()) {
+            Backlogs::keep(&node, &*proxy, std::mem::take(&mut self.passed));
+        }
     }
 }

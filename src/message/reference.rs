@@ -13,6 +13,7 @@ use std::{
 };
 
 use actinic_actors::{
+    options::OverflowPolicy,
     runtime::{context, engine::Engine, shutdown::wait_until},
     supervision::Exit,
 };
@@ -42,7 +43,7 @@ pub(super) struct Hosted<A: Actor> {
 
 impl<A: Actor> Hosted<A> {
     fn guarded<M>(&self, message: M) -> Guarded<A, M> {
-        Guarded { message, hosting: self.hosting.clone(), handled: None }
+        Guarded { message, hosting: self.hosting.clone(), completion: None }
     }
 
     fn is_open(&self) -> bool {
@@ -139,7 +140,18 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         }
     }
 
-    /// Sends a message without awaiting an answer. Fails if the mailbox is full or the actor has ended, as far as this process knows.
+    /// Passes a message to the proxy. Returns it if the proxy has refused it at once.
+    fn offer<M: 'static>(&self, message: M) -> Result<(), (AskError, M)> {
+        let refusal = |(_, answer): (_, ObjectRef<Answer>)| {
+            answer.as_object().error().filter(TaskError::is_safe_to_retry).map(ask_error::<A, M>)
+        };
+        self.deliver(&message).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
+    }
+
+    /// Sends a message without awaiting an answer. Fails if the mailbox is full, or if this process knows that the actor has ended.
+    ///
+    /// For an actor in another process, the mailbox counts as full if this process has more than `max_pending_calls` messages without an
+    /// answer. So the limit applies to each sending process, and no accepted message is refused later.
     ///
     /// # Errors
     /// Contains the message, so that it can be sent again.
@@ -158,12 +170,16 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
                 })
             }
             Some(_) => Err((gone::<A, M>(), message)),
-            None => {
-                let refusal = |(_, answer): (_, ObjectRef<Answer>)| {
-                    answer.as_object().error().filter(TaskError::is_safe_to_retry).map(ask_error::<A, M>)
-                };
-                self.deliver(&message).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
-            }
+            None => match self.proxy.place() {
+                Ok(ActorPlace::There(remote)) if remote.wire().overflow == OverflowPolicy::Fail => {
+                    let (waiting, under_way) = remote.load();
+                    if waiting + under_way > remote.wire().max_pending_calls {
+                        return Err((AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, message));
+                    }
+                    context::with_essential_calls(|| self.offer(message))
+                }
+                _ => self.offer(message),
+            },
         }
     }
 
@@ -178,7 +194,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
                 return hosted.address.do_send(hosted.guarded(message))
             }
             Some(_) => Some(gone::<A, M>()),
-            None => context::with_essential_calls(|| self.try_send(message)).err().map(|(error, _)| error),
+            None => context::with_essential_calls(|| self.offer(message)).err().map(|(error, _)| error),
         };
         error.iter().for_each(|error| tracing::warn!(%error, "dead letter"));
     }
@@ -211,7 +227,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
     /// The result is ready after that. The messages of an `Addr` or a `Recipient` are refused once the running handler has returned.
     ///
-    /// An actor from a value does not wait for the futures that its handlers have returned.
+    /// An actor from a value waits at most ten seconds for the futures that its handlers have returned.
     pub fn stop(&self) -> ObjectRef<Exit> {
         if let Some(hosted) = &self.hosted {
             return close(&hosted.hosting.lives, &self.proxy);

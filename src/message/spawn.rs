@@ -149,7 +149,7 @@ where
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
 ///
 /// Its reference can be passed to tasks and actors, and found by its name in any process. It ends with its last reference, like a class
-/// actor. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`], but the hook `restarting` is not called.
+/// actor, and so do the timers, streams and spawned futures of its context. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`], but the hook `restarting` is not called.
 ///
 /// ```
 /// use actinic::{prelude::*, spawn_remote_actor, SpawnOptions};

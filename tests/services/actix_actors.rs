@@ -12,8 +12,8 @@ use actinic::{
     ActorRef, AskError, SpawnOptions,
 };
 use actix::{
-    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, ResponseFuture, Running,
-    Supervised, WrapFuture,
+    Actor, ActorContext, ActorFuture, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient,
+    ResponseActFuture, ResponseFuture, Running, Supervised, WrapFuture,
 };
 use futures::executor::block_on;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,50 @@ impl Handler<Subscribe> for Sum {
 
     fn handle(&mut self, Subscribe(listener): Subscribe, _ctx: &mut Context<Self>) {
         self.listeners.push(listener);
+    }
+}
+
+/// Runs [`Add`] after 20 ms.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+enum Later {
+    InWait(u64),
+    /// A timer starts a `ctx.wait`, which ends with the addition.
+    InTimer(u64),
+    Never,
+}
+
+fn add_later(sum: &mut Sum, number: u64) -> impl ActorFuture<Sum, Output = ()> {
+    let pause = tokio::time::sleep(Duration::from_millis(20)).into_actor(sum);
+    pause.map(move |(), sum, ctx| _ = Handler::<Add>::handle(sum, Add(number), ctx))
+}
+
+#[remote_message]
+impl Handler<Later> for Sum {
+    type Result = ();
+
+    fn handle(&mut self, later: Later, ctx: &mut Context<Self>) {
+        match later {
+            Later::InWait(number) => ctx.wait(add_later(self, number)),
+            Later::InTimer(number) => {
+                ctx.run_later(Duration::ZERO, move |sum, ctx| ctx.wait(add_later(sum, number)));
+            }
+            Later::Never => ctx.wait(std::future::pending().into_actor(self)),
+        }
+    }
+}
+
+/// Answers with the value after 20 ms.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "u64")]
+struct ReadLater;
+
+#[remote_message]
+impl Handler<ReadLater> for Sum {
+    type Result = ResponseActFuture<Self, u64>;
+
+    fn handle(&mut self, ReadLater: ReadLater, _ctx: &mut Context<Self>) -> Self::Result {
+        Box::pin(tokio::time::sleep(Duration::from_millis(20)).into_actor(self).map(|(), sum, _| sum.value))
     }
 }
 
@@ -239,6 +283,41 @@ both! {
         add(&sum, 99);
         assert_eq!(rt.get(sum.handle().watch()).unwrap(), Exit::Normal);
         assert!(matches!(block_on(sum.send(Add(1))), Err(AskError::Gone { .. })));
+    }
+
+    fn a_crash_between_messages_loses_none(rt: Runtime) {
+        for crash in [Later::InWait(13), Later::InTimer(13)] {
+            let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+            sum.do_send(crash);
+            // The value falls back to zero at the restart.
+            let mut before = 0;
+            wait_until("the actor has restarted", || {
+                let value = block_on(sum.send(Add(1))).unwrap();
+                std::mem::replace(&mut before, value) >= value || value > 1_000
+            });
+            assert_eq!(rt.get(sum.stop()).unwrap(), Exit::Normal);
+        }
+    }
+
+    fn a_stop_waits_for_futures_and_a_kill_does_not(rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        sum.do_send(Later::InWait(5));
+        let (read, exit) = (sum.send(ReadLater), sum.stop());
+        assert_eq!((block_on(read).unwrap(), rt.get(exit).unwrap()), (5, Exit::Normal));
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        let _ = block_on(sum.send(ReadLater));
+        let (never, behind) = (sum.send(Later::Never), sum.send(Add(1)));
+        sum.handle().kill();
+        let _ = block_on(never);
+        assert!(block_on(behind).is_err());
+    }
+
+    fn a_remote_actor_runs_what_try_send_has_accepted(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(2), Sum::default()).unwrap();
+        add(&sum, 0);
+        let accepted = (0..50).filter(|_| sum.try_send(Later::InWait(1)).is_ok()).count() as u64;
+        assert!(accepted < 50);
+        assert_eq!(add(&sum, 0), accepted);
     }
 
     fn a_stopped_actix_actor_answers_its_accepted_messages(rt: Runtime) {

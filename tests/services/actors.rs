@@ -350,17 +350,14 @@ impl Unbuildable {
     fn ping(&self) {}
 }
 
-/// On a cluster, the stop would not be sent before the actor has started.
-#[test]
-fn a_stopped_actor_ends_if_its_constructor_fails() {
-    let rt = crate::embedded();
-    let actor = Unbuildable::remote();
-    let call = actor.ping();
-    rt.get_timeout(actor.stop(), crate::processes::PATIENCE).unwrap();
-    assert!(rt.get(call).is_err());
-}
-
 both! {
+    fn a_stopped_actor_ends_if_its_constructor_fails(rt: Runtime) {
+        let actor = Unbuildable::remote();
+        let call = actor.ping();
+        assert!(matches!(rt.get_timeout(actor.stop(), crate::processes::PATIENCE).unwrap(), Exit::Failed(_)));
+        assert!(rt.get(call).is_err());
+    }
+
     fn handles_from_lookups_share_one_watch(rt: Runtime) {
         let notes = Notes::options().name("notes").remote();
         let watch = || rt.get_actor::<NotesHandle>("notes").unwrap().watch();

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 22] = [
+    pub(crate) const SITUATIONS: [Self; 23] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -48,6 +48,7 @@ impl Make {
         Self::CancelledRetries,
         Self::TimersInFullMailboxes,
         Self::PollingParents,
+        Self::CrashesBetweenMessages,
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
@@ -110,6 +111,9 @@ impl Make {
                 ("timers_in_full_mailboxes", &["Batcher"], situations::timers_in_full_mailboxes)
             }
             Self::PollingParents => ("polling_parents", &["one", "polls_child"], situations::polling_parents),
+            Self::CrashesBetweenMessages => {
+                ("crashes_between_messages", &["block_on"], situations::crashes_between_messages)
+            }
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
@@ -238,6 +242,12 @@ fn timed(make: Make, take: Take, count: u64) -> Result<Duration, String> {
 /// The bytes that each item may leave, such as its record in the control store.
 const LEFT_MAX: usize = 1_000;
 
+/// The same for an actor. It leaves three records in bounded histories: its own, its constructor's, and its call's.
+const ACTOR_LEFT_MAX: usize = 2_000;
+
+/// The same for a task that is retried for some milliseconds. Each attempt leaves a record.
+const RETRIES_LEFT_MAX: usize = 1 << 20;
+
 /// The bytes that caches may use.
 const NOISE: usize = 1 << 20;
 
@@ -256,9 +266,14 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     let tenth = timed(make, take, count / 10)?;
     let before = leaks::bytes();
     let all = timed(make, take, count)?;
+    let left_max = match make {
+        Make::Actors | Make::ActorsWithTimers => ACTOR_LEFT_MAX,
+        Make::CancelledRetries => RETRIES_LEFT_MAX,
+        _ => LEFT_MAX,
+    };
     let leak = || {
         let more = leaks::bytes().saturating_sub(before);
-        (more > NOISE + LEFT_MAX * count as usize).then(|| format!("{LEFT}{count} leave {more} bytes"))
+        (more > NOISE + left_max * count as usize).then(|| format!("{LEFT}{count} leave {more} bytes"))
     };
     // Tasks without references may still need the CPU of the task that runs this step.
     actinic::block_in_place(|| leaks::nothing(leak))?;

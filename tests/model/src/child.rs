@@ -65,6 +65,9 @@ pub(crate) const MEMORY: f64 = 1e9;
 /// The time for the first runtime of a process.
 const WARM_UP_MS: u64 = 30_000;
 
+/// The time for the first runtime to release what it has used.
+const WARM_UP_PATIENCE_MS: u64 = 200;
+
 fn report(report: &Report) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{}", serde_json::to_string(report).unwrap_or_default());
@@ -87,10 +90,11 @@ pub(crate) fn main() {
     };
     let address = cluster.as_ref().map(|cluster| cluster.address().to_owned());
     watch(WARM_UP_MS);
-    leaks::set_patience(job.limit_ms / 2);
-    // Permanent allocations of the first use are not leaks.
+    // Permanent allocations of the first use are not leaks, so waiting does not remove them.
+    leaks::set_patience(WARM_UP_PATIENCE_MS);
     let large = Step::Odd { out: 1, moment: Moment::Clone, is_large: true, value: 0, steps: std::sync::Arc::default() };
     let _ = one(job.machine, address.as_deref(), &[large]);
+    leaks::set_patience(job.limit_ms / 2);
     LIMIT.store(job.limit_ms, Ordering::SeqCst);
     for (at, mut program) in job.programs.into_iter().enumerate() {
         report(&Report::Begun(at));

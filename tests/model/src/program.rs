@@ -420,6 +420,8 @@ pub(crate) enum Make {
     TimersInFullMailboxes,
     /// Tasks that poll for a child with a timeout of zero.
     PollingParents,
+    /// A plain Actix actor that panics after each answer, while further messages wait.
+    CrashesBetweenMessages,
     /// Operations of one caller that wait in a queue together.
     PrefetchedQueues,
     TasksForHeldGpus,

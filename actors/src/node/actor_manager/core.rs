@@ -333,7 +333,7 @@ impl ActorManagerCore {
         }
     }
 
-    /// The constructor of a declared actor has no arguments.
+    /// The constructor of an actor will never succeed.
     pub fn on_cannot_start(&mut self, actor: ActorId, reason: &str, effects: &mut Vec<ActorManagerEffect>) {
         let message = reason.to_owned();
         self.bury(actor, reason, Exit::Failed(message.clone()), ActorDeath::CreationFailed { message }, effects);
@@ -455,9 +455,15 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         let Some(record) = self.held(actor, lease) else { return };
-        record.obstacle = Some(Obstacle::Constructor(reason));
-        if matches!(&record.phase, HostingPhase::Held(held) if !held.up) {
-            notify_all_watchers(actor, record, effects);
+        record.obstacle = Some(Obstacle::Constructor(reason.clone()));
+        match &record.phase {
+            // The request to stop waits for an address that the actor may never get.
+            HostingPhase::Held(held) if !held.up && record.ties.is_stopping => {
+                effects.push(ActorManagerEffect::End { host: held.host, actor, reason: reason.clone(), drain: false });
+                self.on_cannot_start(actor, &reason, effects);
+            }
+            HostingPhase::Held(held) if !held.up => notify_all_watchers(actor, record, effects),
+            _ => {}
         }
     }
 

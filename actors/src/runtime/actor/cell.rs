@@ -167,6 +167,8 @@ pub trait AnyActor: Send + Sync {
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
     fn is_ending(&self) -> bool;
+    /// Whether the actor ends after it has answered all calls: it was stopped, or no handle is left.
+    fn ends_in_order(&self) -> bool;
     /// Whether the current life must start no further call: it has crashed, or is being restarted or ended. It takes no lock.
     fn is_taken_down(&self) -> bool;
     /// No further call starts, since the actor is about to end.
@@ -256,6 +258,17 @@ impl<A> Constructor<A> {
         self.end_timers(TimerSpan::Constructor);
         let factory = self.factory.lock().clone();
         factory.expect("invariant: a dead actor builds no state")()
+    }
+
+    fn add_timer(&self, timer: TimerHandle, span: TimerSpan) {
+        let mut timers = self.timers.lock();
+        // A handle keeps the memory of an ended timer.
+        if timers.len() == timers.capacity() {
+            timers.retain(|(timer, _)| !timer.is_dropped());
+            let kept = timers.len();
+            timers.reserve(kept);
+        }
+        timers.push((timer, span));
     }
 
     fn end_timers(&self, span: TimerSpan) {

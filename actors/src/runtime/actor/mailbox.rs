@@ -104,12 +104,28 @@ pub enum Offer<C> {
     Dead(C),
 }
 
+/// How a call waits that returns to the mailbox.
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    pub access: Access,
+    /// The number of the call.
+    pub sequence: u64,
+    /// See [`MailboxCore::offer_essential`].
+    pub is_essential: bool,
+}
+
 struct Queued<C> {
     call: C,
     access: Access,
     sequence: u64,
     /// Whether no newer call takes its place.
     is_essential: bool,
+}
+
+impl<C> Queued<C> {
+    fn at(call: C, Place { access, sequence, is_essential }: Place) -> Self {
+        Self { call, access, sequence, is_essential }
+    }
 }
 
 struct ConcurrencyGroup<C> {
@@ -434,12 +450,12 @@ impl<C> MailboxCore<C> {
     ///
     /// # Errors
     /// The call, if the actor is dead. The caller must answer it.
-    pub fn put_back(&mut self, call: C, group: usize, access: Access, sequence: u64) -> Result<(), C> {
+    pub fn put_back(&mut self, call: C, group: usize, place: Place) -> Result<(), C> {
         if self.phase == ActorPhase::Dead {
             return Err(call);
         }
         self.pending += 1;
-        self.groups[group].insert(Queued { call, access, sequence, is_essential: false });
+        self.groups[group].insert(Queued::at(call, place));
         Ok(())
     }
 
@@ -524,14 +540,14 @@ impl<C> MailboxCore<C> {
     }
 
     /// Returns calls from [`MailboxCore::start_more`] that have not run. If the actor is dead, they remain with the caller, which
-    /// must answer them. `of` returns a call's access and number.
-    pub fn give_back(&mut self, group: usize, calls: &mut VecDeque<C>, of: impl Fn(&C) -> (Access, u64)) {
+    /// must answer them. `of` returns the place of a call.
+    pub fn give_back(&mut self, group: usize, calls: &mut VecDeque<C>, of: impl Fn(&C) -> Place) {
         if self.phase == ActorPhase::Dead {
             return;
         }
         while let Some(call) = calls.pop_back() {
-            let (access, sequence) = of(&call);
-            self.groups[group].insert(Queued { call, access, sequence, is_essential: false });
+            let place = of(&call);
+            self.groups[group].insert(Queued::at(call, place));
         }
     }
 
@@ -663,6 +679,12 @@ impl<C> MailboxCore<C> {
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.holders.ending || self.refuses_calls()
+    }
+
+    /// Whether the actor ends because it has answered all calls, and has no holder or is closed.
+    #[must_use]
+    pub fn ends_in_order(&self) -> bool {
+        self.holders.ending && !self.holders.killed
     }
 
     /// Refuses further calls. The actor ends once it has answered the waiting ones, even if it has holders.

@@ -101,6 +101,11 @@ impl TimerHandle {
         self.0.upgrade().is_none_or(|timer| timer.flags.ended.load(Ordering::Acquire))
     }
 
+    /// Whether the timer has ended and its callback is dropped. Unlike [`TimerHandle::has_ended`], this never runs that drop.
+    pub(super) fn is_dropped(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+
     /// Ends the timer. A running callback is not interrupted.
     pub fn cancel(&self) {
         if let Some(timer) = self.0.upgrade() {

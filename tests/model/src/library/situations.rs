@@ -596,3 +596,35 @@ fn polls_child() -> u64 {
 pub(crate) fn polling_parents(count: u64) -> Vec<ObjectRef<u64>> {
     (0..count).map(|_| polls_child.remote()).collect()
 }
+
+pub(crate) fn crashes_between_messages(count: u64) -> Vec<ObjectRef<u64>> {
+    use actix::{ActorFutureExt, AsyncContext, WrapFuture};
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Crashing;
+
+    impl actix::Actor for Crashing {
+        type Context = actix::Context<Self>;
+    }
+
+    impl actix::Supervised for Crashing {}
+
+    #[derive(actix::Message, serde::Serialize, serde::Deserialize)]
+    #[rtype(result = "u64")]
+    struct CrashLater;
+
+    #[remote_message]
+    impl actix::Handler<CrashLater> for Crashing {
+        type Result = u64;
+
+        fn handle(&mut self, CrashLater: CrashLater, ctx: &mut Self::Context) -> u64 {
+            ctx.wait(tokio::task::yield_now().into_actor(self).map(|(), _, _| panic!()));
+            1
+        }
+    }
+
+    let actor = actinic::spawn_remote_actor(actinic::SpawnOptions::new(), Crashing).unwrap();
+    let answers: Vec<_> = (0..count).map(|_| actor.send(CrashLater)).collect();
+    let get = |answer| -> Result<u64, actinic::AskError> { actinic::block_in_place(|| block_on(answer)) };
+    answers.into_iter().map(|answer| actinic::put(get(answer).unwrap()).unwrap()).collect()
+}

@@ -272,6 +272,17 @@ fn watchers_receive_the_failure_of_a_constructor_until_it_succeeds() {
 }
 
 #[test]
+fn a_stopped_actor_ends_at_the_next_failure_of_its_constructor() {
+    let mut world = World::new();
+    world.make(1, None);
+    let lease = world.grant(5)[0];
+    world.core.on_stopping(ActorId(1));
+    world.take();
+    world.core.on_constructor_failed(ActorId(1), lease, "no database".to_owned(), &mut world.effects);
+    assert!(matches!(&statuses_for(&world.take(), owner())[..], [ActorStatus::Dead { exit: Exit::Failed(_), .. }]));
+}
+
+#[test]
 fn restarts_within_the_worker_count_as_well() {
     let mut world = World::new();
     world.make(1, Some(1));

@@ -17,7 +17,7 @@ use crate::{
     runtime::actor::names,
     runtime::{
         actor::{
-            mailbox::{Access, ActorPhase},
+            mailbox::{Access, ActorPhase, Place},
             timer::{Tick, Timed},
             user_actor::Crashed,
             TimerHandle,
@@ -255,19 +255,19 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if again {
             self.node.observer.on_call_retried(head);
             head.mark_requeued();
-            let (access, sequence) = self.place_of(call.as_ref());
             // The actor is not dead, see above.
-            let _ = inner.core.put_back(call.clone(), group, access, sequence);
+            let _ = inner.core.put_back(call.clone(), group, self.place_of(call.as_ref()));
         }
         again
     }
 
     /// How a call uses the state, and its place in the order of calls.
-    pub(super) fn place_of(&self, call: &dyn Call<A>) -> (Access, u64) {
+    pub(super) fn place_of(&self, call: &dyn Call<A>) -> Place {
         // A cancelled call does not run.
         let access =
             if call.head().state() == TaskState::Done { Access::Shared } else { self.rules.access_of(call.method()) };
-        (access, call.head().sequence.load(Ordering::Relaxed))
+        let sequence = call.head().sequence.load(Ordering::Relaxed);
+        Place { access, sequence, is_essential: call.head().is_essential() }
     }
 
     /// Ends the current life by a crash. Returns `false` if it was over already.
@@ -410,7 +410,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn on_constructor_timer(&self, timer: TimerHandle) {
         let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0;
-        self.constructor.timers.lock().push((timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor }));
+        self.constructor.add_timer(timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor });
     }
 
     fn constructor_failure(&self) -> Option<String> {
@@ -526,6 +526,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn is_ending(&self) -> bool {
         let inner = self.inner.lock();
         inner.core.is_ending() || (self.is_built_once() && inner.core.phase() == ActorPhase::Crashed)
+    }
+
+    fn ends_in_order(&self) -> bool {
+        self.inner.lock().core.ends_in_order()
     }
 
     fn is_taken_down(&self) -> bool {

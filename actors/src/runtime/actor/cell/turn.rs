@@ -18,7 +18,7 @@ use crate::{
     runtime::{
         actor::{
             inflight::{End, Inflight},
-            mailbox::{Access, ActorPhase, BlockedBy, Start},
+            mailbox::{Access, ActorPhase, BlockedBy, Place, Start},
         },
         blocking,
         context::{self, Cpu, Frame},
@@ -74,7 +74,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// The running calls for which `call` waits.
     #[must_use]
     pub fn calls_before(&self, call: &dyn Call<A>) -> CallsBefore {
-        let (group, (access, sequence)) = (self.rules.group_of(call.method()), self.place_of(call));
+        let (group, Place { access, sequence, .. }) = (self.rules.group_of(call.method()), self.place_of(call));
         let inner = self.inner.lock();
         match inner.core.blocked_by(group, access, sequence) {
             BlockedBy::EachCall => CallsBefore::Each(self.running.ids()),
@@ -158,8 +158,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             Start::Create | Start::Discard => inner.core.undo_start(),
             Start::Call(call, running, group) => {
                 self.end_call(&mut inner, &call, running, group);
-                let (access, sequence) = self.place_of(call.as_ref());
-                if let Err(call) = inner.core.put_back(call, group, access, sequence) {
+                let place = self.place_of(call.as_ref());
+                if let Err(call) = inner.core.put_back(call, group, place) {
                     let reason = inner.died_of.clone().unwrap_or_default();
                     drop(inner);
                     self.fail_dead(call.as_ref(), &reason);

@@ -8,6 +8,10 @@ fn id(n: u64) -> TaskId {
     TaskId::driver(JobId(1)).child(n)
 }
 
+fn exclusive(sequence: u64) -> Place {
+    Place { access: Access::Exclusive, sequence, is_essential: false }
+}
+
 fn alive(limits: &[usize]) -> MailboxCore<u64> {
     let mut core = MailboxCore::new(limits, 4, OverflowPolicy::Fail);
     assert!(core.allow_creation() && core.begin_turn());
@@ -146,7 +150,7 @@ fn a_crash_keeps_queued_calls_and_death_returns_them_in_order() {
     core.start_next();
     assert!(core.crashed());
     core.done(Access::Exclusive, 0);
-    assert_eq!(core.put_back(1, 0, Access::Exclusive, 1), Ok(()));
+    assert_eq!(core.put_back(1, 0, exclusive(1)), Ok(()));
     assert_eq!(core.start_next(), Some(Start::Discard), "the broken state does not outlive its life");
     core.discarded();
     assert_eq!(core.start_next(), None);
@@ -181,7 +185,7 @@ fn a_turn_takes_several_calls_and_returns_the_rest_in_order() {
     let mut more = VecDeque::new();
     core.start_more(0, 2, &mut more);
     assert_eq!((more.clone(), core.pending()), (VecDeque::from([2, 3]), 3));
-    core.give_back(0, &mut more, |call| (Access::Exclusive, *call));
+    core.give_back(0, &mut more, |call| exclusive(*call));
     core.done(Access::Exclusive, 0);
     assert_eq!(core.pending(), 3);
     for n in 2..=4 {
@@ -350,7 +354,7 @@ fn a_call_that_gets_its_arguments_late_takes_its_place_in_the_order() {
     // The turn takes the first call and returns it, since its caller needs it no longer.
     assert_eq!(core.start_next(), Some(Start::Call(1, Access::Exclusive, 0)));
     core.done(Access::Exclusive, 0);
-    assert_eq!(core.put_back(1, 0, Access::Exclusive, 1), Ok(()));
+    assert_eq!(core.put_back(1, 0, exclusive(1)), Ok(()));
     assert_eq!((1..=4).filter_map(|_| run_next(&mut core)).collect::<Vec<_>>(), [1, 2, 3, 4]);
 }
 
@@ -361,7 +365,7 @@ fn a_dead_actor_takes_no_call_back() {
     assert!(core.start_next().is_some());
     assert!(core.die().is_empty());
     core.done(Access::Exclusive, 0);
-    assert_eq!(core.put_back(1, 0, Access::Exclusive, 1), Err(1));
+    assert_eq!(core.put_back(1, 0, exclusive(1)), Err(1));
 }
 
 #[test]
