@@ -33,6 +33,7 @@ use actinic_actors::{
         blocking,
         cluster_port::disconnected,
         context,
+        engine::Engine,
         task::TaskKind,
     },
     supervision::Exit,
@@ -398,7 +399,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 // The host reports the end after the drop of the state.
                 let exit = self.watch();
                 remote.on_stop();
-                drop(crate::method::call_there::<stop::Stop>(remote, ()));
+                stop::send(remote);
                 exit
             }
             Ok(Place::Entity(entity)) => entity.passivate(),
@@ -409,8 +410,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
     pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell<A>>) -> ObjectRef<Exit> {
         let object = ObjectCell::<Exit>::pending(context::next_put(cell.node()).1);
-        let (watcher, cell) = (Watcher(object.clone()), cell.clone());
-        self.on_death(move |exit| cell.after_drop(Box::new(move || watcher.fill(exit))));
+        let (watcher, own) = (Watcher(object.clone()), cell.clone());
+        let on_death = move |exit| own.after_drop(Box::new(move || watcher.fill(exit)));
+        cell.node().supervisor.watch(cell.id(), Box::new(on_death));
         ObjectRef::of(object)
     }
 
@@ -426,8 +428,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
-    /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. No effect while it is
-    /// down or starting.
+    /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. The hook `stopping`
+    /// of a class does not run. No effect while the actor is down or starting.
     pub fn restart(&self) {
         match self.place() {
             Ok(Place::Here(cell)) => cell.crash(RESTARTED.to_owned()),
@@ -447,7 +449,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Death watch: returns an object that is ready when the actor is dead for ever. Its value tells how the actor ended. All clones
-    /// of a handle return the same object.
+    /// of a handle return the same object. With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
     #[must_use]
     pub fn watch(&self) -> ObjectRef<Exit> {
         if let Some(watched) = self.shared.watched.get() {
@@ -480,7 +482,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
     pub fn on_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
         match self.place() {
-            Ok(Place::Here(cell)) => cell.node().supervisor.watch(cell.id(), Box::new(on_death)),
+            Ok(Place::Here(cell)) => {
+                let weak: Weak<dyn AnyActor> = Arc::<ActorCell<A>>::downgrade(cell);
+                cell.node().supervisor.watch(cell.id(), after_orderly_end(cell.node(), weak, Box::new(on_death)));
+            }
             Ok(Place::There(remote)) => remote.on_death(Box::new(on_death)),
             // An entity never dies.
             Ok(Place::Entity(_)) => {}
@@ -599,6 +604,17 @@ impl Drop for Watcher {
 }
 
 /// Handles are equal if they refer to the same actor.
+type OnExit = Box<dyn FnOnce(Exit) + Send>;
+
+/// Delays the report of an end in order until the state is dropped, as the host of a remote actor does.
+fn after_orderly_end(node: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
+    let node = Arc::downgrade(node);
+    Box::new(move |exit| match cell.upgrade().zip(node.upgrade()).filter(|_| exit == Exit::Normal) {
+        Some((cell, node)) => cell.after_drop(Box::new(move || node.call_back("on_death", move |_| on_death(exit)))),
+        None => on_death(exit),
+    })
+}
+
 impl<A: Send + Sync + 'static> PartialEq for ActorHandle<A> {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()

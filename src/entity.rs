@@ -58,6 +58,7 @@ pub(crate) mod call;
 pub(crate) mod class;
 mod client;
 mod clock;
+pub(crate) mod direct;
 mod directory;
 mod host;
 mod journal;

@@ -1,26 +1,32 @@
 //! Placement groups: bundles of resources that are reserved together.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub use actinic_actors::placement::PlacementStrategy;
 use actinic_actors::{
     core_worker::CoreWorker,
     options::SchedulingStrategy,
     placement::{GroupRequest, GROUP_REMOVED},
-    runtime::{context, slot::Stored},
+    runtime::{actor::cell::life_of, context, engine::Engine, slot::Stored},
 };
-use actinic_gcs::{spec, PlacementGroupId, ResourceSet};
+use actinic_gcs::{spec, PlacementGroupId, ResourceSet, TaskId};
+use parking_lot::Mutex;
 
 use crate::{
     error::{Result, TaskError, TaskErrorKind},
     object_ref::{ObjectCell, ObjectRef},
     runtime::Runtime,
+    services::Services,
 };
 
 /// A placement group. It exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.
+///
+/// It also ends with the process that has created it, and if the function that has created it fails. A constructor or method that runs
+/// again replaces its earlier groups. So a retry finds their resources free.
 #[derive(Clone)]
 pub struct PlacementGroup {
     id: PlacementGroupId,
+    creator: TaskId,
     ready: ObjectRef<()>,
     bundles: Arc<[ResourceSet]>,
 }
@@ -94,9 +100,10 @@ impl Runtime {
         if let Some(cluster) = CoreWorker::of(&self.node) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
             request.check()?;
+            let creator = enter(&self.node, id);
             let on_placed = move |placed| ours.set(placed);
             cluster.create_group(recorded, request, Box::new(on_placed));
-            return Ok(PlacementGroup { id, ready: ObjectRef::of(ready), bundles: bundles.into() });
+            return Ok(PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() });
         }
         let node = self.node.clone();
         let nodes = vec![node.id; bundles.len()];
@@ -107,27 +114,66 @@ impl Runtime {
             }
             ours.set(placed);
         };
+        let creator = enter(&self.node, id);
         self.node.gcs.group_created(recorded);
         if let Err(error) = self.node.scheduler.create_group(request, Box::new(on_placed)) {
+            Services::of(&self.node).groups.0.lock().remove(&(creator, id));
             self.node.gcs.group_removed(id);
             return Err(error.into());
         }
-        Ok(PlacementGroup { id, ready: ObjectRef::of(ready), bundles: bundles.into() })
+        Ok(PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() })
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended.
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
-        if let Some(cluster) = CoreWorker::of(&self.node) {
-            return cluster.remove_group(group.id);
-        }
-        self.node.scheduler.remove_group(group.id);
-        self.node.gcs.group_removed(group.id);
-        for actor in self.node.actors.all() {
-            if !matches!(&actor.options().strategy, SchedulingStrategy::PlacementGroup { group: at, .. } if *at == group.id)
-            {
-                continue;
-            }
-            actor.kill(GROUP_REMOVED);
-        }
+        remove(&self.node, group.creator, group.id);
     }
+}
+
+fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
+    Services::of(node).groups.0.lock().remove(&(creator, group));
+    if let Some(cluster) = CoreWorker::of(node) {
+        return cluster.remove_group(group);
+    }
+    node.scheduler.remove_group(group);
+    node.gcs.group_removed(group);
+    let members = node.actors.all().into_iter().filter(|actor| actor.options().strategy.group() == Some(group));
+    members.for_each(|actor| actor.kill(GROUP_REMOVED));
+}
+
+/// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
+#[derive(Default)]
+pub(crate) struct GroupsOfTasks(Mutex<BTreeMap<(TaskId, PlacementGroupId), u32>>);
+
+impl GroupsOfTasks {
+    fn of(&self, task: TaskId) -> Vec<PlacementGroupId> {
+        let all = self.0.lock();
+        let own = all.range((task, PlacementGroupId(0))..=(task, PlacementGroupId(u128::MAX)));
+        own.map(|((_, group), _)| *group).collect()
+    }
+
+    /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
+    fn are_stale(&self, task: TaskId, life: u32) -> bool {
+        let all = self.0.lock();
+        all.range((task, PlacementGroupId(0))..).next().is_some_and(|((of, _), at)| *of == task && *at != life)
+    }
+}
+
+/// Removes the groups of a task that has failed. Its next attempt would wait for their resources.
+#[cold]
+pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
+    for group in Services::of(node).groups.of(task) {
+        remove(node, task, group);
+    }
+}
+
+/// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
+fn enter(node: &Arc<Engine>, group: PlacementGroupId) -> TaskId {
+    let Some(task) = context::current_task() else { return context::current_id(node) };
+    let (groups, creator, life) = (&Services::of(node).groups, task.head().id, life_of(task.head()));
+    if groups.are_stale(creator, life) {
+        remove_of_failed(node, creator);
+    }
+    groups.0.lock().insert((creator, group), life);
+    creator
 }

@@ -174,10 +174,10 @@ pub mod prelude {
     pub use std::time::Duration;
 }
 
-/// Whether the current task was requested to end.
+/// Whether the current task was requested to end. In a method it is also true once the actor was killed.
 #[must_use]
 pub fn is_cancelled() -> bool {
-    context::is_cancelled()
+    context::current_task().is_some_and(|task| task.head().is_cancelled() || task.is_actor_ended())
 }
 
 /// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.

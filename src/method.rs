@@ -27,7 +27,12 @@ use actinic_gcs::{FunctionId, TaskId};
 use futures::future::BoxFuture;
 
 use crate::{
-    actor::{remote::RegisteredMethod, replay::replay_call, stop::Stop, ActorHandle, Place},
+    actor::{
+        remote::RegisteredMethod,
+        replay::replay_call,
+        stop::{self, Stop},
+        ActorHandle, Place,
+    },
     arg::ArgSet,
     entity::{self, class::EntityMethod, Sender},
     object_ref::ObjectRef,
@@ -51,6 +56,8 @@ pub trait Method: Send + Sync + 'static {
     const IS_EVENT: bool = false;
     /// Whether it runs on the caller's thread if the actor is idle (option `inline`).
     const IS_INLINE: bool = false;
+    /// Whether it answers by a [`Reply`](crate::Reply).
+    const HAS_REPLY: bool = false;
     /// The id. The macro computes it once.
     fn id() -> FunctionId
     where
@@ -141,6 +148,10 @@ impl<M: Method> Invoke for MethodCall<M> {
         if cell.head.dependencies.is_some() && !cell.kind.actor.node().is_down() {
             Self::arguments_ready(cell);
         }
+    }
+
+    fn is_actor_ended(cell: &TaskCell<Self>) -> bool {
+        cell.kind.actor.is_taken_down() && cell.kind.actor.is_ending()
     }
 
     fn on_deferred(cell: &TaskCell<Self>, waits: bool) {
@@ -294,8 +305,7 @@ where
         actor.offer(cell.clone(), false, Some(thread));
         arm(&cell);
     } else if is_inline {
-        actor.offer(cell.clone(), true, Some(thread));
-        actor.run_inline(&cell.head, thread);
+        actor.offer_inline(cell, thread);
     } else {
         actor.offer(cell, true, Some(thread));
     }
@@ -352,7 +362,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
         // A stop that was sent to a lost worker must reach the next one, whatever `max_task_retries` is.
         let is_lost_stop = M::id() == Stop::id() && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. });
         if let Some(actor) = cell.kind.actor.upgrade().filter(|actor| is_lost_stop && !actor.is_ended()) {
-            drop(call_there::<Stop>(&actor, ()));
+            stop::send(&actor);
         }
     }
 
@@ -417,7 +427,7 @@ pub fn import_call<M: Method>(
     let several = || TaskOptions { num_returns: Some(num_returns as usize), ..TaskOptions::default() };
     let options = (num_returns != 1).then(|| Arc::new(several()));
     let name_and_kind = (M::INFO.name, TaskKind::Method(actor.id()));
-    let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, args, options, || MethodCall {
+    let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, Some(args), options, || MethodCall {
         actor: actor.clone(),
         holds_actor: AtomicBool::new(false),
         caller: caller.unwrap_or(parent),

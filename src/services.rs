@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use crate::{
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
+    group::GroupsOfTasks,
     message::{delivery::Backlogs, lives::LocalActors, reference::Forwarders},
     object_ref::ObjectRef,
 };
@@ -46,6 +47,7 @@ pub(crate) struct Services {
     pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) forwarders: Forwarders,
     pub(crate) backlogs: Backlogs,
+    pub(crate) groups: GroupsOfTasks,
     pub(crate) local_actors: LocalActors,
     /// The actors that a drain stops one by one.
     stoppers: Mutex<BTreeMap<ActorId, Stop>>,
@@ -71,6 +73,7 @@ impl Services {
                 timers: NamedTimers::default(),
                 watches: Mutex::default(),
                 forwarders: Forwarders::default(),
+                groups: GroupsOfTasks::default(),
                 backlogs: Backlogs::default(),
                 local_actors: LocalActors::default(),
                 stoppers: Mutex::default(),

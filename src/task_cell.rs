@@ -19,7 +19,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
-    protocol::RunTask,
+    protocol::{RunTask, TraceParent},
     runtime::{
         actor::inflight::{End, Inflight},
         context::{self, Frame, ThreadState},
@@ -39,6 +39,7 @@ use crate::{
     arg::ArgSet,
     data::Data,
     error::Error,
+    group,
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     output::{Output, Single},
     reply::{Deferred, DeferredCall},
@@ -129,6 +130,10 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn on_cancel(_cell: &Arc<TaskCell<Self>>) -> bool {
         false
     }
+    /// See [`Task::is_actor_ended`].
+    fn is_actor_ended(_cell: &TaskCell<Self>) -> bool {
+        false
+    }
     /// See [`Task::calls_before`].
     fn calls_before(_cell: &TaskCell<Self>) -> CallsBefore {
         CallsBefore::Each(Vec::new())
@@ -161,7 +166,7 @@ pub struct TaskCell<K: Invoke> {
     pub(crate) kind: K,
     /// The span in which the call was made.
     #[cfg(feature = "opentelemetry")]
-    pub(crate) trace: Option<Box<actinic_actors::protocol::TraceParent>>,
+    pub(crate) trace: Option<Box<TraceParent>>,
 }
 
 impl<K: Invoke> TaskCell<K> {
@@ -215,13 +220,14 @@ impl<K: Invoke> TaskCell<K> {
     pub(crate) fn imported(
         run: RunTask,
         (name, task_kind): (&'static str, TaskKind),
-        args: K::Args,
+        args: Option<K::Args>,
         options: Option<Arc<TaskOptions>>,
         kind: impl FnOnce() -> K,
     ) -> Arc<Self> {
         let RunTask { id, parent, attempt, inputs, is_additional, .. } = run;
         let out = K::Out::new(id, options.as_deref());
-        let dependencies = if inputs.is_empty() { args.dependencies() } else { Some(inputs.into()) };
+        let dependencies =
+            if inputs.is_empty() { args.as_ref().and_then(ArgSet::dependencies) } else { Some(inputs.into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         head.set_attempts(attempt);
         if is_additional && task_kind != TaskKind::Function {
@@ -229,7 +235,7 @@ impl<K: Invoke> TaskCell<K> {
         }
         Arc::new(Self {
             head,
-            args: Mutex::new(Some(Args::Own(args))),
+            args: Mutex::new(args.map(Args::Own)),
             has_shared_args: AtomicBool::new(false),
             out,
             inflight: Mutex::default(),
@@ -242,6 +248,14 @@ impl<K: Invoke> TaskCell<K> {
     /// The core worker of this process, if it belongs to a cluster.
     fn cluster(&self) -> Option<Arc<CoreWorker>> {
         context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten()
+    }
+
+    /// The span in which the call was made.
+    pub(crate) fn trace_parent(&self) -> Option<Box<TraceParent>> {
+        #[cfg(feature = "opentelemetry")]
+        return self.trace.clone();
+        #[cfg(not(feature = "opentelemetry"))]
+        None
     }
 
     pub(crate) fn output(&self) -> &K::Out {
@@ -406,6 +420,9 @@ impl<K: Invoke> TaskCell<K> {
     pub(crate) fn end(self: &Arc<Self>, node: &Arc<Engine>, result: Result<(), TaskError>) {
         self.let_go_of_future();
         if let Err(error) = result {
+            if self.head.kind == TaskKind::Function {
+                group::remove_of_failed(node, self.head.id);
+            }
             let error = match self.is_retried(&error) {
                 Ok(true) if self.head.is_cancelled() => self.head.cancelled_error(),
                 Ok(true) if !node.is_down() => {
@@ -583,6 +600,10 @@ impl<K: Invoke> Task for TaskCell<K> {
         K::calls_before(self)
     }
 
+    fn is_actor_ended(&self) -> bool {
+        K::is_actor_ended(self)
+    }
+
     fn is_awaited(&self) -> bool {
         self.out.is_awaited()
     }
@@ -628,10 +649,7 @@ impl<K: Invoke> Task for TaskCell<K> {
                 .dependencies
                 .as_ref()
                 .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
-            #[cfg(feature = "opentelemetry")]
-            trace: self.trace.clone(),
-            #[cfg(not(feature = "opentelemetry"))]
-            trace: None,
+            trace: self.trace_parent(),
         };
         let exported = panics::catch(|| args.export(exporter)).unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);

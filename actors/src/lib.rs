@@ -62,7 +62,7 @@ pub mod placement;
 pub mod protocol;
 #[cfg(test)]
 mod random_cases;
-mod recent;
+pub mod recent;
 pub mod runtime;
 pub mod state;
 pub mod store;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, hash::Hash};
 use rustc_hash::FxHashMap;
 
 /// The latest `MAX` entries, in the order of their insertion.
-pub(crate) struct Recent<K, V, const MAX: usize> {
+pub struct Recent<K, V, const MAX: usize> {
     /// Values with their position in `order`.
     entries: FxHashMap<K, (u64, V)>,
     order: BTreeMap<u64, K>,
@@ -21,7 +21,7 @@ impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
 impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
     /// Replaces an earlier entry with the same key. The new one counts as the latest. Returns the key of the entry that was dropped
     /// for it.
-    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<K> {
+    pub fn insert(&mut self, key: K, value: V) -> Option<K> {
         self.remove(&key);
         let oldest = if self.entries.len() >= MAX { self.order.pop_first().map(|(_, oldest)| oldest) } else { None };
         oldest.iter().for_each(|oldest| drop(self.entries.remove(oldest)));
@@ -44,7 +44,7 @@ impl<K: Copy + Eq + Hash, V, const MAX: usize> Recent<K, V, MAX> {
         self.order.values().copied()
     }
 
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    pub fn remove(&mut self, key: &K) -> Option<V> {
         let (position, value) = self.entries.remove(key)?;
         self.order.remove(&position);
         Some(value)

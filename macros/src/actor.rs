@@ -556,7 +556,8 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let _ = (__state, __params);
         ::actinic::__private::Body::Now(::std::result::Result::Err("this method is not called this way".into()))
     };
-    let now = if method.has_reply {
+    let has_reply = method.has_reply;
+    let now = if has_reply {
         quote! {
             let (#(#names,)*) = __params;
             let (__reply, __deferred) = ::actinic::Reply::pair();
@@ -636,6 +637,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             const IS_OF_ENTITY: bool = <#handle>::__IS_ENTITY;
             const IS_EVENT: bool = #is_event;
             const IS_INLINE: bool = #is_inline;
+            const HAS_REPLY: bool = #has_reply;
 
             #id
 

@@ -48,7 +48,7 @@ use super::{
 };
 use crate::{
     arg::ArgSet,
-    entity::class::EntityMethod,
+    entity::{class::EntityMethod, direct},
     error::{Error, Result},
     method::Method,
     runtime::running,
@@ -130,6 +130,7 @@ pub(crate) fn classes() -> Classes {
     let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
     classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
     classes.methods.insert(Stop::id(), stop::import);
+    classes.methods.insert(direct::function(), direct::import);
     classes
 }
 

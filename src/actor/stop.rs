@@ -5,15 +5,18 @@
 use std::sync::Arc;
 
 use actinic_actors::{
-    core_worker::{ReceivedArgs, ReceivedTask},
+    core_worker::{actor_client::RemoteActor, ReceivedArgs, ReceivedTask},
     error::{TaskError, TaskErrorKind},
     protocol::RunTask,
-    runtime::actor::{AnyActor, MethodInfo, StateLock},
+    runtime::{
+        actor::{AnyActor, MethodInfo, StateLock},
+        context,
+    },
 };
 use futures::future::{self, BoxFuture};
 
 use crate::{
-    method::Method,
+    method::{call_there, Method},
     output::Single,
     task_cell::{Body, Given},
 };
@@ -37,6 +40,11 @@ impl Method for Stop {
     fn start(_state: StateLock<()>, (): ()) -> BoxFuture<'static, Given<()>> {
         Box::pin(future::ready(Ok(())))
     }
+}
+
+/// Sends the request. It is essential, since the calls that wait for the start of the actor have a limit.
+pub(crate) fn send(actor: &Arc<RemoteActor>) {
+    drop(context::with_essential_calls(|| call_there::<Stop>(actor, ())));
 }
 
 /// Stops the actor. The answer is that of any call to a stopped actor.

@@ -53,6 +53,11 @@ impl Address {
         Ok(Self([&[lengths.0], class.name.as_bytes(), &lengths.1, key].concat().into()))
     }
 
+    /// The address with these [bytes](Address::as_bytes).
+    pub(super) fn from_bytes(bytes: &[u8]) -> Self {
+        Self(Bytes::copy_from_slice(bytes))
+    }
+
     fn class_end(&self) -> usize {
         self.0.first().map_or(0, |len| 1 + usize::from(*len))
     }

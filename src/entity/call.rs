@@ -7,8 +7,10 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::{EncodedArg, ReceivedTask},
     error::TaskError,
     panics,
+    protocol::RunTask,
     runtime::{
         actor::{dropping_here, inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
         context::{self, ThreadState},
@@ -32,6 +34,7 @@ use crate::{
     actor::{remote::own_name, ActorHandle, Place},
     arg::ArgSet,
     method::{call_on, offer, Method},
+    opaque::Opaque,
     output::Output,
     reply::DeferredCall,
     task_cell::{Body, Given, Invoke, TaskCell},
@@ -110,6 +113,28 @@ pub(super) fn deliver<M: Method>(
     offer(thread, activation.actor(), cell, false);
 }
 
+/// Adds a [direct call](super::direct) to the mailbox of an activation.
+pub(super) fn deliver_direct<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    args: Opaque,
+    run: RunTask,
+) -> ReceivedTask {
+    let (caller, name_and_kind) = (run.parent, (M::INFO.name, TaskKind::Method(activation.cell.id())));
+    let cell = TaskCell::imported(run, name_and_kind, None, None, || EntityCall::<M> {
+        activation: activation.clone(),
+        caller,
+        received: None,
+        direct_args: Mutex::new(Some(args.0.into())),
+        method: PhantomData,
+    });
+    cell.head.keep_here();
+    let received = ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() };
+    thread.node.register(&received.task, thread);
+    activation.actor::<M::Actor>().offer(cell, true, None);
+    received
+}
+
 /// A call that has arrived as a message. Its outcome goes to the sender, and its own results stay empty.
 struct Received {
     input: Mutex<Option<Input>>,
@@ -121,6 +146,8 @@ struct EntityCall<M: Method> {
     activation: Arc<Activation>,
     caller: TaskId,
     received: Option<Box<Received>>,
+    /// The arguments of a direct call, until it starts.
+    direct_args: Mutex<Option<EncodedArg>>,
     method: PhantomData<fn() -> M>,
 }
 
@@ -135,6 +162,7 @@ impl<M: Method> EntityCall<M> {
             activation: activation.clone(),
             caller: thread.caller(parent),
             received,
+            direct_args: Mutex::default(),
             method: PhantomData,
         })
     }
@@ -202,10 +230,14 @@ type Begun<M> = (Attempt, Params<M>, Option<Vec<u8>>);
 impl<M: Method> TaskCell<EntityCall<M>> {
     /// Begins the attempt, or ends the call.
     fn begin(self: &Arc<Self>, node: &Arc<Engine>) -> Option<Begun<M>> {
-        let EntityCall { activation, received, .. } = &self.kind;
+        let EntityCall { activation, received, direct_args, .. } = &self.kind;
         // User code that fails here has not touched the state, so it is no crash.
         let prepared = panics::catch(|| {
-            let params = match received.as_ref().and_then(|received| received.input.lock().take()) {
+            let input = match received {
+                Some(received) => received.input.lock().take(),
+                None => direct_args.lock().take().map(|args| Input::Live(Opaque(args.into()))),
+            };
+            let params = match input {
                 Some(input) => input.decode()?,
                 None => self.params().unwrap_or_else(|| Err(self.head.cancelled_error()))?,
             };

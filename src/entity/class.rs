@@ -8,14 +8,17 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::ReceivedTask,
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
+    protocol::RunTask,
     runtime::{
         actor::{
             cell::{replaying, ActorParts},
             ActorCell, AnyActor, Extras,
         },
         context::{self, ThreadState},
+        engine::Engine,
         task::{Object, TaskHead, TaskKind},
     },
     supervision::Backoff,
@@ -26,7 +29,8 @@ use serde::{de::DeserializeOwned, Serialize};
 use super::{
     activation::Activation,
     address::Address,
-    call,
+    call, direct,
+    member::Member,
     upcast::Upcast,
     wire::{from_stored, stored, to_stored, Delivery, Input},
     Sender, Stored,
@@ -37,6 +41,7 @@ use crate::{
     data::Data,
     error::Error,
     method::Method,
+    opaque::Opaque,
     task_cell::Given,
 };
 
@@ -250,6 +255,11 @@ impl EntityType {
         }
     }
 
+    /// `None` if the method takes no direct calls.
+    pub(super) fn direct_method(&self, name: &str) -> Option<DirectMethod> {
+        self.method(name)?.direct.filter(|_| !self.is_durable())
+    }
+
     fn method(&self, name: &str) -> Option<&'static EntityMethod> {
         (self.methods)().by_name.get(name)?.entity.as_ref()
     }
@@ -361,11 +371,22 @@ type Deliver = fn(&ThreadState, &Arc<Activation>, Input, Arc<Delivery>);
 #[derive(Clone, Copy)]
 pub(crate) struct EntityMethod {
     deliver: Deliver,
+    /// `None` if the method has a `Reply`.
+    direct: Option<DirectMethod>,
     is_async: bool,
     /// Runs the method with stored arguments, and discards the result.
     replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
     is_event: bool,
 }
+
+/// The functions that accept a [direct call](super::direct) of a method.
+#[derive(Clone, Copy)]
+pub(super) struct DirectMethod {
+    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, Opaque, RunTask) -> ReceivedTask,
+    pub(super) park: Park,
+}
+
+type Park = fn(&Arc<Engine>, &Arc<Member>, Address, RunTask) -> (ReceivedTask, Arc<Delivery>);
 
 impl EntityMethod {
     pub(crate) const fn of<M: Method>() -> Self {
@@ -373,7 +394,12 @@ impl EntityMethod {
             drop(M::run(state.downcast_mut().expect(OWN_STATE), from_stored(args)?));
             Ok(())
         };
-        Self { deliver: call::deliver::<M>, is_async: M::INFO.is_async, replay, is_event: M::IS_EVENT }
+        let direct = if M::HAS_REPLY {
+            None
+        } else {
+            Some(DirectMethod { deliver: call::deliver_direct::<M>, park: direct::park::<M> })
+        };
+        Self { deliver: call::deliver::<M>, direct, is_async: M::INFO.is_async, replay, is_event: M::IS_EVENT }
     }
 }
 

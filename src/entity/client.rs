@@ -16,10 +16,12 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::MAX_PENDING_CALLS_DEFAULT,
+    protocol::TraceParent,
     runtime::{
         context::{self, Frame},
         engine::Engine,
         slot::{Dependent, Waiter},
+        task::Task,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -27,15 +29,20 @@ use parking_lot::Mutex;
 
 use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
+    direct::DirectCall,
     directory,
     host::spawn,
     ledger::core::{Floor, Receipt},
     member::{EntityHostHandle, Request},
-    remote_call::StalledCall,
+    remote_call::{EncodedCall, StalledCall},
     rows::PARTITIONS,
     wire::{Delivery, Message, Outcome},
 };
-use crate::{object_ref::ObjectRef, services::Services};
+use crate::{
+    actor::{Handle, Place},
+    object_ref::ObjectRef,
+    services::Services,
+};
 
 /// The time between two reads of the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);
@@ -135,6 +142,42 @@ impl Client {
         number
     }
 
+    /// Sends a [direct call](super::direct). Returns `call` if it must be a request.
+    pub(super) fn submit_direct(
+        self: &Arc<Self>,
+        call: EncodedCall,
+        trace: Option<Box<TraceParent>>,
+    ) -> Result<Arc<DirectCall>, EncodedCall> {
+        let mut core = self.lanes[usize::from(call.to.partition())].core.lock();
+        let route = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct()).flatten();
+        let Some((number, (host, generation))) = route else { return Err(call) };
+        let Ok(Place::There(host)) = host.raw().place() else {
+            core.on_direct_answer();
+            return Err(call);
+        };
+        let (host, generation) = (host.clone(), *generation);
+        drop(core);
+        let direct = DirectCall::new(self, (host.id(), generation), number, call, trace);
+        host.call(direct.clone(), direct.head().parent, true);
+        Ok(direct)
+    }
+
+    pub(super) fn on_direct_answer(&self, partition: u16) {
+        self.lanes[usize::from(partition)].core.lock().on_direct_answer();
+    }
+
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    pub(super) fn on_direct_failure(&self, direct: &DirectCall, error: TaskError) {
+        let Some(node) = self.node.upgrade() else { return };
+        let (partition, request) = (direct.call.to.partition(), Arc::new(direct.call.clone().into_request(node)));
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        // Read under the lock: a later cancel or close finds the request.
+        let is_over = direct.call.task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
+        core.on_direct_failure(direct.number, request, is_over);
+        drop(core);
+        self.on_outcome(partition, direct.number, Err(error));
+    }
+
     /// `None` if the runtime has ended.
     fn in_frame<R>(&self, frame: &mut Option<Frame>, send: impl FnOnce() -> R) -> Option<R> {
         let new = || {
@@ -180,6 +223,9 @@ impl Client {
             Outcome::Lost => Attempted::Lost,
         };
         let mut core = self.lanes[usize::from(partition)].core.lock();
+        if matches!(outcome, Outcome::Done(_)) {
+            core.on_done(number);
+        }
         let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
         drop(core);
         if has_waiting {

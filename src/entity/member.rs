@@ -19,12 +19,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{cancel, context, engine::Engine, observer::Ending, task::TaskKind};
-use actinic_gcs::ActorId;
+use actinic_actors::{
+    core_worker::ReceivedTask,
+    error::TaskError,
+    protocol::RunTask,
+    recent::Recent,
+    runtime::{
+        cancel,
+        context::{self, ThreadState},
+        engine::Engine,
+        observer::Ending,
+        task::{Task, TaskKind},
+        task_registry::{self, Children},
+    },
+};
+use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    address::Address,
+    class,
+    direct::{rejection, DirectHeader},
     directory::{self, core::Directory},
     host::{spawn, Host},
     keeper::class_names,
@@ -36,6 +52,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
+    opaque::Opaque,
     remote,
     services::Services,
     storage::StorageUrl,
@@ -66,12 +83,19 @@ pub(crate) struct Request {
     pub(super) message: Message,
 }
 
+/// A request at its host.
+struct Arrival {
+    generation: u64,
+    message: Message,
+    delivery: Arc<Delivery>,
+}
+
 /// Decides about the requests for one partition.
 #[derive(Default)]
 struct Gate {
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
-    parked: Option<Vec<(Request, Arc<Delivery>)>>,
+    parked: Option<Vec<Arrival>>,
 }
 
 /// The attempt to release a partition.
@@ -82,15 +106,19 @@ struct Move {
     patience: Duration,
 }
 
-/// By [`Request::id`].
-type OpenRequests = HashMap<(u128, u64), Weak<Delivery>>;
+/// See [`Request::id`].
+type RequestId = (u128, u64);
+/// The latest calls that have submitted tasks, by partition and request. A late cancel reaches these tasks.
+type EndedCalls = Recent<(usize, RequestId), (TaskId, Children), 16_384>;
+type OpenRequests = HashMap<RequestId, Weak<Delivery>>;
 
-struct Member {
-    actor: ActorId,
+pub(super) struct Member {
+    pub(super) actor: ActorId,
     host: Arc<Host>,
     gates: Box<[Mutex<Gate>]>,
     /// The requests without an outcome, by partition.
     open: Box<[Mutex<OpenRequests>]>,
+    ended: Mutex<EndedCalls>,
     /// The directory as last read.
     latest: Mutex<Directory>,
 }
@@ -124,6 +152,7 @@ impl EntityHost {
             host: Host::start(&node, url, Some(client.clone()))?,
             gates: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
+            ended: Mutex::default(),
             latest: Mutex::default(),
         });
         // Its drop closes the host if the start fails.
@@ -135,6 +164,7 @@ impl EntityHost {
         };
         *member.latest.lock() = directory::update(&node, join)?;
         *Services::of(&node).entities.hosted.lock() = Some(member.host.clone());
+        *Services::of(&node).entities.member.lock() = Arc::downgrade(&member);
         let mover = member.clone();
         spawn(&node, "lease", move |node| member.keep_lease(node))?;
         spawn(&node, "mover", move |node| mover.move_partitions(node, peers))?;
@@ -142,35 +172,21 @@ impl EntityHost {
     }
 
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
-        let (member, id, partition) = (self.member.clone(), request.id, usize::from(request.message.to.partition()));
+        let Request { generation, id, receipt, is_essential, message } = request;
+        let partition = message.to.partition();
         self.member.host.wait_for_room();
-        let on_outcome = Box::new(move |outcome| {
-            member.open[partition].lock().remove(&id);
-            // The calls that the end of the host fails go to the next owner.
-            reply.send(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
-                Outcome::Lost
-            } else {
-                outcome
-            });
-        });
-        let delivery = Delivery::of_call(Some(request.receipt.clone()), request.is_essential, on_outcome);
-        self.member.open[partition].lock().insert(id, Arc::downgrade(&delivery));
-        self.member.admit(&mut self.member.gates[partition].lock(), request, delivery);
+        // Locked first: the release of the partition reports each open request as lost.
+        let mut gate = self.member.gate(partition);
+        let delivery =
+            self.member.open_request((partition, id), Some(receipt), is_essential, |outcome| reply.send(outcome));
+        self.member.admit(&mut gate, Arrival { generation, message, delivery });
     }
 
     /// Makes this process known to its caller.
     fn ping(&mut self) {}
 
     fn cancel(&mut self, partition: u16, id: (u128, u64)) {
-        let Some(open) = self.member.open.get(usize::from(partition)) else { return };
-        let Some(delivery) = open.lock().get(&id).cloned().as_ref().and_then(Weak::upgrade) else { return };
-        if let Some(parked) = &mut self.member.gates[usize::from(partition)].lock().parked {
-            // The sender ends a cancelled call that has no outcome.
-            parked
-                .extract_if(.., |(request, _)| request.id == id)
-                .for_each(|(_, delivery)| delivery.end(Outcome::Rejected));
-        }
-        delivery.task.get().and_then(Weak::upgrade).map(|task| cancel::cancel(&task));
+        self.member.cancel(partition, id);
     }
 }
 
@@ -178,13 +194,14 @@ impl Drop for EntityHost {
     fn drop(&mut self) {
         const REASON: &str = "its host has ended";
         // The calls have not failed: their job ends, or their senders repeat them.
-        let open: Vec<_> =
-            self.member.open.iter().flat_map(|open| open.lock().values().cloned().collect::<Vec<_>>()).collect();
-        for call in open.iter().filter_map(|delivery| delivery.upgrade()?.task.get()?.upgrade()) {
-            self.member
-                .host
-                .engine()
-                .inspect(|node| node.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON)));
+        if let Some(node) = self.member.host.engine() {
+            let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind {
+                TaskKind::Method(actor) => node.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
+                _ => false,
+            };
+            for call in task_registry::snapshot(node.tag).iter().filter(is_of_entity) {
+                node.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
+            }
         }
         self.member.host.close(REASON, Instant::now() + LEASE);
         for partition in 0..PARTITIONS {
@@ -194,14 +211,89 @@ impl Drop for EntityHost {
 }
 
 impl Member {
-    fn admit(&self, gate: &mut Gate, request: Request, delivery: Arc<Delivery>) {
-        match &mut gate.parked {
-            Some(parked) => parked.push((request, delivery)),
-            None if gate.generation == Some(request.generation) && !self.host.is_closed() => {
-                self.host.accept(request.message, delivery)
+    /// The id of the request that a parked direct call becomes. No sender reaches its number.
+    pub(super) fn id_of_direct(call: TaskId) -> RequestId {
+        (call.0, u64::MAX)
+    }
+
+    /// Registers a request until its outcome.
+    pub(super) fn open_request(
+        self: &Arc<Self>,
+        (partition, id): (u16, RequestId),
+        receipt: Option<Receipt>,
+        is_essential: bool,
+        reply: impl FnOnce(Outcome) + Send + 'static,
+    ) -> Arc<Delivery> {
+        let (member, partition) = (self.clone(), usize::from(partition));
+        let on_outcome = Box::new(move |outcome| {
+            let delivery = member.open[partition].lock().remove(&id);
+            let call = delivery.and_then(|delivery| delivery.upgrade()?.task.get()?.upgrade());
+            if let Some(head) =
+                call.as_ref().map(|call| call.head()).filter(|head| !head.children().is_empty() && !head.is_cancelled())
+            {
+                member.ended.lock().insert((partition, id), (head.id, head.children().take()));
             }
-            None => delivery.end(Outcome::Rejected),
+            // The calls that the end of the host fails go to the next owner.
+            reply(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {
+                Outcome::Lost
+            } else {
+                outcome
+            });
+        });
+        let delivery = Delivery::of_call(receipt, is_essential, on_outcome);
+        self.open[partition].lock().insert(id, Arc::downgrade(&delivery));
+        delivery
+    }
+
+    fn admit(&self, gate: &mut Gate, arrival: Arrival) {
+        let is_served = self.serves(gate, arrival.generation);
+        match &mut gate.parked {
+            Some(parked) => parked.push(arrival),
+            None if is_served => self.host.accept(arrival.message, arrival.delivery),
+            None => arrival.delivery.end(Outcome::Rejected),
         }
+    }
+
+    fn serves(&self, gate: &Gate, generation: u64) -> bool {
+        gate.generation == Some(generation) && !self.host.is_closed()
+    }
+
+    /// As [`Member::admit`], for a direct call.
+    pub(super) fn admit_direct(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        header: &DirectHeader<'_>,
+        args: Opaque,
+        run: RunTask,
+    ) -> Result<ReceivedTask, TaskError> {
+        let (to, generation) = (Address::from_bytes(header.to), header.generation);
+        let class = class::named(to.class_name()).ok_or_else(rejection)?;
+        let method = class.direct_method(header.method).ok_or_else(rejection)?;
+        let gate = &mut *self.gate(to.partition());
+        if let Some(parked) = &mut gate.parked {
+            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), run);
+            parked.push(Arrival { generation, message: Message::of_call(to, header.method, args), delivery });
+            return Ok(received);
+        }
+        if !self.serves(gate, generation) {
+            return Err(rejection());
+        }
+        let deliver = |activation: &_| (method.deliver)(thread, activation, args, run);
+        self.host.with_activation(thread, class, &to, deliver).map_err(|_| rejection())
+    }
+
+    pub(super) fn cancel(&self, partition: u16, id: RequestId) {
+        let ended = self.ended.lock().remove(&(usize::from(partition), id));
+        ended.iter().for_each(|(call, children)| cancel::cancel_children_of_ended(children, *call));
+        let Some(open) = self.open.get(usize::from(partition)) else { return };
+        let Some(delivery) = open.lock().get(&id).cloned().as_ref().and_then(Weak::upgrade) else { return };
+        if let Some(parked) = &mut self.gate(partition).parked {
+            // The sender ends a cancelled call that has no outcome.
+            parked
+                .extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery))
+                .for_each(|arrival| arrival.delivery.end(Outcome::Rejected));
+        }
+        delivery.task.get().and_then(Weak::upgrade).map(|task| cancel::cancel(&task));
     }
 
     fn gate(&self, partition: u16) -> parking_lot::MutexGuard<'_, Gate> {
@@ -216,8 +308,8 @@ impl Member {
     fn set_generation(&self, partition: u16, generation: Option<u64>) {
         let mut gate = self.gate(partition);
         gate.generation = generation;
-        for (request, delivery) in gate.parked.take().unwrap_or_default() {
-            self.admit(&mut gate, request, delivery);
+        for arrival in gate.parked.take().unwrap_or_default() {
+            self.admit(&mut gate, arrival);
         }
         if generation.is_none() {
             // Deferred answers that were kept outside of the state. Their senders wait for them before they go on.

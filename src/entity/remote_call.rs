@@ -7,7 +7,7 @@ use std::{
     marker::PhantomData,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
-        Arc,
+        Arc, Weak,
     },
 };
 
@@ -17,19 +17,20 @@ use actinic_actors::{
     runtime::{
         context::{self, ThreadState},
         counters::Count,
-        engine::Engine,
+        engine::{Engine, INLINE_BYTES_MAX},
         services::refused_by_drain,
         task::{RunMark, Task, TaskKind, TaskState},
-        WireForm,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
+use parking_lot::Mutex;
 
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
     client::Client,
-    wire::{Action, Delivery, Input, Message, Outcome},
+    direct::DirectCall,
+    wire::{Delivery, Message, Outcome},
 };
 use crate::{
     actor::remote::own_name,
@@ -50,6 +51,58 @@ pub(super) trait StalledCall: Send + Sync {
     fn send(self: Arc<Self>, node: &Arc<Engine>);
 }
 
+/// A request behind the stalled calls of its caller.
+struct StalledRequest {
+    client: Arc<Client>,
+    message: Message,
+    delivery: Arc<Delivery>,
+    is_claimed: AtomicBool,
+}
+
+impl StalledCall for StalledRequest {
+    fn claim_if_ready(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::AcqRel)
+    }
+
+    fn send(self: Arc<Self>, _node: &Arc<Engine>) {
+        self.client.submit(self.message.clone(), self.delivery.clone(), true);
+    }
+}
+
+/// Sends a request after the earlier calls of `caller` to its entity.
+pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Message, delivery: Arc<Delivery>) {
+    if let Some(queue) = client.stalled.lock().get_mut(&(caller, message.to.id())) {
+        let (client, is_claimed) = (client.clone(), AtomicBool::new(false));
+        return queue.push_back(Arc::new(StalledRequest { client, message, delivery, is_claimed }));
+    }
+    client.submit(message, delivery, true);
+}
+
+/// A call with encoded arguments.
+#[derive(Clone)]
+pub(super) struct EncodedCall {
+    /// Gets the results.
+    pub(super) task: Arc<dyn Task>,
+    pub(super) to: Address,
+    pub(super) method: &'static str,
+    pub(super) args: Opaque,
+}
+
+impl EncodedCall {
+    pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
+        let Self { task, to, method, args } = self;
+        let (message, is_essential) = (Message::of_call(to.clone(), method, args), task.head().is_essential());
+        let on_outcome = move |outcome| {
+            let results = match outcome {
+                Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
+                outcome => outcome.into_results(&to, task.head().name),
+            };
+            task.settle(&node, results);
+        };
+        (message, Delivery::of_call(None, is_essential, Box::new(on_outcome)))
+    }
+}
+
 /// [`Invoke`] for calls that go to a host.
 struct ToHost<M: Method> {
     client: Arc<Client>,
@@ -58,6 +111,7 @@ struct ToHost<M: Method> {
     is_durable: bool,
     is_claimed: AtomicBool,
     number: AtomicU64,
+    direct: Mutex<Weak<DirectCall>>,
     method: PhantomData<fn() -> M>,
 }
 
@@ -82,6 +136,7 @@ pub(super) fn call<M: Method>(
         is_durable: entity.class.is_durable(),
         is_claimed: AtomicBool::new(false),
         number: AtomicU64::new(NOT_SENT),
+        direct: Mutex::default(),
         method: PhantomData,
     });
     let refs = M::Out::refs(&cell);
@@ -93,18 +148,15 @@ pub(super) fn call<M: Method>(
     }
     let is_plain = cell.head.dependencies.is_none() && cell.head.mark_queued();
     let mut stalled = client.stalled.lock();
-    match stalled.entry(cell.kind.queue()) {
-        Entry::Vacant(_) if is_plain => {
-            drop(stalled);
-            cell.send(&thread.node);
-        }
-        queue => {
-            queue.or_default().push_back(cell.clone());
-            drop(stalled);
-            if !is_plain {
-                arm(&cell);
-            }
-        }
+    if is_plain && (stalled.is_empty() || !stalled.contains_key(&cell.kind.queue())) {
+        drop(stalled);
+        cell.send(&thread.node);
+        return refs;
+    }
+    stalled.entry(cell.kind.queue()).or_default().push_back(cell.clone());
+    drop(stalled);
+    if !is_plain {
+        arm(&cell);
     }
     refs
 }
@@ -148,31 +200,25 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
         let encoded = params.and_then(|params| {
             panics::catch(move || Opaque::of(&params)).unwrap_or_else(|panic| Err(self.panicked(panic)))
         });
-        let input = match encoded {
-            Ok(args) => Input::Live(args),
+        let args = match encoded {
+            Ok(args) => args,
             Err(error) => return self.end_without_retry(node, error),
         };
         self.head.set_run_mark(RunMark::Elsewhere);
         let ToHost { client, to, is_durable, .. } = &self.kind;
-        let message = Message {
-            to: to.clone(),
-            action: Action::Call { method: own_name(M::INFO).to_owned(), input, version: 0 },
-        };
-        let (cell, node) = (self.clone(), node.clone());
-        let on_outcome = move |outcome: Outcome| {
-            let answer = match outcome {
-                Outcome::Rejected if cell.head.is_cancelled() => Err(cell.head.cancelled_error()),
-                outcome => outcome.into_answer(&cell.kind.to, M::INFO.name),
-            };
-            match answer {
-                Ok(results) => {
-                    cell.settle(&node, results.into_iter().map(|result| Ok(WireForm::Inline(result.0))).collect())
-                }
-                Err(error) => cell.end_without_retry(&node, error),
+        let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
+        let call = EncodedCall { task: self.clone(), to: to.clone(), method: own_name(M::INFO), args };
+        let number = match if may_be_direct { client.submit_direct(call, self.trace_parent()) } else { Err(call) } {
+            Ok(direct) => {
+                *self.kind.direct.lock() = Arc::downgrade(&direct);
+                direct.number
+            }
+            Err(call) => {
+                let (message, delivery) = call.into_request(node.clone());
+                client.submit(message, delivery, *is_durable)
             }
         };
-        let delivery = Delivery::of_call(None, self.head.is_essential(), Box::new(on_outcome));
-        self.kind.number.store(client.submit(message, delivery, *is_durable), Ordering::SeqCst);
+        self.kind.number.store(number, Ordering::SeqCst);
         if self.head.is_cancelled() {
             ToHost::on_cancel(&self);
         }
@@ -205,10 +251,13 @@ impl<M: Method> Invoke for ToHost<M> {
 
     fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
         let number = cell.kind.number.load(Ordering::SeqCst);
-        if number != NOT_SENT && cell.head.state() != TaskState::Done {
+        if number != NOT_SENT {
+            let direct = cell.kind.direct.lock().upgrade();
+            direct.into_iter().for_each(Task::nudge);
             cell.kind.client.cancel(cell.kind.to.partition(), number);
         }
-        true
+        // The core worker cancels the children of a direct call that has ended.
+        cell.head.state() != TaskState::Done
     }
 
     fn may_retry(_cell: &TaskCell<Self>, _error: Option<&TaskError>) -> bool {

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Instant,
 };
 
@@ -19,7 +19,9 @@ use super::{
     client::Client,
     host::{Host, Partition},
     keeper::Keeper,
-    wire::{Delivery, Message, Outcome},
+    member::Member,
+    remote_call::submit_in_order,
+    wire::{Action, Delivery, Message, Outcome},
 };
 use crate::{
     data::Data,
@@ -43,6 +45,8 @@ pub(crate) struct EntitySystem {
     keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
     /// On a cluster: the host in this worker.
     pub(super) hosted: Mutex<Option<Arc<Host>>>,
+    /// Admits the direct calls for that host.
+    pub(super) member: Mutex<Weak<Member>>,
 }
 
 #[inline]
@@ -108,6 +112,9 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
             Access::Embedded(host) => {
                 host.wait_for_room();
                 host.accept(message, Delivery::new(None, on_outcome));
+            }
+            Access::Cluster(client) if matches!(message.action, Action::Passivate) => {
+                submit_in_order(client, thread.caller(parent), message, Delivery::new(None, on_outcome));
             }
             Access::Cluster(client) => drop(client.submit(message, Delivery::new(None, on_outcome), true)),
         }

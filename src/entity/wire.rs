@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
-    runtime::task::Task,
+    runtime::{task::Task, WireForm},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -70,6 +70,13 @@ pub(crate) struct Message {
     pub(crate) action: Action,
 }
 
+impl Message {
+    /// The call of a caller that waits.
+    pub(super) fn of_call(to: Address, method: &str, args: Opaque) -> Self {
+        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version: 0 } }
+    }
+}
+
 /// The results of a call, or the error that its method has returned.
 pub(crate) type Answer = Result<Vec<Opaque>, TaskError>;
 
@@ -93,6 +100,14 @@ impl Outcome {
             Self::Failed(error) => Err(error),
             Self::Rejected => Err(to.not_run(method, "no host owns it; check that the cluster has a running node")),
             Self::Lost => Err(to.unavailable(method, "its host was lost")),
+        }
+    }
+
+    /// As [`Outcome::into_answer`], for [`Task::settle`].
+    pub(crate) fn into_results(self, to: &Address, method: &str) -> Vec<Result<WireForm, TaskError>> {
+        match self.into_answer(to, method) {
+            Ok(results) => results.into_iter().map(|result| Ok(WireForm::Inline(result.0))).collect(),
+            Err(error) => vec![Err(error)],
         }
     }
 }

@@ -265,7 +265,7 @@ impl<T: Data> Drop for Operation<'_, T> {
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
 ///
 /// On a cluster, the process that has put an item over 100 KiB owns it, and the item is lost with that process. A blocking `get` in a
-/// killed actor continues, and takes an item; use `get_async` in actors that may be killed.
+/// killed actor waits for the next item, returns it to the queue, and fails with `Cancelled`.
 ///
 /// ```
 /// use actinic::{prelude::*, util::Queue};
@@ -337,6 +337,11 @@ impl<T: Data> Queue<T> {
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
         let caller = caller();
         let item = self.actor.get(timeout, caller.object()).get()?.ok_or(QueueError::Empty)?;
+        // A kill does not interrupt a synchronous method.
+        if let Some(call) = context::current_task().filter(|task| task.is_actor_ended()) {
+            self.actor.restore(Some(item)).get()?;
+            return Err(call.head().cancelled_error().into());
+        }
         match item {
             Item::Object(object) => Ok(Self::object(object)?.get()?),
             Item::Value(encoded) => Self::decode(&encoded),

@@ -6,7 +6,7 @@ use std::{
     sync::{mpsc, Arc},
 };
 
-use actinic::{ids::ActorId, options::OverflowPolicy, prelude::*, supervision::Exit, TaskErrorKind};
+use actinic::{ids::ActorId, options::OverflowPolicy, prelude::*, supervision::Exit, util::Queue, TaskErrorKind};
 
 use crate::{
     append, both, lines,
@@ -350,7 +350,97 @@ impl Unbuildable {
     fn ping(&self) {}
 }
 
+/// Its hook `stopping` waits for the test.
+#[remote]
+struct Lingerer(PathBuf);
+
+#[remote]
+impl Lingerer {
+    fn new(folder: PathBuf) -> Self {
+        Self(folder)
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        append(&self.0.join("log"), "begun");
+        hold(&self.0);
+        append(&self.0.join("log"), "ended");
+    }
+
+    fn ping(&self) {}
+
+    fn consume(&self, queue: Queue<u64>) {
+        append(&self.0.join("log"), "runs");
+        wait_until("the actor is killed", actinic::is_cancelled);
+        append(&self.0.join("log"), &format!("{:?}", queue.get().ok()));
+    }
+}
+
+/// Reserves all CPUs in each life.
+#[remote(max_restarts = 1)]
+struct Reserver;
+
+#[remote]
+impl Reserver {
+    fn new() -> actinic::Result<Self> {
+        let (rt, cpu) = (Runtime::current()?, ResourceSet::new().with("CPU", 1.0));
+        let bundles = vec![cpu.clone(); (rt.cluster_resources().of("CPU").0 / cpu.of("CPU").0) as usize];
+        rt.placement_group(bundles, PlacementStrategy::Pack)?.ready().get()?;
+        Ok(Self)
+    }
+
+    fn check(&self, holds: bool) {
+        assert!(holds);
+    }
+}
+
 both! {
+    fn a_stop_passes_the_full_mailbox_of_a_starting_actor(rt: Runtime) {
+        for policy in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
+            let notes = Notes::options().max_pending_calls(1).overflow(policy).remote();
+            let (call, exit) = (notes.add("first"), notes.stop());
+            assert_eq!(rt.get_timeout((call, exit), crate::processes::PATIENCE).unwrap(), ((), Exit::Normal));
+        }
+    }
+
+    fn a_watch_reports_an_orderly_end_after_the_hook(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let (watch, log) = (Lingerer::remote(folder.path().to_owned()).watch(), folder.path().join("log"));
+        wait_until("the hook runs", || lines(&log) == ["begun"]);
+        assert!(rt.get_timeout(&watch, Duration::from_millis(100)).is_err());
+        let_go(folder.path());
+        assert_eq!((rt.get(watch).unwrap(), lines(&log).len()), (Exit::Normal, 2));
+    }
+
+    fn a_killed_actor_with_a_demand_completes_its_hook(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let (actor, log) = (Lingerer::options().num_cpus(1).remote(folder.path().to_owned()), folder.path().join("log"));
+        rt.get(actor.ping()).unwrap();
+        actor.kill();
+        wait_until("the hook runs", || lines(&log) == ["begun"]);
+        rt.get(Notes::remote().all()).unwrap();
+        let_go(folder.path());
+        wait_until("the hook ends", || lines(&log) == ["begun", "ended"]);
+    }
+
+    fn a_method_of_a_killed_actor_takes_no_item_from_a_queue(_rt: Runtime) {
+        let (folder, queue) = (tempfile::tempdir().unwrap(), Queue::new(1));
+        let (actor, log) = (Lingerer::options().in_process(true).remote(folder.path().to_owned()), folder.path().join("log"));
+        let_go(folder.path());
+        queue.put(7).unwrap();
+        actor.consume(&queue);
+        wait_until("the method runs", || lines(&log) == ["runs"]);
+        actor.kill();
+        wait_until("the actor has ended", || lines(&log).len() == 4);
+        assert_eq!((lines(&log)[1].as_str(), queue.get().unwrap()), ("None", 7));
+    }
+
+    fn a_restarted_actor_replaces_the_groups_of_its_constructor(rt: Runtime) {
+        let actor = Reserver::remote();
+        rt.get(actor.check(false)).unwrap_err();
+        rt.get_timeout(actor.check(true), crate::processes::PATIENCE).unwrap();
+    }
+
     fn a_stopped_actor_ends_if_its_constructor_fails(rt: Runtime) {
         let actor = Unbuildable::remote();
         let call = actor.ping();

@@ -48,6 +48,10 @@ impl Device {
         (data, vec![actinic::put(self.id).unwrap()])
     }
 
+    fn submits(&self) -> Vec<ObjectRef<()>> {
+        vec![endless.remote()]
+    }
+
     async fn never(&self) {
         std::future::pending().await
     }
@@ -113,6 +117,11 @@ fn adds(device: DeviceHandle, reading: u64) -> Result<usize, TaskError> {
 }
 
 #[remote]
+async fn endless() {
+    std::future::pending().await
+}
+
+#[remote]
 fn late(folder: PathBuf) -> u64 {
     hold(&folder);
     1
@@ -154,6 +163,25 @@ both! {
         assert_eq!(rt.get(adds.options().num_cpus(0).remote(&device, 0)).unwrap(), 1);
         let_go(folder.path());
         assert_eq!(rt.get(last).unwrap(), [0, 1, 2]);
+    }
+
+    fn a_stop_follows_a_call_that_waits_for_an_argument(rt: Runtime) {
+        let (device, folder) = (Device::of(1), tempfile::tempdir().unwrap());
+        let (first, exit) = (device.add(late.remote(folder.path().to_owned())), device.stop());
+        assert!(rt.get_timeout(&exit, Duration::from_millis(300)).is_err());
+        let_go(folder.path());
+        rt.get((first, exit)).unwrap();
+        assert_eq!(rt.get(device.add(2)).unwrap(), [2]);
+    }
+
+    fn cancelling_an_ended_entity_call_cancels_its_children(rt: Runtime) {
+        // On a cluster, the first call is a request, and the second one is direct.
+        for _ in 0..2 {
+            let call = Device::of(1).submits();
+            let children = rt.get(&call).unwrap();
+            rt.cancel(&call);
+            assert!(rt.get_timeout(children, crate::processes::PATIENCE).unwrap_err().is_cancelled());
+        }
     }
 
     fn an_entity_takes_and_returns_handles_and_large_values(rt: Runtime) {

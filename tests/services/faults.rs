@@ -136,6 +136,61 @@ fn a_bank_on_a_cluster_keeps_every_cent_and_fails_no_call() {
     assert_eq!(audit(), answered.into_inner());
 }
 
+/// Appends the number of each call to the file that is its key.
+#[remote(entity)]
+struct Logbook(PathBuf);
+
+#[remote]
+impl Logbook {
+    fn new(file: PathBuf) -> Self {
+        Self(file)
+    }
+
+    fn write(&mut self, number: u64, _padding: Vec<u8>) -> u64 {
+        append(&self.0, &number.to_string());
+        number
+    }
+}
+
+#[test]
+fn direct_calls_and_requests_run_once_and_in_order_through_moves() {
+    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let (rt, is_over, written) = (on_cluster(&cluster), AtomicBool::new(false), AtomicU64::new(0));
+    let files: Vec<PathBuf> = (0..16).map(|name| folder.path().join(name.to_string())).collect();
+    let goes_on = || {
+        let before = written.load(Ordering::Relaxed);
+        wait_until("the calls go on", || written.load(Ordering::Relaxed) >= before + 50);
+    };
+    std::thread::scope(|scope| {
+        let _over = Raise(&is_over);
+        scope.spawn(|| {
+            let _entered = rt.enter();
+            while !is_over.load(Ordering::Relaxed) {
+                let first = written.load(Ordering::Relaxed);
+                // A large argument makes the call a request.
+                let write = |file, number| {
+                    Logbook::of(file).write(number, vec![0_u8; if number % 97 == 5 { 110_000 } else { 0 }])
+                };
+                let calls =
+                    (first..first + 10).flat_map(|number| files.iter().map(move |file| (number, write(file, number))));
+                let (numbers, answers): (Vec<_>, Vec<_>) = calls.unzip();
+                assert_eq!(rt.get(answers).unwrap(), numbers);
+                written.store(first + 10, Ordering::Relaxed);
+            }
+        });
+        for count in 2..=3 {
+            goes_on();
+            cluster.add_node(&[("CPU", 1.0)]).unwrap();
+            wait_until("each node has a host", || hosts().len() == count);
+        }
+        goes_on();
+        cluster.nodes()[2].drain(Duration::from_secs(100)).unwrap();
+        goes_on();
+    });
+    let expected: Vec<String> = (0..written.into_inner()).map(|number| number.to_string()).collect();
+    files.iter().for_each(|file| assert_eq!(lines(file), expected));
+}
+
 /// Appends its number and the id of its activation to a file at each call. Its key contains the file.
 #[remote(durable)]
 #[derive(Serialize, Deserialize)]

@@ -86,6 +86,8 @@ struct RetiredProcess {
     runs_task: bool,
     /// Whether a received call has not ended.
     runs_call: bool,
+    /// Whether the state of its actor is not dropped yet.
+    has_state: bool,
     /// How often the node has asked before whether it may exit.
     questions: u32,
 }
@@ -94,7 +96,9 @@ impl RetiredProcess {
     fn may_exit(&self) -> bool {
         // Earlier tasks in this process may have started timers and calls, and their owners live.
         let is_used = self.uses_workers || self.has_due_calls || (self.uses_actors && !self.is_for_actor);
-        let is_needed = self.is_owner || self.has_unsent || is_used;
+        // The hook `stopping` and the `Drop` of a killed actor get a limited time.
+        let is_dropping = self.has_state && !self.runs_call && self.questions < RUNS_ON_MAX;
+        let is_needed = self.is_owner || self.has_unsent || is_used || is_dropping;
         // A killed actor can run on in a method that never ends. Until then, its objects can be read. Those of a worker for tasks
         // belong to other tasks, too.
         let runs_on = self.runs_call || (self.runs_task && !self.is_owner);
@@ -257,6 +261,7 @@ impl CoreWorker {
             uses_actors: self.actors.timers.is_needed() || self.actors.has_calls(),
             runs_task,
             runs_call,
+            has_state: self.hosted.has_any_state(),
             questions: self.hosted.on_exit_asked(),
         };
         process.may_exit()

@@ -182,7 +182,10 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
                 self.groups.on_node_died(self.shared.now(), node, &mut self.group_effects);
                 self.core.on_node_died(node);
             }
-            GlobalSchedulerEvent::ProcessDied(process) => self.core.on_process_died(process),
+            GlobalSchedulerEvent::ProcessDied(process) => {
+                self.core.on_process_died(process);
+                self.groups.on_process_died(process, &mut self.group_effects);
+            }
             event => self.on_group(event),
         }
         if !std::mem::replace(&mut self.pass_due, true) {

@@ -192,7 +192,18 @@ impl PlacementGroupCore {
 
     /// A job has ended; its groups are removed.
     pub fn on_job_ended(&mut self, job: JobId, effects: &mut Vec<PlacementGroupEffect>) {
-        let gone: Vec<_> = self.groups.iter().filter(|(_, group)| group.asker.job == job).map(|(id, _)| *id).collect();
+        self.remove_all(|creator| creator.job == job, effects);
+    }
+
+    /// A process has ended; its groups are removed, since no other process can remove them.
+    pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<PlacementGroupEffect>) {
+        if process.node == self.node {
+            self.remove_all(|creator| creator.process == process, effects);
+        }
+    }
+
+    fn remove_all(&mut self, has_ended: impl Fn(&Requester) -> bool, effects: &mut Vec<PlacementGroupEffect>) {
+        let gone: Vec<_> = self.groups.iter().filter(|(_, group)| has_ended(&group.asker)).map(|(id, _)| *id).collect();
         for id in gone {
             self.on_remove(id, effects);
             effects.push(PlacementGroupEffect::Record(id));

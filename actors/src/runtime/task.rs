@@ -649,6 +649,11 @@ pub trait Task: Send + Sync {
         CallsBefore::Each(Vec::new())
     }
 
+    /// Whether this is a call of an actor of this process that was killed, or has died otherwise.
+    fn is_actor_ended(&self) -> bool {
+        false
+    }
+
     /// Explains why the task has not started, if its edges are not the reason.
     fn explain(&self) -> Option<String> {
         None

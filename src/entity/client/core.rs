@@ -4,6 +4,7 @@
 //! - Requests are sent in the order of their numbers.
 //! - After a request was rejected or lost, no other one is sent until all that were sent have an outcome. So a repetition never follows a
 //!   later request that still runs.
+//! - A [direct call](crate::entity::direct) is sent only if the host has admitted all earlier requests, since it would overtake them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,18 +56,31 @@ pub(crate) struct RouteCore<C, R> {
     /// The numbers of the requests that are sent again after a loss. Only these need receipts.
     repeatable: BTreeSet<u64>,
     sent: usize,
+    /// The direct calls without an outcome. They are not in `calls`.
+    direct: usize,
+    /// The host of the route has admitted the requests with lower numbers.
+    admitted_end: u64,
     next: u64,
 }
 
 impl<C, R> Default for RouteCore<C, R> {
     fn default() -> Self {
-        Self { route: None, is_open: false, calls: BTreeMap::new(), repeatable: BTreeSet::new(), sent: 0, next: 0 }
+        Self {
+            route: None,
+            is_open: false,
+            calls: BTreeMap::new(),
+            repeatable: BTreeSet::new(),
+            sent: 0,
+            direct: 0,
+            admitted_end: 0,
+            next: 0,
+        }
     }
 }
 
 impl<C: Clone, R: Clone> RouteCore<C, R> {
     pub(crate) fn len(&self) -> usize {
-        self.calls.len()
+        self.calls.len() + self.direct
     }
 
     /// The floor to send with a request.
@@ -88,6 +102,32 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         self.sent += usize::from(entry.is_sent);
         self.calls.insert(number, entry);
         (number, route)
+    }
+
+    /// Adds a direct call if it can be sent now. Returns its number and the route.
+    pub(crate) fn submit_direct(&mut self) -> Option<(u64, &R)> {
+        let are_admitted = self.calls.last_key_value().is_none_or(|(last, _)| *last < self.admitted_end);
+        let route = self.route.as_ref().filter(|_| self.is_open && are_admitted)?;
+        self.direct += 1;
+        self.next += 1;
+        Some((self.next - 1, route))
+    }
+
+    /// The host has answered a direct call.
+    pub(crate) fn on_direct_answer(&mut self) {
+        self.direct -= 1;
+    }
+
+    /// A direct call has no answer. It becomes the sent request `call`, and [`RouteCore::on_attempt`] must follow.
+    pub(crate) fn on_direct_failure(&mut self, number: u64, call: C, is_cancelled: bool) {
+        self.direct -= 1;
+        self.sent += 1;
+        self.calls.insert(number, Entry { call, is_sent: true, is_cancelled, losses: 0, waits_since_ms: None });
+    }
+
+    /// A request has taken effect, so its host has admitted the earlier ones.
+    pub(crate) fn on_done(&mut self, number: u64) {
+        self.admitted_end = self.admitted_end.max(number + 1);
     }
 
     /// An attempt has ended. Returns the request, unless it is sent again.
@@ -112,7 +152,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
 
     /// Whether requests wait for [`RouteCore::on_route`].
     pub(crate) fn needs_route(&self) -> bool {
-        !self.is_open && self.sent == 0 && !self.calls.is_empty()
+        !self.is_open && self.sent + self.direct == 0 && !self.calls.is_empty()
     }
 
     /// Whether a request is not sent.
@@ -126,6 +166,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
             return Vec::new();
         }
         (self.route, self.is_open, self.sent) = (Some(route), true, self.calls.len());
+        self.admitted_end = 0;
         self.calls.values_mut().for_each(|entry| entry.is_sent = true);
         self.calls.iter().map(|(number, entry)| (*number, entry.call.clone())).collect()
     }
@@ -142,9 +183,9 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         expired.iter().filter_map(|number| self.remove(*number)).collect()
     }
 
-    /// Returns the request if it waits here, or else the route on which it was sent. `None` if it has ended.
+    /// Returns the request if it waits here, or else the route to its host. The host of an ended request may run its children.
     pub(crate) fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
-        let entry = self.calls.get_mut(&number)?;
+        let Some(entry) = self.calls.get_mut(&number) else { return self.route.clone().map(Err) };
         entry.is_cancelled = true;
         if entry.is_sent {
             self.route.clone().map(Err)
@@ -180,6 +221,31 @@ mod tests {
         assert!(!core.needs_route());
         assert!(core.on_attempt(0, Attempted::Answered).is_some());
         assert_eq!((core.floor(3).limit(), core.on_route(2)), (1, vec![(1, 'b'), (2, 'c'), (3, 'd')]));
+    }
+
+    #[test]
+    fn a_direct_call_overtakes_no_request() {
+        let mut core = with_sent(&[('a', false), ('b', false)]);
+        assert_eq!(core.submit_direct(), None);
+        core.on_done(1);
+        core.on_attempt(1, Attempted::Answered);
+        assert_eq!(core.submit_direct(), Some((2, &1)), "`a` is admitted, although it has no answer");
+        core.submit('d', false);
+        assert_eq!(core.submit_direct(), None);
+    }
+
+    #[test]
+    fn a_rejected_direct_call_is_repeated_after_the_running_ones() {
+        let mut core = with_sent(&[('a', false)]);
+        core.on_attempt(0, Attempted::Answered);
+        assert!(core.submit_direct().is_some() && core.submit_direct().is_some());
+        core.on_direct_failure(2, 'c', false);
+        assert_eq!(core.on_attempt(2, Attempted::Rejected), None);
+        assert_eq!(core.submit('d', false), (3, None));
+        assert!(core.submit_direct().is_none() && !core.needs_route());
+        core.on_direct_answer();
+        assert_eq!(core.on_route(2), [(2, 'c'), (3, 'd')]);
+        assert_eq!(core.submit_direct(), None);
     }
 
     #[test]

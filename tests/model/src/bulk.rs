@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 23] = [
+    pub(crate) const SITUATIONS: [Self; 25] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -48,6 +48,8 @@ impl Make {
         Self::CancelledRetries,
         Self::TimersInFullMailboxes,
         Self::PollingParents,
+        Self::RetriesWithGroups,
+        Self::StopsOfFullMailboxes,
         Self::CrashesBetweenMessages,
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
@@ -113,6 +115,10 @@ impl Make {
             Self::PollingParents => ("polling_parents", &["one", "polls_child"], situations::polling_parents),
             Self::CrashesBetweenMessages => {
                 ("crashes_between_messages", &["block_on"], situations::crashes_between_messages)
+            }
+            Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
+            Self::StopsOfFullMailboxes => {
+                ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)
             }
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),

@@ -420,6 +420,10 @@ pub(crate) enum Make {
     TimersInFullMailboxes,
     /// Tasks that poll for a child with a timeout of zero.
     PollingParents,
+    /// Tasks that create a placement group in each attempt, and fail.
+    RetriesWithGroups,
+    /// Actors that are stopped before their start, with a full mailbox.
+    StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.
     CrashesBetweenMessages,
     /// Operations of one caller that wait in a queue together.

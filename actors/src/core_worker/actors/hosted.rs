@@ -129,6 +129,12 @@ impl HostedActors {
         !self.state.lock().starting.is_empty()
     }
 
+    /// Whether the state of any actor is built, and not dropped.
+    pub(in crate::core_worker) fn has_any_state(&self) -> bool {
+        let state = self.state.lock();
+        state.hosted.len() > state.starting.len()
+    }
+
     /// Returns the managing node of the actor, and its last answers. `None` if this process no longer hosts it under this lease.
     pub(super) fn remove(&self, actor: ActorId, lease: LeaseId) -> Option<(NodeId, Vec<Answer>)> {
         let mut state = self.state.lock();

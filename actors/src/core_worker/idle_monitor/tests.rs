@@ -95,6 +95,12 @@ fn a_retired_process_exits_when_nothing_needs_it() {
 }
 
 #[test]
+fn a_killed_actor_gets_a_limited_time_to_drop_its_state() {
+    let exits = |questions| RetiredProcess { has_state: true, questions, ..RetiredProcess::default() }.may_exit();
+    assert_eq!((exits(0), exits(RUNS_ON_MAX)), (false, true));
+}
+
+#[test]
 fn a_killed_actor_exits_though_its_method_runs_on() {
     let runs_on = RetiredProcess { uses_workers: true, runs_call: true, ..RetiredProcess::default() };
     let exits = |questions| RetiredProcess { questions, ..runs_on }.may_exit();

@@ -260,3 +260,13 @@ fn a_group_that_is_always_refused_does_not_block_later_ones() {
     }
     assert_eq!(requested(&kit.pass(u64::from(REFUSALS_MAX) * RETRY_MS)), [GROUP, LATER]);
 }
+
+#[test]
+fn a_group_ends_with_the_process_that_has_created_it() {
+    let mut kit = kit(&[(1, 1.0)]);
+    kit.create(&[1.0], PlacementStrategy::Pack);
+    kit.core.on_process_died(ProcessId { worker: WorkerId(2), ..asker().process }, &mut kit.effects);
+    assert_eq!(kit.take(), []);
+    kit.core.on_process_died(asker().process, &mut kit.effects);
+    assert!(kit.take().contains(&PlacementGroupEffect::Record(GROUP)));
+}

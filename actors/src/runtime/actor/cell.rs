@@ -29,6 +29,7 @@ use parking_lot::{Mutex, RwLock};
 pub use self::{
     call_log::{is_replaying, replaying},
     hooks::{Companion, Extras, Hooks, OnChildDeath},
+    life::life_of,
 };
 use self::{
     checkpoints::Checkpoints,

@@ -628,3 +628,26 @@ pub(crate) fn crashes_between_messages(count: u64) -> Vec<ObjectRef<u64>> {
     let get = |answer| -> Result<u64, actinic::AskError> { actinic::block_in_place(|| block_on(answer)) };
     answers.into_iter().map(|answer| actinic::put(get(answer).unwrap()).unwrap()).collect()
 }
+
+pub(crate) fn retries_with_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote(max_retries = 3)]
+    fn fails_with_a_group() -> Result<(), String> {
+        let bundles = vec![ResourceSet::new().with("GPU", 1.0)];
+        Runtime::current().unwrap().placement_group(bundles, PlacementStrategy::Pack).unwrap().ready().get().unwrap();
+        Err("on purpose".to_owned())
+    }
+
+    let fails = |_| fails_with_a_group.options().retry_exceptions(|_| true).remote().get().is_err();
+    (0..count).map(fails).map(|has_failed| actinic::put(u64::from(has_failed)).unwrap()).collect()
+}
+
+pub(crate) fn stops_of_full_mailboxes(count: u64) -> Vec<ObjectRef<u64>> {
+    let stopped = |round: u64| {
+        let policy = [OverflowPolicy::Fail, OverflowPolicy::DropOldest][round as usize % 2];
+        let counter = Counter::options().max_pending_calls(1).overflow(policy).remote();
+        let call = counter.add();
+        counter.stop().get().unwrap();
+        call
+    };
+    (0..count).map(stopped).collect()
+}

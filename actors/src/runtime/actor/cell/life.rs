@@ -37,6 +37,12 @@ const REPLAY_ATTEMPTS: u32 = 1 << 30;
 /// Marks the attempt of a constructor while the hook `started` runs.
 const STARTED_ATTEMPTS: u32 = 1 << 29;
 
+/// The number of earlier runs of a task. A constructor, its replay and the hook `started` count as one run.
+#[must_use]
+pub fn life_of(head: &TaskHead) -> u32 {
+    head.attempts() & !(REPLAY_ATTEMPTS | STARTED_ATTEMPTS)
+}
+
 /// The minimum time between two log lines about constructors that fail.
 const FAILURE_LINE_EVERY: Duration = Duration::from_secs(10);
 
@@ -419,6 +425,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn rebuild(self: Arc<Self>) {
+        // Without a back-off, each restart can precede this check in the turn of a failed constructor.
+        self.end_if_drained();
         let wake = {
             let mut inner = self.inner.lock();
             let wake = inner.core.restart();

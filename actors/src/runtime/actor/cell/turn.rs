@@ -1,7 +1,10 @@
 //! Turns: run the calls that the [mailbox](crate::runtime::actor::mailbox) starts, on a worker thread or on the thread of a caller
 //! that waits for its own call.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{atomic::Ordering, Arc},
+};
 
 use actinic_gcs::resources::CPU;
 use parking_lot::MutexGuard;
@@ -54,21 +57,23 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         call.state() == TaskState::Done
     }
 
-    /// Runs `call` on the calling thread if no other call waits or runs. The method must not block.
-    pub fn run_inline(self: &Arc<Self>, call: &TaskHead, thread: &context::ThreadState) {
-        if context::depth() >= 64 {
-            return;
-        }
+    /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs. The method must not block.
+    pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call<A>>, thread: &context::ThreadState) {
         let mut inner = self.inner.lock();
-        let is_alone = (inner.core.pending(), inner.core.running(), inner.core.phase()) == (1, 0, ActorPhase::Alive);
-        if !is_alone || call.state() != TaskState::Queued || !inner.core.begin_help() {
-            return;
+        let is_idle = (inner.core.pending(), inner.core.running(), inner.core.phase()) == (0, 0, ActorPhase::Alive);
+        let may_run = is_idle && !inner.core.refuses_calls() && context::depth() < 64;
+        if !may_run || self.signals.callers.has_precedence() || !inner.core.begin_help() {
+            drop(inner);
+            return self.offer(call, true, Some(thread));
         }
-        thread.lifo_slot.reclaim_turn(Arc::as_ptr(self).cast());
-        inner.core.forget_queued_turn();
+        call.head().mark_queued();
+        call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
+        let (group, access) = (self.rules.group_of(call.method()), self.rules.access_of(call.method()));
+        // An empty mailbox accepts the call. This turn is active, so none is queued, and the monitor can sleep.
+        let _ = inner.core.offer(call.clone(), call.caller(), group, access, true);
         let start = self.start_next(&mut inner);
         drop(inner);
-        context::with_io(&self.node, || self.drive_from(start, Some(call)));
+        context::with_io(&self.node, || self.drive_from(start, Some(call.head())));
     }
 
     /// The running calls for which `call` waits.

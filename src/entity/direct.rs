@@ -1,0 +1,258 @@
+//! *Direct calls*: calls to entities on a cluster that bypass the mailbox of the [host's actor](super::member).
+//!
+//! A request is a call of that actor, which then calls the entity. A direct call uses the same connection, but the thread that receives it
+//! adds it to the entity's mailbox. Its results return like those of any actor.
+//!
+//! Invariants:
+//! - A direct call needs no receipt and no object: its class is not durable, and its arguments are small.
+//! - Its method has no `Reply`, so it has ended when its activation is gone.
+//! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
+
+use std::{marker::PhantomData, sync::Arc};
+
+use actinic_actors::{
+    core_worker::{CoreWorker, ReceivedArg, ReceivedArgs, ReceivedTask},
+    error::{TaskError, TaskErrorKind},
+    protocol::{RunTask, TraceParent, WireArg, WireValue},
+    runtime::{
+        actor::AnyActor,
+        context,
+        engine::Engine,
+        task::{Object, RunMark, Task, TaskEncoder, TaskHead, TaskKind},
+        WireForm,
+    },
+};
+use actinic_gcs::{ActorId, FunctionId};
+use bytes::{Buf, BufMut, Bytes};
+
+use super::{
+    address::Address,
+    client::Client,
+    member::Member,
+    remote_call::EncodedCall,
+    wire::{Delivery, Outcome},
+};
+use crate::{
+    method::Method,
+    opaque::Opaque,
+    output::Output,
+    services::Services,
+    task_cell::{Invoke, TaskCell},
+};
+
+/// The function of all direct calls. The header names class and method, since the host may run another version of the program.
+pub(crate) fn function() -> FunctionId {
+    static ID: std::sync::LazyLock<FunctionId> =
+        std::sync::LazyLock::new(|| FunctionId::of("actinic::entity::direct", ""));
+    *ID
+}
+
+/// The answer that stands for [`Outcome::Rejected`]. No actor has an empty name.
+pub(super) fn rejection() -> TaskError {
+    TaskErrorKind::ActorDied { actor: String::new(), method: String::new(), reason: String::new() }.into()
+}
+
+fn is_rejection(error: &TaskError) -> bool {
+    matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
+}
+
+/// The first argument of a direct call: the generation, the length of the method's name, that name, and the address.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DirectHeader<'a> {
+    pub(super) generation: u64,
+    pub(super) method: &'a str,
+    pub(super) to: &'a [u8],
+}
+
+impl<'a> DirectHeader<'a> {
+    fn encode(&self) -> Bytes {
+        let mut bytes = Vec::with_capacity(10 + self.method.len() + self.to.len());
+        bytes.put_u64(self.generation);
+        bytes.put_u16(self.method.len() as u16);
+        bytes.put_slice(self.method.as_bytes());
+        bytes.put_slice(self.to);
+        bytes.into()
+    }
+
+    fn decode(mut bytes: &'a [u8]) -> Option<Self> {
+        let (generation, len) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?);
+        let (method, to) = bytes.split_at_checked(len.into())?;
+        Some(Self { generation, method: std::str::from_utf8(method).ok()?, to })
+    }
+}
+
+// --- at the caller ---------------------------------------------------------------------------------------------------
+
+/// A direct call on its way to the host. It has the id of the caller's task, and passes the results on to that task.
+pub(super) struct DirectCall {
+    head: TaskHead,
+    client: Arc<Client>,
+    generation: u64,
+    pub(super) number: u64,
+    pub(super) call: EncodedCall,
+    trace: Option<Box<TraceParent>>,
+}
+
+impl DirectCall {
+    pub(super) fn new(
+        client: &Arc<Client>,
+        (host, generation): (ActorId, u64),
+        number: u64,
+        call: EncodedCall,
+        trace: Option<Box<TraceParent>>,
+    ) -> Arc<Self> {
+        let of = call.task.head();
+        let head = TaskHead::new(of.id, of.parent, of.name, TaskKind::Method(host), None, None);
+        Arc::new(Self { head, client: client.clone(), generation, number, call, trace })
+    }
+}
+
+impl Task for DirectCall {
+    fn head(&self) -> &TaskHead {
+        &self.head
+    }
+
+    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
+        // The call runs in a host, so it is never in a queue of tasks.
+    }
+
+    fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
+
+    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+        false
+    }
+
+    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        let EncodedCall { task, to, method, args } = &self.call;
+        let header = DirectHeader { generation: self.generation, method, to: to.as_bytes() };
+        let header = WireValue { meta: header.encode(), ..WireValue::default() };
+        let run = |args| RunTask {
+            id: self.head.id,
+            parent: self.head.parent,
+            caller: None,
+            attempt: 0,
+            function: function(),
+            num_returns: 1,
+            args: vec![WireArg::Value(header), WireArg::Value(args)],
+            gpus: Vec::new(),
+            has_cpu: true,
+            is_additional: task.head().is_essential(),
+            name: None,
+            inputs: Vec::new(),
+            trace: self.trace.clone(),
+        };
+        Some(exporter.value(WireForm::Inline(args.0.clone())).map(|args| Box::new(run(args))))
+    }
+
+    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        match outcomes.first() {
+            Some(Err(error)) if is_rejection(error) => self.fail(error.clone()),
+            _ if self.head.finish() => {
+                self.client.on_direct_answer(self.call.to.partition());
+                self.call.task.clone().settle(node, outcomes);
+            }
+            _ => {}
+        }
+    }
+
+    fn fail(&self, error: TaskError) {
+        if self.head.finish() {
+            self.client.on_direct_failure(self, error);
+        }
+    }
+
+    fn nudge(self: Arc<Self>) {
+        // A call that is not sent yet fails when its turn comes.
+        self.head.request_cancel();
+        let core = context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten();
+        core.into_iter().for_each(|core| core.cancel(&self.head));
+    }
+}
+
+// --- at the host -----------------------------------------------------------------------------------------------------
+
+/// Admits a direct call. It runs no user code, and does not block.
+pub(crate) fn import(
+    mut args: ReceivedArgs<'_>,
+    host: Arc<dyn AnyActor>,
+    run: RunTask,
+) -> Result<ReceivedTask, TaskError> {
+    let invalid = || TaskErrorKind::codec("a call to an entity", "its header is invalid".to_owned());
+    let mut next = || match args.next() {
+        Some(ReceivedArg::Value(WireForm::Inline(parts))) => Ok(parts),
+        _ => Err(invalid()),
+    };
+    let (header, args) = (next()?.meta, Opaque(next()?));
+    let header = DirectHeader::decode(&header).ok_or_else(invalid)?;
+    context::with_thread(|thread| {
+        let member = Services::of(&thread.node).entities.member.lock().upgrade();
+        member
+            .filter(|member| member.actor == host.id())
+            .ok_or_else(rejection)?
+            .admit_direct(thread, &header, args, run)
+    })?
+}
+
+/// [`Invoke`] for a direct call that has arrived during a move. It waits for the outcome of a parked request.
+struct Parked<M: Method> {
+    member: Arc<Member>,
+    partition: u16,
+    method: PhantomData<fn() -> M>,
+}
+
+/// Returns the task of a direct call that is parked, and the delivery that ends this task.
+pub(super) fn park<M: Method>(
+    node: &Arc<Engine>,
+    member: &Arc<Member>,
+    to: Address,
+    run: RunTask,
+) -> (ReceivedTask, Arc<Delivery>) {
+    let (partition, name_and_kind) = (to.partition(), (M::INFO.name, TaskKind::Method(member.actor)));
+    let kind = || Parked::<M> { member: member.clone(), partition, method: PhantomData };
+    let cell = TaskCell::imported(run, name_and_kind, None, None, kind);
+    cell.head.keep_here();
+    cell.head.set_run_mark(RunMark::Elsewhere);
+    let _ = cell.head.mark_queued() && cell.head.claim();
+    let (received, node) = (ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() }, node.clone());
+    let (id, is_essential) = (Member::id_of_direct(cell.head.id), cell.head.is_essential());
+    let delivery = member.open_request((partition, id), None, is_essential, move |outcome| match outcome {
+        Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
+        outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),
+    });
+    (received, delivery)
+}
+
+impl<M: Method> Invoke for Parked<M> {
+    type Args = ();
+    type Out = M::Out;
+
+    fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
+        // Its request runs instead, so this cell is never in a queue of tasks.
+    }
+
+    fn help(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) -> bool {
+        false
+    }
+
+    fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
+        cell.kind.member.cancel(cell.kind.partition, Member::id_of_direct(cell.head.id));
+        true
+    }
+
+    fn may_retry(_cell: &TaskCell<Self>, _error: Option<&TaskError>) -> bool {
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_is_decoded_and_a_truncated_one_is_refused() {
+        let header = DirectHeader { generation: 7, method: "add", to: b"key" };
+        let bytes = header.encode();
+        assert_eq!(DirectHeader::decode(&bytes), Some(header));
+        assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));
+    }
+}
