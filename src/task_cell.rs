@@ -43,6 +43,8 @@ use crate::{
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     output::{Output, Single},
     reply::{Deferred, DeferredCall},
+    topic::TopicError,
+    util::QueueError,
 };
 
 /// The result of user code: a value or an error.
@@ -476,12 +478,7 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The error for an `Err` of user code. Its value is encoded now, while user code may run.
     pub(crate) fn failed(&self, node: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> TaskError {
-        let error = match error.downcast::<Error>().map(|error| *error) {
-            Ok(Error::Task(error)) => error.into(),
-            Ok(other) => other.into(),
-            Err(error) => error,
-        };
-        let error = TaskError::failed(self.head.name(), &node.name, error);
+        let error = TaskError::failed(self.head.name(), &node.name, unwrapped(error));
         if node.config.cluster.is_some() {
             error.encode_value();
         }
@@ -539,6 +536,26 @@ impl<K: Invoke> TaskCell<K> {
     }
 }
 
+/// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
+fn unwrapped(error: Box<dyn std::error::Error + Send + Sync>) -> Box<dyn std::error::Error + Send + Sync> {
+    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+        (Some(Error::Task(inner)), ..)
+        | (_, Some(QueueError::Task(inner)), _)
+        | (.., Some(TopicError::Failed(inner))) => inner.clone().into(),
+        _ => error,
+    }
+}
+
+/// Replaces an error that is safe to retry, if an earlier attempt of the function may have had effects.
+fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
+    if head.kind != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
+        return error;
+    }
+    let node = context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
+    let message = "an attempt has failed, and the next one cannot start".to_owned();
+    TaskErrorKind::Failed { task: head.name().to_owned(), node, message, causes: vec![error.to_string()] }.into()
+}
+
 impl<K: Invoke> Drop for TaskCell<K> {
     fn drop(&mut self) {
         // May run on any thread. It drops the arguments of a call that never ran, and closures among its options, which are user
@@ -560,6 +577,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn fail(&self, error: TaskError) {
+        let error = after_earlier_attempts(&self.head, error);
         observer::on_failed(&self.head, &error);
         K::on_error(self, &error);
         self.out.fail(error);

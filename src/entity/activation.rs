@@ -17,7 +17,7 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        actor::{cell::Companion, ActorCell, AnyActor},
+        actor::{cell::Companion, timer::as_constructor, ActorCell, AnyActor},
         context::{self, ThreadState},
         engine::Engine,
         slot::Stored,
@@ -214,10 +214,14 @@ impl Activation {
         let state = match &self.class.settings().durability {
             _ if !self.host.wait_for_lease() => Err(self.load_error("its host has left the cluster")),
             Some(durability) => self.load(durability),
-            None => self.class.new_state(&self.address.key()),
+            None => self.new_state(),
         }?;
         guard.0 = None;
         Ok(state)
+    }
+
+    fn new_state(&self) -> Result<Box<dyn Any>, TaskError> {
+        as_constructor(&*self.cell, || self.class.new_state(&self.address.key()))
     }
 
     fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
@@ -247,7 +251,7 @@ impl Activation {
         let mut saved = Saved { tenure: Some(tenure), ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
-            return self.class.new_state(&self.address.key());
+            return self.new_state();
         };
         let (mut state, is_current) =
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.load_error(why))?;
@@ -454,7 +458,7 @@ impl Attempt {
         let Activation { class, address, saved, .. } = &*self.activation;
         let Some(durability) = &class.settings().durability else { return Ok(()) };
         if deletes {
-            class.reset(state, &address.key())?;
+            as_constructor(&*self.activation.cell, || class.reset(state, &address.key()))?;
             changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
             let mut saved = saved.lock();
             (saved.snapshot, saved.events, saved.event_bytes) = (None, 0, 0);

@@ -307,3 +307,43 @@ fn the_journal_of_an_earlier_version_is_upcast() {
         assert_eq!(rt.get(Wallet::of(7).add_cents(1)).unwrap().0, cents);
     }
 }
+
+/// Its constructor sets a timer, which keeps a clone of [`METRONOME_TIMERS`].
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Metronome;
+
+static METRONOME_TIMERS: std::sync::LazyLock<std::sync::Arc<()>> = std::sync::LazyLock::new(Default::default);
+
+#[remote]
+impl Metronome {
+    fn new(_id: u64) -> Self {
+        let counted = METRONOME_TIMERS.clone();
+        MetronomeHandle::current().unwrap().every(Duration::from_secs(3_600), move |_| drop(counted.clone()));
+        Self
+    }
+
+    fn timers(&mut self) -> usize {
+        std::sync::Arc::strong_count(&METRONOME_TIMERS) - 1
+    }
+
+    fn delete(&mut self) {
+        actinic::entity::delete_state();
+    }
+
+    fn crash(&mut self) {
+        panic!("on purpose");
+    }
+}
+
+both! {
+    fn a_constructors_timer_exists_once_after_deletes_and_panics(rt: Runtime) {
+        let metronome = Metronome::of(1);
+        for _ in 0..2 {
+            assert_eq!(rt.get(metronome.timers()).unwrap(), 1);
+            rt.get(metronome.crash()).unwrap_err();
+            assert_eq!(rt.get(metronome.timers()).unwrap(), 1);
+            rt.get(metronome.delete()).unwrap();
+        }
+    }
+}

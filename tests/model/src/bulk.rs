@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 25] = [
+    pub(crate) const SITUATIONS: [Self; 26] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -48,6 +48,7 @@ impl Make {
         Self::CancelledRetries,
         Self::TimersInFullMailboxes,
         Self::PollingParents,
+        Self::RetriesInRemovedGroups,
         Self::RetriesWithGroups,
         Self::StopsOfFullMailboxes,
         Self::CrashesBetweenMessages,
@@ -120,6 +121,7 @@ impl Make {
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)
             }
+            Self::RetriesInRemovedGroups => ("retries_in_removed_groups", &[], situations::retries_in_removed_groups),
             Self::PrefetchedQueues => ("prefetched_queues", &["block_on"], situations::prefetched_queues),
             Self::TasksForHeldGpus => ("gpu_tasks", &["one"], situations::gpu_tasks),
             Self::TasksForHeldCpus => ("tasks", &["one"], lib::tasks),
@@ -274,7 +276,7 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     let all = timed(make, take, count)?;
     let left_max = match make {
         Make::Actors | Make::ActorsWithTimers => ACTOR_LEFT_MAX,
-        Make::CancelledRetries => RETRIES_LEFT_MAX,
+        Make::CancelledRetries | Make::RetriesInRemovedGroups => RETRIES_LEFT_MAX,
         _ => LEFT_MAX,
     };
     let leak = || {

@@ -420,6 +420,8 @@ pub(crate) enum Make {
     TimersInFullMailboxes,
     /// Tasks that poll for a child with a timeout of zero.
     PollingParents,
+    /// Tasks that have run, and lose their placement group before a retry.
+    RetriesInRemovedGroups,
     /// Tasks that create a placement group in each attempt, and fail.
     RetriesWithGroups,
     /// Actors that are stopped before their start, with a full mailbox.

@@ -144,6 +144,8 @@ pub trait AnyActor: Send + Sync {
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
     /// The constructor has started a timer, for this actor or another one.
     fn on_constructor_timer(&self, timer: TimerHandle);
+    /// Ends the timers that the constructor has started.
+    fn end_constructor_timers(&self);
     /// Why the constructor has failed last. `None` after a success.
     fn constructor_failure(&self) -> Option<String>;
     /// Drops the state and builds it again, once no call runs.
@@ -256,7 +258,6 @@ enum TimerSpan {
 impl<A> Constructor<A> {
     /// Runs the constructor, which is user code.
     fn run(&self) -> Result<A, TaskError> {
-        self.end_timers(TimerSpan::Constructor);
         let factory = self.factory.lock().clone();
         factory.expect("invariant: a dead actor builds no state")()
     }

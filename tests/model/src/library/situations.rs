@@ -651,3 +651,20 @@ pub(crate) fn stops_of_full_mailboxes(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(stopped).collect()
 }
+
+pub(crate) fn retries_in_removed_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote(max_retries = -1)]
+    fn reports_and_fails(queue: actinic::util::Queue<()>) -> Result<(), String> {
+        queue.put(()).map_err(|error| error.to_string()).and(Err("on purpose".to_owned()))
+    }
+
+    let is_unsafe = |_| {
+        let (rt, queue) = (Runtime::current().unwrap(), actinic::util::Queue::new(0));
+        let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
+        let task = reports_and_fails.options().placement_group(&group, 0).retry_exceptions(|_| true).remote(&queue);
+        queue.get().unwrap();
+        rt.remove_placement_group(&group);
+        actinic::put(u64::from(!task.get().unwrap_err().is_safe_to_retry())).unwrap()
+    };
+    (0..count).map(is_unsafe).collect()
+}

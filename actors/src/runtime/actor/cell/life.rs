@@ -18,7 +18,7 @@ use crate::{
     runtime::{
         actor::{
             mailbox::{Access, ActorPhase, Place},
-            timer::{Tick, Timed},
+            timer::{as_constructor, Tick, Timed},
             user_actor::Crashed,
             TimerHandle,
         },
@@ -113,7 +113,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: std::any::type_name::<A>().to_owned(), message }.into()
                 }),
-                None => self.constructor.run(),
+                // A companion may load the state instead, so it marks the constructor itself.
+                None if self.companion().is_some() => self.constructor.run(),
+                None => as_constructor(&**self, || self.constructor.run()),
             })
         });
         self.running.clear_only();
@@ -415,8 +417,12 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn on_constructor_timer(&self, timer: TimerHandle) {
-        let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0;
+        let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0 || call_log::is_replaying();
         self.constructor.add_timer(timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor });
+    }
+
+    fn end_constructor_timers(&self) {
+        self.constructor.end_timers(TimerSpan::Constructor);
     }
 
     fn constructor_failure(&self) -> Option<String> {
