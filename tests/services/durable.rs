@@ -328,7 +328,7 @@ impl Metronome {
     }
 
     fn delete(&mut self) {
-        actinic::entity::delete_state();
+        delete_state();
     }
 
     fn crash(&mut self) {

@@ -27,9 +27,17 @@ impl Scale {
     }
 
     /// Measures each in turn, several times. Returns their medians.
-    fn in_turns<const N: usize>(self, mut measures: [&mut dyn FnMut() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
+    fn in_turns<const N: usize>(self, measures: [&mut dyn FnMut() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
+        self.in_rounds(5, measures)
+    }
+
+    fn in_rounds<const N: usize>(
+        self,
+        rounds: usize,
+        mut measures: [&mut dyn FnMut() -> Outcome<f64>; N],
+    ) -> Outcome<[f64; N]> {
         let mut figures = [const { Vec::new() }; N];
-        for _ in 0..if self.is_quick { 1 } else { 5 } {
+        for _ in 0..if self.is_quick { 1 } else { rounds } {
             for (measure, figures) in measures.iter_mut().zip(&mut figures) {
                 figures.push(measure()?);
             }
