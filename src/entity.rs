@@ -241,8 +241,8 @@ pub(crate) fn is_in_transaction() -> bool {
     crate::is_replaying() || Activation::current().is_some_and(|(activation, _)| activation.class.is_durable())
 }
 
-/// Within a method on `&mut self` of a durable entity: deletes the stored state when that method returns. The next call finds the state
-/// of the constructor. The reminders of the entity remain.
+/// Within a method on `&mut self` of a durable entity: deletes the stored state when that method returns. The entity then restarts without
+/// its hook `stopping`: the constructor and `started` run. The reminders of the entity remain.
 ///
 /// Returns `false`, and has no effect, anywhere else.
 pub fn delete_state() -> bool {

@@ -1,9 +1,9 @@
 //! Remote functions: how a call becomes a task.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use actinic_actors::{
-    core_worker::{Importer, ReceivedArgs, ReceivedTask, MAX_RETRIES_DEFAULT},
+    core_worker::{Importer, ReceivedArgs, ReceivedTask},
     error::TaskError,
     options::TaskOptions,
     protocol::RunTask,
@@ -12,7 +12,7 @@ use actinic_actors::{
         context::{self, Frame},
         engine::Engine,
         resource_scheduler::invalid_demand,
-        task::{Grant, Task, TaskKind},
+        task::{Grant, Object, Task, TaskKind},
     },
 };
 use actinic_gcs::FunctionId;
@@ -98,6 +98,11 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if let Some(inflight) = cell.future() {
             return inflight.poll_claimed();
         }
+        let may_lack_arguments = cell.head.dependencies.is_some() && node.config.cluster.is_some();
+        if may_lack_arguments && !fetch_arguments(&*cell, node) {
+            cell.release_args();
+            return cell.end_without_retry(node, cell.head.cancelled_error());
+        }
         let params = match cell.params() {
             Some(Ok(params)) => params,
             // Another attempt would have the same arguments.
@@ -155,11 +160,21 @@ impl<F: Function> Invoke for FunctionCall<F> {
     }
 
     fn may_retry(cell: &TaskCell<Self>, error: Option<&TaskError>) -> bool {
-        let Some(options) = &cell.head.options else { return false };
-        let Some(predicate) = &options.retry_exceptions else { return false };
-        cell.head.retries() < options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)
-            && error.is_none_or(|error| error.is_exception() && predicate(error))
+        cell.head.options.as_ref().is_some_and(|options| options.retries(cell.head.retries(), error))
     }
+}
+
+/// Waits until the large arguments of a task that runs at its owner are on this machine. The recovery of a lost one can take any time.
+/// Returns `false` if the task is cancelled meanwhile.
+fn fetch_arguments(task: &dyn Task, node: &Arc<Engine>) -> bool {
+    const CHECK_EVERY: Duration = Duration::from_millis(100);
+    task.each_dependency(&mut |object| {
+        let Some(remote) = object.remote().filter(|_| !task.head().is_cancelled()) else { return };
+        let fetching: Arc<dyn Object> = remote.fetch();
+        let wait = || blocking::wait_ready(node, &fetching, blocking::deadline_after(CHECK_EVERY));
+        while !task.head().is_cancelled() && wait().is_err_and(|error| error.is_timeout()) {}
+    });
+    !task.head().is_cancelled()
 }
 
 /// Submits a call of `F`.

@@ -116,6 +116,7 @@ pub use self::{
 use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
+    options::MAX_RETRIES_DEFAULT,
     protocol::{
         ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateMessage,
         StateUpdate, SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
@@ -135,8 +136,6 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// Retries of a task after the loss of its worker, unless its options set another number (as in Ray).
-pub const MAX_RETRIES_DEFAULT: u32 = 3;
 /// Unsent bytes to the node, beyond which task events are dropped.
 const BATCHES_BYTES_MAX: usize = 64 << 20;
 /// Decodes a received task of one remote function.

@@ -15,6 +15,9 @@ use crate::{
     supervision::{Backoff, RestartPolicy},
 };
 
+/// Retries of a task after the loss of its worker, unless its options set another number (as in Ray).
+pub const MAX_RETRIES_DEFAULT: u32 = 3;
+
 /// Decides whether a task that failed with this error runs again.
 pub type RetryPredicate = Arc<dyn Fn(&TaskError) -> bool + Send + Sync>;
 
@@ -40,6 +43,14 @@ pub struct TaskOptions {
 }
 
 impl TaskOptions {
+    /// Whether a task runs again that has failed with `error` after `retries` retries. Without an error: whether it may. Runs user code.
+    #[must_use]
+    pub fn retries(&self, retries: u32, error: Option<&TaskError>) -> bool {
+        let Some(predicate) = &self.retry_exceptions else { return false };
+        retries < self.max_retries.unwrap_or(MAX_RETRIES_DEFAULT)
+            && error.is_none_or(|error| error.is_exception() && predicate(error))
+    }
+
     /// The demand of the task: the given one, or one CPU.
     #[must_use]
     pub fn resources(&self) -> ResourceSet {

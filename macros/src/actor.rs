@@ -349,7 +349,8 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Att
                 const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
                 const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
                 const IS_IN_PROCESS: bool = #is_in_process;
-                const HOOKS: ::actinic::__private::Hooks<Self> = #hooks;
+                const HOOKS: ::actinic::__private::Hooks<Self> =
+                    ::actinic::__private::Hooks { has_skipped_fields: <#handle>::__HAS_SKIPPED_FIELDS, ..#hooks };
 
                 fn methods() -> &'static ::actinic::__private::ClassMethods {
                     static __METHODS: ::std::sync::OnceLock<::actinic::__private::ClassMethods> =

@@ -54,7 +54,7 @@ pub(crate) fn state(
     let (params, _, bounds) = generics.split_for_impl();
     let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
     let about_options = format!("Options of an actor of class [`{name}`].");
-    let traits = handle_traits(&handle, &generics);
+    let (traits, skips) = (handle_traits(&handle, &generics), has_skipped_fields(state));
     Ok(quote! {
         #state
 
@@ -67,6 +67,8 @@ pub(crate) fn state(
         impl #params #handle #types #bounds {
             #[allow(dead_code)]
             const __IS_ENTITY: bool = #is_entity;
+            #[allow(dead_code)]
+            const __HAS_SKIPPED_FIELDS: bool = #skips;
         }
 
         #[doc = #about_options]

@@ -17,7 +17,7 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        actor::{cell::Companion, timer::as_constructor, ActorCell, AnyActor},
+        actor::{cell::Companion, ActorCell, AnyActor},
         context::{self, ThreadState},
         engine::Engine,
         slot::Stored,
@@ -221,7 +221,8 @@ impl Activation {
     }
 
     fn new_state(&self) -> Result<Box<dyn Any>, TaskError> {
-        as_constructor(&*self.cell, || self.class.new_state(&self.address.key()))
+        self.cell.end_constructor_timers();
+        self.class.new_state(&self.address.key())
     }
 
     fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
@@ -445,6 +446,10 @@ impl Attempt {
             saved.ticket = saved.ticket.max(ticket);
             ticket = saved.ticket;
         }
+        if deletes_state {
+            // The constructor and the hook `started` run as at any other start.
+            self.activation.reload("its state was deleted");
+        }
         Ok(Some((tenure, ticket)))
     }
 
@@ -458,10 +463,7 @@ impl Attempt {
         let Activation { class, address, saved, .. } = &*self.activation;
         let Some(durability) = &class.settings().durability else { return Ok(()) };
         if deletes {
-            as_constructor(&*self.activation.cell, || class.reset(state, &address.key()))?;
             changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
-            let mut saved = saved.lock();
-            (saved.snapshot, saved.events, saved.event_bytes) = (None, 0, 0);
             return Ok(());
         }
         // The hook may set a skipped field that the event reads, and a replay comes before the hook.

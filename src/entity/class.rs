@@ -175,8 +175,6 @@ pub struct EntityType {
     /// Runs the constructor with an encoded key.
     construct: fn(&[u8]) -> Result<AnyState, TaskError>,
     deliver_upcast: Deliver,
-    /// Replaces a state.
-    assign: fn(&mut dyn Any, AnyState),
     /// Creates the actor of an activation. It starts when the objects are ready.
     pub(super) create_cell: CreateCell,
 }
@@ -203,7 +201,6 @@ impl EntityType {
             settings: OnceLock::new(),
             construct: construct::<A>,
             deliver_upcast: call::deliver::<Upcast<A>>,
-            assign: |state, new| *state.downcast_mut::<A>().expect(OWN_STATE) = *new.downcast().expect(OWN_STATE),
             create_cell: create_cell::<A>,
         }
     }
@@ -266,12 +263,6 @@ impl EntityType {
 
     pub(super) fn new_state(&self, key: &[u8]) -> Result<AnyState, TaskError> {
         (self.construct)(key)
-    }
-
-    /// Replaces a state by a new one from the constructor.
-    pub(super) fn reset(&self, state: &mut dyn Any, key: &[u8]) -> Result<(), TaskError> {
-        (self.assign)(state, self.new_state(key)?);
-        Ok(())
     }
 
     /// Splits a stored value into its version and the rest.

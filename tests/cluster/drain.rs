@@ -288,3 +288,34 @@ fn a_move_keeps_no_reference_that_the_actor_has_dropped() {
     assert_eq!(rt.get(holder.take()).unwrap(), 7);
     cluster.nodes()[2].drain(PATIENCE).unwrap();
 }
+
+/// Records each run of its hook `stopping` in a folder.
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Flusher(std::path::PathBuf);
+
+#[remote]
+impl Flusher {
+    fn new(folder: std::path::PathBuf) -> Self {
+        Self(folder)
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        crate::lineage::note(&self.0, "flush");
+    }
+
+    fn ping(&self) {}
+}
+
+#[test]
+fn a_move_does_not_run_the_hook_stopping() {
+    let (mut cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let rt = connect(cluster.address());
+    let flusher = Flusher::options().resource("x", 1.0).remote(folder.path().to_owned());
+    rt.get(flusher.ping()).unwrap();
+    cluster.add_node(&[("CPU", 2.0), ("x", 8.0)]).unwrap();
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    rt.get(flusher.stop()).unwrap();
+    assert_eq!(crate::lineage::runs(folder.path(), "flush"), 1);
+}

@@ -169,3 +169,38 @@ fn a_task_does_not_hold_the_gpu_that_its_lost_argument_needs() {
     }
     assert_eq!(runs(folder.path(), "first"), 3);
 }
+
+#[remote]
+fn fails_in_its_second_run(folder: PathBuf) -> Result<Vec<u64>, String> {
+    note(&folder, "run");
+    (runs(&folder, "run") != 2).then(|| vec![7; NUMBERS]).ok_or("on purpose".to_owned())
+}
+
+#[test]
+fn a_recomputation_is_retried_after_an_exception() {
+    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let options = fails_in_its_second_run.options().scheduling_strategy(there).retry_exceptions(|_| true);
+    let lost = options.remote(folder.path().to_owned());
+    rt.wait(std::slice::from_ref(&lost), 1, None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    assert_eq!((rt.get(&lost).unwrap()[0], runs(folder.path(), "run")), (7, 3));
+}
+
+#[remote]
+fn each_of(all: Vec<u64>) -> impl Iterator<Item = u64> {
+    all.into_iter()
+}
+
+#[test]
+fn a_task_is_cancelled_while_its_argument_is_lost() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)], &[("CPU", 2.0), ("x", 1.0)]]).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let lost = first.options().resource("x", 1.0).remote(folder.path().to_owned(), 7);
+    rt.wait(std::slice::from_ref(&lost), 1, None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    let (sum, mut items) = (total.remote(&lost), each_of.remote(&lost));
+    assert!(sum.get_timeout(Duration::from_secs(1)).unwrap_err().is_timeout());
+    assert!(rt.cancel(&sum) && items.cancel());
+    assert!(sum.get_timeout(crate::processes::PATIENCE).unwrap_err().is_cancelled());
+    assert!(items.next().unwrap().get().unwrap_err().is_cancelled());
+}

@@ -394,7 +394,47 @@ impl Reserver {
     }
 }
 
+/// A class with replayed calls that read what `started` has set.
+macro_rules! till {
+    ($class:ident, $($of_price:meta)?) => {
+        #[remote(max_restarts = 2, checkpoint_every = 100, replay_calls = true)]
+        #[derive(Default, serde::Serialize, serde::Deserialize)]
+        struct $class {
+            $(#[$of_price])?
+            price: u64,
+            total: u64,
+        }
+
+        #[remote]
+        impl $class {
+            fn new() -> Self {
+                Self::default()
+            }
+
+            #[hook]
+            fn started(&mut self) {
+                self.price = 10;
+            }
+
+            fn sell(&mut self, count: u64) -> u64 {
+                assert!(count > 0, "on purpose");
+                self.total += count * self.price;
+                self.total
+            }
+        }
+    };
+}
+
+till!(SavedPrice,);
+till!(SkippedPrice, serde(skip));
+
 both! {
+    fn a_replay_keeps_the_effects_of_the_hook_started(rt: Runtime) {
+        let (saved, skipped) = (SavedPrice::remote(), SkippedPrice::remote());
+        let [.., last] = [1, 1, 0, 1, 1, 0, 1].map(|count| (saved.sell(count), skipped.sell(count)));
+        assert_eq!(rt.get(last).unwrap(), (50, 50));
+    }
+
     fn a_stop_passes_the_full_mailbox_of_a_starting_actor(rt: Runtime) {
         for policy in [OverflowPolicy::Fail, OverflowPolicy::DropOldest] {
             let notes = Notes::options().max_pending_calls(1).overflow(policy).remote();

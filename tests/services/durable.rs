@@ -311,7 +311,10 @@ fn the_journal_of_an_earlier_version_is_upcast() {
 /// Its constructor sets a timer, which keeps a clone of [`METRONOME_TIMERS`].
 #[remote(durable)]
 #[derive(Serialize, Deserialize)]
-struct Metronome;
+struct Metronome {
+    #[serde(skip)]
+    has_started: bool,
+}
 
 static METRONOME_TIMERS: std::sync::LazyLock<std::sync::Arc<()>> = std::sync::LazyLock::new(Default::default);
 
@@ -320,10 +323,16 @@ impl Metronome {
     fn new(_id: u64) -> Self {
         let counted = METRONOME_TIMERS.clone();
         MetronomeHandle::current().unwrap().every(Duration::from_secs(3_600), move |_| drop(counted.clone()));
-        Self
+        Self { has_started: false }
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        self.has_started = true;
     }
 
     fn timers(&mut self) -> usize {
+        assert!(self.has_started);
         std::sync::Arc::strong_count(&METRONOME_TIMERS) - 1
     }
 

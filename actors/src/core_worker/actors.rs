@@ -585,6 +585,7 @@ impl CoreWorker {
         if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
             self.hosted.state.lock().departure = Some(Departure::Moved);
             self.hosted.abandon(actor);
+            self.engine().and_then(|node| node.actors.get(actor)).inspect(|cell| cell.on_moved());
             self.end_hosted(actor, "it has moved to another node", false);
         }
     }

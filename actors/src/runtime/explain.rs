@@ -58,7 +58,9 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
                     missing.push(object);
                 }
             });
-            let Some(first) = missing.first() else { return format!("`{name}` is about to be queued") };
+            let Some(first) = missing.first() else {
+                return format!("`{name}` is about to be queued, or waits for the recovery of a lost argument");
+            };
             let why = match first.clone().producer().filter(|_| depth < CHAIN_MAX) {
                 Some(producer) => explain_task(node, &producer, depth + 1),
                 None => without_task(first),

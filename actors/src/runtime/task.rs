@@ -313,13 +313,23 @@ impl TaskHead {
     /// As [`TaskHead::unclaim`]. Returns `false` if the task was cancelled meanwhile; this call has ended it then.
     #[must_use]
     pub fn put_back(&self) -> bool {
-        if !self.exchange(TaskState::Running, TaskState::Queued) {
+        self.return_to(TaskState::Queued)
+    }
+
+    /// As [`TaskHead::put_back`], for a task that has lost an argument. [`TaskHead::mark_queued`] must follow.
+    #[must_use]
+    pub fn wait_again(&self) -> bool {
+        self.return_to(TaskState::Waiting)
+    }
+
+    fn return_to(&self, state: TaskState) -> bool {
+        if !self.exchange(TaskState::Running, state) {
             return false;
         }
         // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the task in
         // the queue.
         fence(Ordering::SeqCst);
-        !(self.is_cancelled() && self.exchange(TaskState::Queued, TaskState::Done))
+        !(self.is_cancelled() && self.exchange(state, TaskState::Done))
     }
 
     /// The task was lost with its worker, together with others, and may run again. This does not count for `max_retries`, since

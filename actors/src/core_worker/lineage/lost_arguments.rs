@@ -18,7 +18,7 @@ use crate::{
     runtime::{task::Task, WireForm},
 };
 
-/// A claimed task that waits for its arguments.
+/// A task that waits for its arguments again. It can be cancelled meanwhile.
 struct Recovering {
     task: Arc<dyn Task>,
     missing: AtomicUsize,
@@ -43,6 +43,9 @@ impl CoreWorker {
 
     /// Recovers the lost arguments of a claimed task. Then the task is submitted again, or fails.
     pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
+        if !task.head().wait_again() {
+            return task.fail(task.head().cancelled_error());
+        }
         let recovering = Arc::new(Recovering { task, missing: AtomicUsize::new(lost.len()), error: Mutex::new(None) });
         for locator in lost {
             let (core, recovering) = (self.clone(), recovering.clone());
@@ -61,6 +64,7 @@ impl CoreWorker {
     fn on_arguments_recovered(&self, recovering: &Recovering) {
         let (task, error) = (&recovering.task, recovering.error.lock().take());
         match (error, self.engine()) {
+            _ if !(task.head().mark_queued() && task.head().claim()) => {}
             (Some(error), _) => task.fail(error),
             (None, None) => task.fail(super::disconnected()),
             (None, Some(engine)) if task.head().put_back() => engine.enqueue(task.clone(), None),

@@ -7,6 +7,7 @@ use actinic_gcs::{ObjectId, TaskId};
 use super::{recipe::Recipe, CoreWorker};
 use crate::{
     error::TaskError,
+    panics,
     protocol::RunTask,
     runtime::{
         engine::Engine,
@@ -39,6 +40,17 @@ impl Recomputation {
             task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
         core.submit(again);
+    }
+
+    /// The function has failed. Runs the user's `retry_exceptions`.
+    fn on_exception(self: Arc<Self>, node: &Arc<Engine>, error: TaskError) {
+        let is_retried =
+            || self.head.options.as_ref().is_some_and(|options| options.retries(self.head.retries(), Some(&error)));
+        if !panics::catch(is_retried).unwrap_or(false) {
+            return self.fail(error);
+        }
+        self.head.mark_requeued();
+        node.enqueue(self, None);
     }
 }
 
@@ -80,10 +92,13 @@ impl Task for Recomputation {
         )
     }
 
-    fn settle(self: Arc<Self>, _node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         let id = |index: usize| ObjectId::of_return(self.head.id, index as u32);
         let results = outcomes.into_iter().enumerate().map(|(index, outcome)| Ok((id(index), outcome?)));
         match results.collect::<Result<Vec<_>, TaskError>>() {
+            Err(error) if error.is_exception() => {
+                node.call_back("retry_exceptions", move |node| self.on_exception(node, error))
+            }
             Err(error) => self.fail(error),
             Ok(results) => {
                 if let (true, Some(core)) = (self.head.finish(), self.core.upgrade()) {

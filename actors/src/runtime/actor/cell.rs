@@ -144,6 +144,8 @@ pub trait AnyActor: Send + Sync {
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
     /// The constructor has started a timer, for this actor or another one.
     fn on_constructor_timer(&self, timer: TimerHandle);
+    /// A copy of the state continues in another process. The hook `stopping` must not act on this one.
+    fn on_moved(&self);
     /// Ends the timers that the constructor has started.
     fn end_constructor_timers(&self);
     /// Why the constructor has failed last. `None` after a success.

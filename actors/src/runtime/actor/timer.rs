@@ -9,7 +9,6 @@
 //! - A callback is dropped on a worker thread, never on the thread that keeps the time.
 
 use std::{
-    cell::Cell,
     ops::RangeInclusive,
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -18,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{ActorId, TaskId};
+use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use slab::Slab;
 use tokio::{
@@ -26,7 +25,6 @@ use tokio::{
     time::{interval_at, Instant, MissedTickBehavior},
 };
 
-use super::AnyActor;
 use crate::{
     panics::{self, Panic},
     runtime::{
@@ -142,7 +140,7 @@ impl Timers {
         let _ = timer.key.set(self.0.lock().insert(timer.clone()));
         let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
         let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
-        if let Some(creator) = actor_in_construction() {
+        if let Some(TaskKind::Creation(creator)) = context::current_task().map(|task| task.head().kind) {
             node.actors.get(creator).into_iter().for_each(|creator| creator.on_constructor_timer(handle.clone()));
         }
         handle
@@ -165,34 +163,6 @@ impl Timers {
                 timer as Arc<dyn Turn>
             })
             .collect()
-    }
-}
-
-thread_local! {
-    /// The task that runs [`as_constructor`] on this thread.
-    static CONSTRUCTING: Cell<Option<TaskId>> = const { Cell::new(None) };
-}
-
-/// Runs the constructor of `actor`, at its start or within one of its methods. The timers of the last run end first.
-pub fn as_constructor<R>(actor: &dyn AnyActor, construct: impl FnOnce() -> R) -> R {
-    struct Restore(Option<TaskId>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            CONSTRUCTING.set(self.0);
-        }
-    }
-    actor.end_constructor_timers();
-    let _restore = Restore(CONSTRUCTING.replace(context::current_task().map(|task| task.head().id)));
-    construct()
-}
-
-/// The actor that the current task starts or constructs.
-fn actor_in_construction() -> Option<ActorId> {
-    let task = context::current_task()?;
-    match task.head().kind {
-        TaskKind::Creation(actor) => Some(actor),
-        TaskKind::Method(actor) if CONSTRUCTING.get() == Some(task.head().id) => Some(actor),
-        _ => None,
     }
 }
 

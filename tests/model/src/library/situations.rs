@@ -476,16 +476,21 @@ pub(crate) fn wide_tasks(count: u64) -> Vec<ObjectRef<u64>> {
 
 #[remote(max_restarts = 1, checkpoint_every = 4, replay_calls = true)]
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Replayed(u64);
+struct Replayed(u64, u64);
 
 #[remote]
 impl Replayed {
     fn new() -> Self {
-        Self(0)
+        Self(0, 0)
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        self.1 = 1;
     }
 
     fn add(&mut self, crashes: bool) {
-        self.0 += 1;
+        self.0 += self.1;
         assert!(!crashes, "on purpose");
     }
 

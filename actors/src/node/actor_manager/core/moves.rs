@@ -57,7 +57,9 @@ impl Record {
     /// Why the actor can never leave its node.
     fn immobility(&self) -> Option<&'static str> {
         match self.new.options.strategy {
-            _ if !self.new.is_movable => Some("its state does not implement Serialize and Deserialize"),
+            _ if !self.new.is_movable => {
+                Some("its state does not implement Serialize and Deserialize, or it is a plain Actix actor")
+            }
             SchedulingStrategy::PlacementGroup { .. } => Some("it belongs to a placement group"),
             SchedulingStrategy::NodeAffinity { soft: false, .. } => Some("it is bound to this node"),
             _ => None,

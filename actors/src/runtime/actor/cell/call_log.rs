@@ -43,6 +43,10 @@ impl CallLog {
         &self.calls
     }
 
+    pub(super) fn on_unlogged_change(&mut self) {
+        self.has_gap = true;
+    }
+
     /// A call starts. `encoded` is `None` if it cannot be logged.
     pub(super) fn on_start(&mut self, call: TaskId, encoded: Option<Bytes>) {
         // An earlier call was interrupted, perhaps after a change.

@@ -96,6 +96,11 @@ impl<A> Checkpoints<A> {
         })
     }
 
+    /// The state changes outside of a call, so the next call is followed by a checkpoint.
+    pub(super) fn on_unlogged_change(&self) {
+        self.log.iter().for_each(|log| log.lock().on_unlogged_change());
+    }
+
     /// A call starts. `encode` runs user code, and gives `None` if the call cannot be logged.
     pub(super) fn on_start(&self, call: TaskId, encode: impl FnOnce() -> Option<Bytes>) {
         if let Some(log) = &self.log {

@@ -17,7 +17,9 @@ pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
 pub struct Hooks<A> {
     /// Runs when the state is built, before the first call of each life.
     pub started: Option<fn(&mut A)>,
-    /// Runs before a state is dropped that has not crashed.
+    /// Whether the state has fields that are not saved.
+    pub has_skipped_fields: bool,
+    /// Runs before a state is dropped that has neither crashed nor moved.
     pub stopping: Option<fn(&mut A)>,
     /// Creates the callback for a child of this actor.
     pub on_child_death: Option<fn(Arc<dyn AnyActor>) -> OnChildDeath>,
@@ -25,7 +27,13 @@ pub struct Hooks<A> {
 
 impl<A> Hooks<A> {
     /// A class without hooks.
-    pub const NONE: Self = Self { started: None, stopping: None, on_child_death: None };
+    pub const NONE: Self = Self { started: None, has_skipped_fields: false, stopping: None, on_child_death: None };
+
+    /// Whether calls can run again on a saved state. A replay precedes `started`, which may set a skipped field that they read.
+    #[must_use]
+    pub fn allow_replay(&self) -> bool {
+        self.started.is_none() || !self.has_skipped_fields
+    }
 }
 
 /// The component that has created an actor for its own purposes, such as the activation of an entity.

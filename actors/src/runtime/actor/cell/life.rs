@@ -18,7 +18,7 @@ use crate::{
     runtime::{
         actor::{
             mailbox::{Access, ActorPhase, Place},
-            timer::{as_constructor, Tick, Timed},
+            timer::{Tick, Timed},
             user_actor::Crashed,
             TimerHandle,
         },
@@ -113,9 +113,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 Some(loaded) => loaded.map_err(|message| {
                     TaskErrorKind::Codec { type_name: std::any::type_name::<A>().to_owned(), message }.into()
                 }),
-                // A companion may load the state instead, so it marks the constructor itself.
+                // A companion may load the state instead, so it ends the timers itself.
                 None if self.companion().is_some() => self.constructor.run(),
-                None => as_constructor(&**self, || self.constructor.run()),
+                None => {
+                    self.end_constructor_timers();
+                    self.constructor.run()
+                }
             })
         });
         self.running.clear_only();
@@ -141,8 +144,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Runs the hook `started`. If it panics, the state is dropped.
     fn run_started(self: &Arc<Self>) -> Result<(), String> {
-        self.signals.has_crashed.store(false, Ordering::Relaxed);
+        self.signals.skips_stopping.store(false, Ordering::Relaxed);
         let Some(started) = self.extras.as_ref().and_then(|extras| extras.hooks.started) else { return Ok(()) };
+        self.checkpoints.iter().for_each(|checkpoints| checkpoints.on_unlogged_change());
         self.running.set_only(self.head.id);
         // What the hook creates must not have the ids of what the constructor has created.
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
@@ -150,7 +154,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.head.set_attempts(self.head.attempts() ^ STARTED_ATTEMPTS);
         self.running.clear_only();
         ran.map_err(|panic| {
-            self.signals.has_crashed.store(true, Ordering::Relaxed);
+            self.signals.skips_stopping.store(true, Ordering::Relaxed);
             self.drop_state();
             format!("its hook `started` panicked at {}: {}", panic.location, panic.message)
         })
@@ -201,7 +205,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     pub(super) fn drop_state(&self) {
         let mut state = self.state.write().take();
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
-        let stopping = stopping.filter(|_| !self.signals.has_crashed.load(Ordering::Relaxed));
+        let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         names::dropping(self.id, has_successor, || {
             if let Some((stopping, state)) = stopping.zip(state.as_mut()) {
@@ -283,7 +287,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let was_alive = inner.core.crashed();
         // Also if the actor is being ended: a call may have panicked meanwhile.
         if was_alive || inner.core.is_serving() {
-            self.signals.has_crashed.store(true, Ordering::Relaxed);
+            self.signals.skips_stopping.store(true, Ordering::Relaxed);
         }
         if was_alive {
             self.signals.set_taken_down(true);
@@ -419,6 +423,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn on_constructor_timer(&self, timer: TimerHandle) {
         let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0 || call_log::is_replaying();
         self.constructor.add_timer(timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor });
+    }
+
+    fn on_moved(&self) {
+        self.signals.skips_stopping.store(true, Ordering::Relaxed);
     }
 
     fn end_constructor_timers(&self) {

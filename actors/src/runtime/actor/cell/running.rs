@@ -100,8 +100,8 @@ pub(super) struct TurnSignals {
     pub(super) callers: CallerQueue,
     /// Whether a call was cancelled since the mailbox was searched for such calls.
     has_cancelled: AtomicBool,
-    /// Whether the state has crashed, so that its hook `stopping` must not run.
-    pub(super) has_crashed: AtomicBool,
+    /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
+    pub(super) skips_stopping: AtomicBool,
 }
 
 impl TurnSignals {

@@ -372,7 +372,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     #[inline]
     fn log_start(&self, call: &Arc<dyn Call<A>>) {
         if let Some(checkpoints) = &self.checkpoints {
-            let encode = || self.rules.runs_alone(call.method()).then(|| call_log::encode(&**call)).flatten();
+            let may_replay = self.extras.as_ref().is_none_or(|extras| extras.hooks.allow_replay());
+            let encode =
+                || (may_replay && self.rules.runs_alone(call.method())).then(|| call_log::encode(&**call)).flatten();
             checkpoints.on_start(call.head().id, encode);
         }
     }
