@@ -29,7 +29,7 @@ use crate::{
     object_ref::ObjectRef,
 };
 
-/// Stops an actor, and returns its watch. `None` if it has ended.
+/// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.
 pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>;
 
 struct Stop {
@@ -37,6 +37,19 @@ struct Stop {
     number: u64,
     is_supervised: bool,
     stopper: Stopper,
+    /// Exists until the actor is dead.
+    life: Weak<()>,
+}
+
+impl Stop {
+    /// Stops the actor. Returns whether it has ended by `until`.
+    fn run(&self, until: Option<Instant>) -> bool {
+        match (self.stopper)() {
+            Some(exit) => exit.get_until(until).is_ok(),
+            // An actor that was stopped before may have had the last handle. The hook of this one can still call the next ones.
+            None => wait_until(until, || self.life.strong_count() == 0),
+        }
+    }
 }
 
 pub(crate) struct Services {
@@ -96,11 +109,12 @@ impl Services {
     ) -> impl FnOnce(Exit) + Send {
         let services = Self::of(node);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
-        services.stoppers.lock().insert(actor, Stop { number, is_supervised, stopper });
+        let life = Arc::new(());
+        services.stoppers.lock().insert(actor, Stop { number, is_supervised, stopper, life: Arc::downgrade(&life) });
         let node = Arc::downgrade(node);
         move |_| {
             let stopper = node.upgrade().and_then(|node| Self::of(&node).stoppers.lock().remove(&actor));
-            drop(stopper);
+            drop((stopper, life));
         }
     }
 
@@ -111,8 +125,8 @@ impl Services {
         }
     }
 
-    /// The stoppers of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
-    fn stop_order(&self, node: &Engine) -> Vec<Stopper> {
+    /// The stops of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
+    fn stop_order(&self, node: &Engine) -> Vec<Stop> {
         let mut stops = std::mem::take(&mut *self.stoppers.lock());
         let mut tree = node.supervisor.start_order();
         tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
@@ -124,7 +138,7 @@ impl Services {
             let is_later = others.last().is_some_and(|other| other.number > last.number);
             merged.extend(if is_later { others.pop() } else { order.pop() });
         }
-        merged.into_iter().chain(others.into_iter().rev()).map(|stop| stop.stopper).collect()
+        merged.into_iter().chain(others.into_iter().rev()).collect()
     }
 }
 
@@ -154,8 +168,7 @@ impl services::Services for Services {
             &self.forwarders,
             until.map(|until| now + until.saturating_duration_since(now) / 2),
         );
-        let has_stopped = |stopper: &Stopper| stopper().is_none_or(|exit| exit.get_until(until).is_ok());
-        self.stop_order(&node).iter().all(has_stopped) && self.entities.drain(&node, until)
+        self.stop_order(&node).iter().all(|stop| stop.run(until)) && self.entities.drain(&node, until)
     }
 
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {

@@ -428,7 +428,42 @@ macro_rules! till {
 till!(SavedPrice,);
 till!(SkippedPrice, serde(skip));
 
+/// Passes its count to the next stage when it stops. The last one writes it to a file.
+#[remote]
+struct Stage {
+    count: u64,
+    next: Result<StageHandle, PathBuf>,
+}
+
+#[remote]
+impl Stage {
+    fn new(next: Result<StageHandle, PathBuf>) -> Self {
+        Self { count: 1, next }
+    }
+
+    fn add(&mut self) {
+        self.count += 1;
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        match &self.next {
+            Ok(next) => (0..self.count).for_each(|_| next.add().get().unwrap()),
+            Err(file) => append(file, &self.count.to_string()),
+        }
+    }
+}
+
 both! {
+    fn a_drain_waits_for_an_actor_that_loses_its_last_handle(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let sink = Stage::remote(Err(file.path().to_owned()));
+        let head = (0..20).fold(sink.clone(), |next, _| Stage::remote(Ok(next)));
+        rt.get(head.add()).unwrap();
+        assert!(rt.drain(crate::processes::PATIENCE));
+        assert_eq!(lines(file.path()), ["22"]);
+    }
+
     fn a_replay_keeps_the_effects_of_the_hook_started(rt: Runtime) {
         let (saved, skipped) = (SavedPrice::remote(), SkippedPrice::remote());
         let [.., last] = [1, 1, 0, 1, 1, 0, 1].map(|count| (saved.sell(count), skipped.sell(count)));
