@@ -279,12 +279,17 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
         Make::CancelledRetries | Make::RetriesInRemovedGroups => RETRIES_LEFT_MAX,
         _ => LEFT_MAX,
     };
-    let leak = || {
+    let leak = |before| {
         let more = leaks::bytes().saturating_sub(before);
         (more > NOISE + left_max * count as usize).then(|| format!("{LEFT}{count} leave {more} bytes"))
     };
     // Tasks without references may still need the CPU of the task that runs this step.
-    actinic::block_in_place(|| leaks::nothing(leak))?;
+    if actinic::block_in_place(|| leaks::nothing_soon(|| leak(before))).is_err() {
+        // A leak grows with each run. The memory of idle threads, or of a concurrent step, does not.
+        let before = leaks::bytes();
+        timed(make, take, count)?;
+        actinic::block_in_place(|| leaks::nothing(|| leak(before)))?;
+    }
     // These have few items, and their time is that of timeouts and recalls.
     let is_small = Make::SITUATIONS.contains(&make) || make == Make::CallsWithFeedback;
     // Each `wait` receives and returns all references that are left: ten times the items are a hundred times the references.

@@ -31,8 +31,17 @@ pub(crate) fn bytes() -> usize {
 }
 
 /// Waits until `look` finds no leak.
-pub(crate) fn nothing(mut look: impl FnMut() -> Option<String>) -> Result<(), String> {
-    let until = Instant::now() + patience();
+pub(crate) fn nothing(look: impl FnMut() -> Option<String>) -> Result<(), String> {
+    nothing_within(patience(), look)
+}
+
+/// As [`nothing`], with a third of the time.
+pub(crate) fn nothing_soon(look: impl FnMut() -> Option<String>) -> Result<(), String> {
+    nothing_within(patience() / 3, look)
+}
+
+fn nothing_within(patience: Duration, mut look: impl FnMut() -> Option<String>) -> Result<(), String> {
+    let until = Instant::now() + patience;
     loop {
         match look() {
             None => return Ok(()),
