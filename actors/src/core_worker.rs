@@ -36,7 +36,7 @@
 //! - When the node ends, every waiting thread gets an error.
 
 pub mod actor_client;
-mod actor_timers;
+pub mod actor_timers;
 mod actors;
 mod checkpoints;
 pub mod connect;

@@ -4,11 +4,12 @@ use std::{
     any::{Any, TypeId},
     fmt,
     ops::RangeInclusive,
-    sync::{Arc, OnceLock, Weak},
+    sync::{atomic::Ordering, Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use actinic_actors::{
+    core_worker::actor_timers,
     error::{TaskError, TaskErrorKind},
     panics::Panic,
     runtime::{
@@ -132,8 +133,15 @@ enum TimerOwner {
     Handle(OnceLock<Arc<HandleTimers>>),
 }
 
-#[derive(Default)]
-struct HandleTimers(Arc<Timers>);
+struct HandleTimers {
+    timers: Arc<Timers>,
+    entity: Address,
+}
+
+/// The activation of an entity, if it is in this process.
+fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
+    context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
+}
 
 impl Timed for HandleTimers {
     fn is_dead(&self) -> bool {
@@ -141,11 +149,11 @@ impl Timed for HandleTimers {
     }
 
     fn latest_call(&self) -> u64 {
-        0
+        local_activation(&self.entity).map_or(0, |activation| activation.cell.latest_call())
     }
 
-    fn has_waiting(&self, _caller: TaskId, _places: &RangeInclusive<u64>) -> bool {
-        false
+    fn has_waiting(&self, caller: TaskId, places: &RangeInclusive<u64>) -> bool {
+        local_activation(&self.entity).is_some_and(|activation| activation.cell.has_waiting(caller, places))
     }
 
     fn callback_panicked(self: Arc<Self>, panic: &Panic) {
@@ -155,7 +163,7 @@ impl Timed for HandleTimers {
 
 impl Drop for HandleTimers {
     fn drop(&mut self) {
-        actinic_actors::panics::contain_drop(self.0.end_all());
+        actinic_actors::panics::contain_drop(self.timers.end_all());
     }
 }
 
@@ -196,7 +204,20 @@ impl EntityRef {
         self.address.id()
     }
 
+    /// The tick of a repeating timer. It is skipped while the entity must stop, which needs an empty mailbox. On a cluster, it is also
+    /// skipped while an earlier call has no answer.
+    fn repeating(&self, tick: Tick) -> Tick {
+        let entity = self.address.clone();
+        let must_stop = move || local_activation(&entity).is_some_and(|own| own.must_stop.load(Ordering::Relaxed));
+        let tick = Box::new(move || must_stop() || tick());
+        match context::with_thread(|thread| thread.node.config.cluster.is_some()) {
+            Ok(true) => actor_timers::skipping(self.id(), self.class.concurrency(), tick),
+            _ => tick,
+        }
+    }
+
     pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+        let tick = if repeat { self.repeating(tick) } else { tick };
         let own = Activation::current().map(|(own, _)| own).filter(|own| own.address == self.address);
         let own = own.map(|own| TimerOwner::Activation(Arc::downgrade(&own)));
         let started = match own.as_ref().unwrap_or(&self.timers) {
@@ -204,9 +225,10 @@ impl EntityRef {
                 activation.upgrade().map(|activation| activation.cell.clone().start_timer(period, repeat, tick))
             }
             TimerOwner::Handle(timers) => {
-                let timers = timers.get_or_init(Arc::default);
+                let timers = timers
+                    .get_or_init(|| Arc::new(HandleTimers { timers: Arc::default(), entity: self.address.clone() }));
                 let owner = Arc::downgrade(timers) as Weak<dyn Timed>;
-                context::with_thread(|thread| timers.0.start(&thread.node, owner, (period, repeat), tick)).ok()
+                context::with_thread(|thread| timers.timers.start(&thread.node, owner, (period, repeat), tick)).ok()
             }
         };
         started.unwrap_or_else(TimerHandle::ended)
@@ -214,8 +236,7 @@ impl EntityRef {
 
     /// The waiting and the running calls of the entity, if it is active in this process.
     pub(crate) fn load(&self) -> (usize, usize) {
-        let found = context::with_thread(|thread| system::local_host(&thread.node)?.find(&self.address));
-        found.ok().flatten().map_or((0, 0), |activation| activation.cell.load())
+        local_activation(&self.address).map_or((0, 0), |activation| activation.cell.load())
     }
 
     pub(crate) fn passivate(&self) -> ObjectRef<Exit> {

@@ -252,6 +252,11 @@ impl EntityType {
         }
     }
 
+    /// The number of calls that can run at once, outside of groups.
+    pub(super) fn concurrency(&self) -> usize {
+        self.settings().options.concurrency_limits((self.methods)().has_async_readers)[0]
+    }
+
     /// `None` if the method takes no direct calls.
     pub(super) fn direct_method(&self, name: &str) -> Option<DirectMethod> {
         self.method(name)?.direct.filter(|_| !self.is_durable())

@@ -12,6 +12,7 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::actor_timers,
     error::TaskError,
     panics,
     runtime::{
@@ -140,7 +141,9 @@ pub(super) fn call<M: Method>(
         method: PhantomData,
     });
     let refs = M::Out::refs(&cell);
-    thread.node.register(&(cell.clone() as Arc<dyn Task>), thread);
+    let task: Arc<dyn Task> = cell.clone();
+    thread.node.register(&task, thread);
+    actor_timers::on_call(entity.id(), cell.kind.caller, &task);
     thread.counters.add(Count::ActorCalls, 1);
     if thread.is_refused_by_drain(cell.head.parent) {
         cell.fail(refused_by_drain());

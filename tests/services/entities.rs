@@ -84,6 +84,16 @@ impl Session {
     fn hold(&self, folder: PathBuf) {
         hold(&folder);
     }
+
+    /// Its ticks take longer than their period. Each records the number of waiting calls.
+    fn beat(&self) {
+        SessionHandle::current().unwrap().every(Duration::from_millis(1), |me| drop(me.slow_tick()));
+    }
+
+    fn slow_tick(&mut self) {
+        std::thread::sleep(Duration::from_millis(10));
+        append(&self.log, &SessionHandle::current().unwrap().load().unwrap().0.to_string());
+    }
 }
 
 /// Waits for a call to itself in the place that its key names.
@@ -181,6 +191,22 @@ both! {
             let children = rt.get(&call).unwrap();
             rt.cancel(&call);
             assert!(rt.get_timeout(children, crate::processes::PATIENCE).unwrap_err().is_cancelled());
+        }
+    }
+
+    fn slow_ticks_of_an_entity_neither_pile_up_nor_prevent_its_stop(rt: Runtime) {
+        for is_own in [true, false] {
+            let log = tempfile::NamedTempFile::new().unwrap();
+            let session = Session::of(log.path().to_owned());
+            match is_own {
+                true => drop(session.beat()),
+                false => drop(session.every(Duration::from_millis(1), |session| drop(session.slow_tick()))),
+            }
+            wait_until("it has ticked", || lines(log.path()).len() > 10);
+            assert!(lines(log.path()).iter().flat_map(|line| line.parse::<usize>()).all(|waiting| waiting <= 3));
+            if is_own {
+                rt.get_timeout(session.stop(), crate::processes::PATIENCE).unwrap();
+            }
         }
     }
 

@@ -41,7 +41,7 @@ thread_local! {
 }
 
 /// The task or thread `caller` calls an actor.
-pub(super) fn on_call(actor: ActorId, caller: TaskId, call: &Arc<dyn Task>) {
+pub fn on_call(actor: ActorId, caller: TaskId, call: &Arc<dyn Task>) {
     let _ = CALLS.try_with(|calls| {
         let mut calls = calls.borrow_mut();
         if let Some(of_tick) = calls.as_mut().filter(|of_tick| (of_tick.actor, of_tick.caller) == (actor, caller)) {
@@ -52,7 +52,8 @@ pub(super) fn on_call(actor: ActorId, caller: TaskId, call: &Arc<dyn Task>) {
 
 /// A tick that is skipped while an earlier call probably waits. The mailbox is in another process, so a call without an answer counts
 /// as waiting. Of `async` methods on `&self`, `concurrency` calls count as running.
-fn skipping(actor: ActorId, concurrency: usize, tick: Tick) -> Tick {
+#[must_use]
+pub fn skipping(actor: ActorId, concurrency: usize, tick: Tick) -> Tick {
     let unanswered: Mutex<Vec<Weak<dyn Task>>> = Mutex::default();
     Box::new(move || {
         // Dropped without the lock, since a call can hold values of the user.

@@ -38,7 +38,7 @@ use self::{
 use super::{
     inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
-    timer::{Tick, TimerHandle, Timers},
+    timer::{Tick, Timed, TimerHandle, Timers},
 };
 use crate::{
     data::codec::Parts,
@@ -124,7 +124,7 @@ pub type Replay<A> = fn(&StateLock<A>, FunctionId, Vec<WireArg>) -> Result<(), S
 pub type OnGone = Box<dyn FnOnce() + Send>;
 
 /// An actor of any class.
-pub trait AnyActor: Send + Sync {
+pub trait AnyActor: Timed {
     fn id(&self) -> ActorId;
     /// The class, and the actor's name if it has one.
     fn label(&self) -> &str;

@@ -86,8 +86,11 @@ impl Engine {
         if actor.is_ending() {
             return true;
         }
-        let address = self.actors.address(actor.id()).filter(|_| actor.phase() == ActorPhase::Crashed);
-        let Some(address) = address else { return false };
+        if !matches!(actor.phase(), ActorPhase::Crashed | ActorPhase::Dead) {
+            return false;
+        }
+        // The supervisor removes an actor before a worker thread marks it as dead.
+        let Some(address) = self.actors.address(actor.id()) else { return self.actors.get(actor.id()).is_none() };
         let (reply, decided) = mpsc::sync_channel(1);
         address.do_send(Sync(reply));
         // Neither thread runs user code.

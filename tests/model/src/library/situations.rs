@@ -373,8 +373,14 @@ pub(crate) fn awaited_ends(count: u64) -> Vec<ObjectRef<u64>> {
 
 /// Counts the failed inputs of pools with one crash each.
 pub(crate) fn crashes_in_pools(count: u64) -> Vec<ObjectRef<u64>> {
-    let failures = |crashing| {
-        let mut pool = actinic::util::ActorPool::new(vec![Fragile::remote(), Fragile::remote()]);
+    let failures = |crashing: u64| {
+        // In every second round, the actors have used their only restart.
+        let actor = || {
+            let actor = Fragile::options().max_restarts(crashing as i64 % 2).remote();
+            (crashing % 2 == 1).then(|| actor.crash());
+            actor.one().get().map(|_| actor).unwrap()
+        };
+        let mut pool = actinic::util::ActorPool::new(vec![actor(), actor()]);
         let results = pool.map(0..12, |actor, at| if at == crashing { actor.crash() } else { actor.one() });
         results.filter(Result::is_err).count() as u64
     };
