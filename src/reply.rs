@@ -11,7 +11,8 @@ use crate::task_cell::Given;
 /// A synchronous method without a return type can take a `Reply<T>` as its last parameter. The caller does not pass it, and gets an
 /// `ObjectRef<T>`. The actor runs its next call when the method returns.
 ///
-/// The unanswered call keeps its actor alive, and a drain waits for it. If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
+/// The unanswered call keeps its actor alive, unless that is an entity. A drain waits for it.
+/// If a reply is dropped, for example with the state of its actor, the caller gets the error `ActorUnavailable`.
 ///
 /// ```
 /// use actinic::prelude::*;

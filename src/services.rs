@@ -12,7 +12,13 @@ use std::{
 
 use actinic_actors::{
     protocol::DrainStep,
-    runtime::{cancel, context, engine::Engine, services, shutdown::wait_until, task::Task},
+    runtime::{
+        cancel, context,
+        engine::Engine,
+        services,
+        shutdown::wait_until,
+        task::{Task, TaskKind},
+    },
     state::rows::EntityRow,
     supervision::Exit,
 };
@@ -35,10 +41,27 @@ pub(crate) type Stopper = Arc<dyn Fn() -> Option<ObjectRef<Exit>> + Send + Sync>
 struct Stop {
     /// The number of the actor's creation.
     number: u64,
+    /// The actor that has created it.
+    parent: Option<ActorId>,
     is_supervised: bool,
     stopper: Stopper,
     /// Exists until the actor is dead.
     life: Weak<()>,
+}
+
+/// Renumbers the actors so that each one stops just before those that it has created. On a cluster, these end with their parent, too.
+fn number_by_families(stops: &mut BTreeMap<ActorId, Stop>) {
+    let mut children: BTreeMap<Option<ActorId>, BTreeMap<u64, ActorId>> = BTreeMap::new();
+    for (id, stop) in &*stops {
+        children.entry(stop.parent.filter(|parent| stops.contains_key(parent))).or_default().insert(stop.number, *id);
+    }
+    let mut children_of = |parent| children.remove(&parent).unwrap_or_default().into_values();
+    let (mut next, mut number): (Vec<_>, _) = (children_of(None).collect(), u64::MAX);
+    while let Some(id) = next.pop() {
+        stops.entry(id).and_modify(|stop| stop.number = number);
+        number -= 1;
+        next.extend(children_of(Some(id)));
+    }
 }
 
 impl Stop {
@@ -109,8 +132,15 @@ impl Services {
     ) -> impl FnOnce(Exit) + Send {
         let services = Self::of(node);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
+        let parent = context::current_task().and_then(|task| match task.head().kind {
+            TaskKind::Method(parent) | TaskKind::Creation(parent) => Some(parent),
+            TaskKind::Function => None,
+        });
         let life = Arc::new(());
-        services.stoppers.lock().insert(actor, Stop { number, is_supervised, stopper, life: Arc::downgrade(&life) });
+        services
+            .stoppers
+            .lock()
+            .insert(actor, Stop { number, parent, is_supervised, stopper, life: Arc::downgrade(&life) });
         let node = Arc::downgrade(node);
         move |_| {
             let stopper = node.upgrade().and_then(|node| Self::of(&node).stoppers.lock().remove(&actor));
@@ -128,6 +158,7 @@ impl Services {
     /// The stops of supervised actors in reverse order of the tree. The others take their places by the time of their creation.
     fn stop_order(&self, node: &Engine) -> Vec<Stop> {
         let mut stops = std::mem::take(&mut *self.stoppers.lock());
+        number_by_families(&mut stops);
         let mut tree = node.supervisor.start_order();
         tree.retain(|id| stops.get(id).is_some_and(|stop| stop.is_supervised));
         let mut order: Vec<_> = tree.iter().filter_map(|id| stops.remove(id)).collect();

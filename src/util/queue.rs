@@ -242,6 +242,21 @@ async fn wait_at_most(woken: oneshot::Receiver<()>, timeout: Option<Duration>) {
     }
 }
 
+/// Makes a blocking operation with a timeout. A cancel does not reach the calls that follow it, so these get a timeout of zero.
+fn wait_unless_cancelled<T: Data>(
+    timeout: Option<Duration>,
+    operation: impl FnOnce(Option<Duration>) -> ObjectRef<T>,
+) -> Result<T, TaskError> {
+    if context::is_cancelled() {
+        return operation(timeout.or(Some(Duration::ZERO))).get();
+    }
+    let call = operation(timeout);
+    if context::is_cancelled() {
+        Cancel::cancel(&call);
+    }
+    call.get()
+}
+
 /// An `async` operation, which is undone if its future is dropped before it has ended.
 struct Operation<'a, T: Data> {
     actor: &'a QueueActorHandle,
@@ -263,6 +278,9 @@ impl<T: Data> Drop for Operation<'_, T> {
 /// A first-in, first-out queue of `T`. It is an actor, so clones can be passed to tasks and other actors.
 ///
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
+///
+/// Cancelling a task ends its waiting operation with `Cancelled`. The item of such a `put` may be in the queue. After that, `get` and
+/// `put` do not wait: they fail with `Empty` or `Full`.
 ///
 /// On a cluster, the process that has put an item over 100 KiB owns it, and the item is lost with that process. A blocking `get` in a
 /// killed actor waits for the next item, returns it to the queue, and fails with `Cancelled`.
@@ -311,7 +329,7 @@ impl<T: Data> Queue<T> {
 
     fn put_for(&self, item: T, timeout: Option<Duration>) -> Result<(), QueueError> {
         let item = Item::of(item)?;
-        if self.actor.put(item, timeout).get()? {
+        if wait_unless_cancelled(timeout, |timeout| self.actor.put(item, timeout))? {
             Ok(())
         } else {
             Err(QueueError::Full)
@@ -336,7 +354,8 @@ impl<T: Data> Queue<T> {
 
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
         let caller = caller();
-        let item = self.actor.get(timeout, caller.object()).get()?.ok_or(QueueError::Empty)?;
+        let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?
+            .ok_or(QueueError::Empty)?;
         // A kill does not interrupt a synchronous method.
         if let Some(call) = context::current_task().filter(|task| task.is_actor_ended()) {
             self.actor.restore(Some(item)).get()?;

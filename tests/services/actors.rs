@@ -428,21 +428,25 @@ macro_rules! till {
 till!(SavedPrice,);
 till!(SkippedPrice, serde(skip));
 
-/// Passes its count to the next stage when it stops. The last one writes it to a file.
+/// Passes its count to the next actor when it stops. The last one writes it to a file.
 #[remote]
-struct Stage {
+struct Forwarder {
     count: u64,
-    next: Result<StageHandle, PathBuf>,
+    next: Result<ForwarderHandle, PathBuf>,
 }
 
 #[remote]
-impl Stage {
-    fn new(next: Result<StageHandle, PathBuf>) -> Self {
+impl Forwarder {
+    fn new(next: Result<ForwarderHandle, PathBuf>) -> Self {
         Self { count: 1, next }
     }
 
     fn add(&mut self) {
         self.count += 1;
+    }
+
+    fn insert_child(&mut self) {
+        self.next = Ok(Forwarder::remote(self.next.clone()));
     }
 
     #[hook]
@@ -454,14 +458,39 @@ impl Stage {
     }
 }
 
+/// Uses a queue for one item after it was cancelled. Returns which operations have succeeded.
+#[remote]
+fn uses_a_queue_late(queue: Queue<u64>) -> Vec<bool> {
+    queue.put(0).ok();
+    wait_until("the task is cancelled", actinic::is_cancelled);
+    vec![queue.get().is_ok(), queue.put(1).is_ok(), queue.put(2).is_ok()]
+}
+
 both! {
+    fn a_cancelled_task_does_not_wait_for_a_queue(rt: Runtime) {
+        let queue = Queue::new(1);
+        let task = uses_a_queue_late.remote(&queue);
+        queue.get().unwrap();
+        rt.cancel(&task);
+        assert_eq!(rt.get_timeout(task, crate::processes::PATIENCE).unwrap(), [false, true, false]);
+    }
+
     fn a_drain_waits_for_an_actor_that_loses_its_last_handle(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let sink = Stage::remote(Err(file.path().to_owned()));
-        let head = (0..20).fold(sink.clone(), |next, _| Stage::remote(Ok(next)));
+        let sink = Forwarder::remote(Err(file.path().to_owned()));
+        let head = (0..20).fold(sink.clone(), |next, _| Forwarder::remote(Ok(next)));
         rt.get(head.add()).unwrap();
         assert!(rt.drain(crate::processes::PATIENCE));
         assert_eq!(lines(file.path()), ["22"]);
+    }
+
+    fn a_drain_stops_a_parent_before_its_children(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let parent = Forwarder::remote(Err(file.path().to_owned()));
+        rt.get(parent.insert_child()).unwrap();
+        assert!(rt.drain(crate::processes::PATIENCE));
+        // On a cluster, the drain does not wait for the hook of the child.
+        assert_ne!(lines(file.path()), ["1"]);
     }
 
     fn a_replay_keeps_the_effects_of_the_hook_started(rt: Runtime) {
