@@ -187,6 +187,7 @@ impl Activation {
         true
     }
 
+    /// The caller holds the lock of the partition.
     pub(super) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0
     }

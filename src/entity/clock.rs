@@ -99,7 +99,8 @@ impl Clock {
             std::mem::replace(checks, later)
         };
         for (activation, check) in due.into_values() {
-            let Some(activation) = activation.upgrade().filter(|activation| !activation.is_closed()) else { continue };
+            // Only `close_if_idle` can tell whether it is closed: a concurrent attempt sets that mark for a moment.
+            let Some(activation) = activation.upgrade() else { continue };
             let next = match check {
                 Check::Stop(period) => Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX)),
                 Check::Idle(checks) => {

@@ -253,7 +253,11 @@ impl<M: Method> Invoke for ToHost<M> {
     }
 
     fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
-        let number = cell.kind.number.load(Ordering::SeqCst);
+        // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
+        let number = match cell.head.state() {
+            TaskState::Done => cell.kind.number.swap(NOT_SENT, Ordering::SeqCst),
+            _ => cell.kind.number.load(Ordering::SeqCst),
+        };
         if number != NOT_SENT {
             let direct = cell.kind.direct.lock().upgrade();
             direct.into_iter().for_each(Task::nudge);

@@ -320,6 +320,10 @@ impl Model {
             Some(trouble) if trouble.attempts > retries => {
                 Expect::Fails(if trouble.panics { "Panicked" } else { "Failed" }.to_owned())
             }
+            // The last attempt can be the first one of its worker.
+            Some(_) if matches!((self.machine, &result), (Machine::Cluster(_), Expect::Fails(_))) => {
+                Expect::Fails(String::new())
+            }
             _ if predicate_panics && matches!(result, Expect::Fails(_)) => Expect::Any,
             _ => result,
         }
