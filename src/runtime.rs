@@ -574,7 +574,7 @@ impl Runtime {
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
     /// 3. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
     ///    other: supervised ones in reverse order of the tree, and the others between them, the latest first. So a hook can still
-    ///    call the earlier ones. An actor that such an actor has created stops right after that parent, so it cannot call it then.
+    ///    call the earlier ones. A parent stops just before its children, so a child's hook cannot call its parent.
     ///    On a cluster, this step covers only the actors that the driver has created.
     /// 4. Entities are passivated. On a cluster, other jobs of the namespace take them over.
     ///
