@@ -69,7 +69,7 @@ impl<T: Data> Gather<Vec<T>> for Vec<ObjectRef<T>> {
     }
 
     fn gather(&self) -> Result<Vec<T>, TaskError> {
-        self.iter().map(ObjectRef::get).collect()
+        ObjectRef::get_all(self, None)
     }
 
     fn portable(&self) -> Result<Option<Vec<WireForm>>, TaskError> {

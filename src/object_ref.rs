@@ -158,6 +158,18 @@ impl<T: Data> ObjectRef<T> {
         }
     }
 
+    /// The values of all objects, or the first error.
+    pub(crate) fn get_all(objects: &[Self], deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
+        let mut values = Vec::with_capacity(objects.len());
+        for object in objects {
+            values.push(match object.cell().slot().outcome() {
+                Some(Ok(Stored::Live(value))) => value.clone(),
+                _ => object.get_until(deadline)?,
+            });
+        }
+        Ok(values)
+    }
+
     /// The wire form of the value.
     pub(crate) fn encoded(&self) -> Result<WireForm, TaskError> {
         let pending = || Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into());

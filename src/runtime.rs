@@ -106,7 +106,7 @@ impl<T: Data> Get for &[ObjectRef<T>] {
     type Value = Vec<T>;
 
     fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
-        let all = || self.iter().map(|object| object.get_until(deadline)).collect();
+        let all = || ObjectRef::get_all(self, deadline);
         // This thread may run the tasks itself, so it enters the I/O runtime once for all of them.
         match context::with_thread(|thread| thread.node.clone()) {
             Ok(node) if self.len() > 1 => {
@@ -569,7 +569,7 @@ impl Runtime {
     /// [`Runtime::shutdown`].
     ///
     /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
-    ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
+    ///    Repeating timers, chains of timers and reminders stop. Running tasks, calls and requests can still submit what they need.
     /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
     /// 3. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the

@@ -19,7 +19,9 @@ const LINES_SOFT: usize = 600;
 const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 5] = [
+const UNSAFE_ALLOWED: [&str; 7] = [
+    "actors/src/store/copy.rs",
+    "actors/src/core_worker/poller/ring.rs",
     "src/collective/window.rs",
     "actors/src/before_main.rs",
     "actors/src/store/page.rs",

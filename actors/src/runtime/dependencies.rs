@@ -46,6 +46,9 @@ pub fn arm(node: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
     }
     let edge: Arc<dyn Dependent> = Arc::new(Edge { task: task.clone(), node: node.clone() });
     task.each_dependency(&mut |object| {
+        if object.is_ready() {
+            return;
+        }
         head.add_missing();
         if object.register(Waiter::Dependent(edge.clone())).is_none() {
             let _ = head.one_ready();

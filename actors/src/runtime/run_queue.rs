@@ -24,6 +24,8 @@
 
 use std::sync::Arc;
 
+use crossbeam::utils::CachePadded;
+
 use super::sync::{
     atomic::{fence, AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering},
     deque::{Injector, Steal, Stealer, Worker as Deque},
@@ -114,7 +116,7 @@ struct PermitDebt {
 pub struct RunQueue {
     queue: Injector<Arc<dyn Task>>,
     turns: Injector<Arc<dyn Turn>>,
-    permits: AtomicI64,
+    permits: CachePadded<AtomicI64>,
     owed: PermitDebt,
     lifo_slots: RwLock<Vec<std::sync::Weak<LifoSlot>>>,
     stealers: RwLock<Vec<WorkerStealer>>,
@@ -122,10 +124,10 @@ pub struct RunQueue {
     parked: AtomicUsize,
     /// Workers that were woken and have not run since. It orders nothing, so it is not model-checked.
     waking: std::sync::atomic::AtomicUsize,
-    searching: AtomicUsize,
-    monitor_asleep: AtomicBool,
+    searching: CachePadded<AtomicUsize>,
+    monitor_asleep: CachePadded<AtomicBool>,
     monitor: Mutex<Option<Thread>>,
-    progress: AtomicU64,
+    progress: CachePadded<AtomicU64>,
     /// As `progress`, for timers and callbacks.
     ticks: AtomicU64,
     /// The number of tasks that their callers have run or cancelled since the queue was last cleaned.
@@ -165,17 +167,17 @@ impl RunQueue {
         Self {
             queue: Injector::new(),
             turns: Injector::new(),
-            permits: AtomicI64::new(i64::from(permits)),
+            permits: AtomicI64::new(i64::from(permits)).into(),
             owed: PermitDebt { permits: AtomicI64::new(0), is_deferred: AtomicBool::new(false) },
             lifo_slots: RwLock::default(),
             stealers: RwLock::default(),
             sleepers: Mutex::default(),
             waking: 0.into(),
             parked: AtomicUsize::new(0),
-            searching: AtomicUsize::new(0),
-            monitor_asleep: AtomicBool::new(false),
+            searching: AtomicUsize::new(0).into(),
+            monitor_asleep: AtomicBool::new(false).into(),
             monitor: Mutex::default(),
-            progress: AtomicU64::new(0),
+            progress: AtomicU64::new(0).into(),
             ticks: AtomicU64::new(0),
             helped: AtomicUsize::new(0),
         }

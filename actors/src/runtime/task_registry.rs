@@ -17,6 +17,7 @@ use std::{
 };
 
 use actinic_gcs::TaskId;
+use crossbeam::utils::CachePadded;
 use parking_lot::Mutex;
 use slab::Slab;
 
@@ -34,7 +35,8 @@ struct Entry {
     task: Weak<dyn Task>,
 }
 
-static LIVE: LazyLock<Vec<Mutex<Slab<Entry>>>> = LazyLock::new(|| (0..SHARDS).map(|_| Mutex::default()).collect());
+static LIVE: LazyLock<Vec<CachePadded<Mutex<Slab<Entry>>>>> =
+    LazyLock::new(|| (0..SHARDS).map(|_| CachePadded::default()).collect());
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {

@@ -1,6 +1,7 @@
 //! Copies large values into shared memory with several threads, as Ray's plasma does (`memcopy_threads`).
 //!
 //! One processor uses half of the memory bandwidth or less. Other work on the machine has fewer processors during the copy.
+#![allow(unsafe_code)]
 
 use std::{num::NonZeroUsize, sync::OnceLock, thread};
 
@@ -28,7 +29,7 @@ fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
     let take = || parts.lock().next();
     let work = || {
         while let Some((from, into)) = take() {
-            into.copy_from_slice(from);
+            copy_past_caches(from, into);
         }
     };
     thread::scope(|scope| {
@@ -40,6 +41,26 @@ fn copy_by(threads: usize, from: &[u8], into: &mut [u8]) {
     });
 }
 
+/// An ordinary store reads its cache line first, which takes a third of the bandwidth. `memcpy` avoids that only for much larger parts.
+#[cfg(target_arch = "x86_64")]
+fn copy_past_caches(from: &[u8], into: &mut [u8]) {
+    use std::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};
+    let (head, words, tail) = bytemuck::pod_align_to_mut::<u8, __m128i>(into);
+    head.copy_from_slice(&from[..head.len()]);
+    let (sources, rest) = from[head.len()..].as_chunks::<16>();
+    tail.copy_from_slice(rest);
+    // SAFETY: x86-64 has SSE2. Each word is aligned and exclusively borrowed. The fence precedes any other access to them.
+    unsafe {
+        words.iter_mut().zip(sources).for_each(|(word, source)| _mm_stream_si128(word, bytemuck::cast(*source)));
+        _mm_sfence();
+    }
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn copy_past_caches(from: &[u8], into: &mut [u8]) {
+    into.copy_from_slice(from);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -49,8 +70,9 @@ mod tests {
         for len in [0, 1, PART_BYTES - 1, PART_BYTES, 3 * PART_BYTES + 17] {
             let from: Vec<u8> = (0..len).map(|at| (at * 31 % 251) as u8).collect();
             for threads in 1..6 {
-                let mut into = vec![0; len];
-                copy_by(threads, &from, &mut into);
+                // Each time with another alignment.
+                let into = &mut vec![0; len + threads][threads..];
+                copy_by(threads, &from, into);
                 assert!(into == from, "{len} bytes by {threads}");
             }
         }

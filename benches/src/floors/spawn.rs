@@ -9,7 +9,7 @@ use super::{each, rate, resident_each};
 use crate::row::{Ctx, Outcome, Reference, Unit, WORKERS};
 
 const TASKS: usize = 500_000;
-const BATCH: usize = 10_000;
+pub(crate) const BATCH: usize = 10_000;
 const TASKS_ONE_BY_ONE: usize = 100_000;
 const TASKS_FROM_OUTSIDE: usize = 5_000;
 

@@ -12,12 +12,12 @@ use crate::row::{Ctx, Goal, Outcome, Row, Unit};
 const CALLS: usize = 500_000;
 const CALLS_ONE_BY_ONE: usize = 100_000;
 const ACTORS: usize = 50_000;
-const ACTORS_ALIVE: usize = 100_000;
+const ACTORS_ALIVE: usize = 1_000_000;
 
 pub(super) fn rows() -> Vec<Row> {
     let one_way = Goal { text: "2 M/s, ahead of kameo and ractor", figure: Some(2e6), ratio: Some(1.0), of: None };
     let answer = Goal { text: "ahead of kameo and ractor", ratio: Some(1.0), ..Goal::NONE };
-    let creation = Goal { text: "50 k/s", figure: Some(5e4), ..Goal::NONE };
+    let creation = Goal { text: "as fast as Actix", ratio: Some(1.0), ..Goal::NONE };
     vec![
         Row {
             name: "actor calls, one way",
@@ -41,9 +41,9 @@ pub(super) fn rows() -> Vec<Row> {
             references: vec![&kameo::CREATE, &ractor::CREATE, &actix::CREATE],
         },
         Row {
-            name: "memory of an idle actor, 100 k alive",
+            name: "memory of an idle actor, 1 M alive",
             unit: Unit::Bytes,
-            goal: Goal { text: "100 k alive", ..Goal::NONE },
+            goal: Goal { text: "under 2 kB", figure: Some(2e3), ..Goal::NONE },
             measure: idle_bytes,
             references: vec![&kameo::ACTOR_BYTES, &ractor::ACTOR_BYTES],
         },

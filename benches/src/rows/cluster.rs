@@ -23,8 +23,8 @@ const TASKS_ONE_BY_ONE: usize = 5_000;
 pub(super) const FAR: &str = "far";
 
 pub(super) fn rows() -> Vec<Row> {
-    let many = Goal { text: "500 k/s", figure: Some(5e5), ..Goal::NONE };
-    let one = Goal { text: "under 2 x the round trip", ratio: Some(0.5), ..Goal::NONE };
+    let many = Goal { text: "2 M/s", figure: Some(2e6), ..Goal::NONE };
+    let one = Goal { text: "3 µs", figure: Some(3e-6), ..Goal::NONE };
     let far = Goal { text: "200 k/s", figure: Some(2e5), ..Goal::NONE };
     let far_one = Goal { text: "under 2.5 x the round trip", ratio: Some(0.4), ..Goal::NONE };
     let row = |name, unit, goal, measure, references| Row { name, unit, goal, measure, references };
@@ -66,7 +66,7 @@ pub(super) fn rows() -> Vec<Row> {
         row(
             "tasks of four drivers at once",
             Unit::PerSecond,
-            Goal { text: "500 k/s together, as one driver's", ..many },
+            Goal { text: "2 M/s together, as one driver's", ..many },
             four_drivers,
             vec![&socket::UNIX_CALLS_FOUR],
         ),

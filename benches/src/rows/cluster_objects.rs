@@ -45,7 +45,7 @@ pub(super) fn rows() -> Vec<Row> {
     let one = Some(socket::TCP_STREAM.name);
     let moved = Goal { text: "80 % of one stream", ratio: Some(0.8), of: one, ..Goal::NONE };
     let encrypted =
-        Goal { text: "80 % of one encrypted stream", ratio: Some(0.8), of: Some(tls::STREAM.name), ..Goal::NONE };
+        Goal { text: "90 % of one encrypted stream", ratio: Some(0.9), of: Some(tls::STREAM.name), ..Goal::NONE };
     let spread = Goal {
         text: "the three together: 80 % of three streams at once",
         ratio: Some(0.8),

@@ -21,8 +21,8 @@ const READS: usize = 200_000;
 const ONE_BY_ONE: usize = 1_000;
 
 pub(super) fn rows() -> Vec<Row> {
-    let writes_goal = Goal { text: "50 k/s", figure: Some(5e4), ..Goal::NONE };
-    let reads_goal = Goal { text: "200 k/s", figure: Some(2e5), ..Goal::NONE };
+    let writes_goal = Goal { text: "100 k/s", figure: Some(1e5), ..Goal::NONE };
+    let reads_goal = Goal { text: "1 M/s", figure: Some(1e6), ..Goal::NONE };
     let with_redis = |own: &'static Reference, other| [vec![own], redis::if_installed(&[other])].concat();
     vec![
         writes("GCS writes, 3 replicas, fsync", writes_goal, |ctx| write::<3>(ctx, Durability::Fsync), {
@@ -61,7 +61,9 @@ fn counted(name: &'static str, measure: Measure) -> Row {
 
 fn one_at_a_time(name: &'static str, measure: Measure) -> Row {
     let references = [vec![&rocks::ONE_AT_A_TIME], redis::if_installed(&[&redis::ONE_AT_A_TIME])].concat();
-    Row { name, unit: Unit::Seconds, goal: Goal::NONE, measure, references }
+    let goal =
+        Goal { text: "within 2 × of RocksDB", ratio: Some(0.5), of: Some(rocks::ONE_AT_A_TIME.name), figure: None };
+    Row { name, unit: Unit::Seconds, goal, measure, references }
 }
 
 fn alone(name: &'static str, measure: Measure) -> Row {

@@ -8,6 +8,7 @@ use crate::floors::{each, rate, repeat, resident_each, spawn};
 use crate::row::{Ctx, Goal, Outcome, Row, Unit, WORKERS};
 
 const TASKS: usize = 1_000_000;
+const QUEUED: usize = 10_000_000;
 const TASKS_ONE_BY_ONE: usize = 100_000;
 
 pub(super) fn rows() -> Vec<Row> {
@@ -22,6 +23,13 @@ pub(super) fn rows() -> Vec<Row> {
             references: vec![&spawn::TOKIO_BATCHES],
         },
         Row {
+            name: "empty tasks, batches of 10k",
+            unit: Unit::PerSecond,
+            goal: Goal { text: "1.3 × tokio", ratio: Some(1.3), ..Goal::NONE },
+            measure: batches,
+            references: vec![&spawn::TOKIO_BATCHES],
+        },
+        Row {
             name: "one task, submit then get",
             unit: Unit::Seconds,
             goal: one,
@@ -29,9 +37,9 @@ pub(super) fn rows() -> Vec<Row> {
             references: vec![&spawn::TOKIO_FROM_OUTSIDE],
         },
         Row {
-            name: "memory of a queued task, 1 M queued",
+            name: "memory of a queued task, 10 M queued",
             unit: Unit::Bytes,
-            goal: Goal { text: "1 M queued", ..Goal::NONE },
+            goal: Goal { text: "as a tokio task", ratio: Some(1.0), ..Goal::NONE },
             measure: queued_bytes,
             references: vec![&spawn::TOKIO_TASK_BYTES],
         },
@@ -48,6 +56,14 @@ fn submit_all_get_all(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
+/// The same work as that of the floor: few tasks exist at a time, so they stay in the cache.
+fn batches(ctx: &mut Ctx) -> Outcome<f64> {
+    let batches = ctx.size(TASKS).div_ceil(spawn::BATCH);
+    let runtime = runtime(ctx)?;
+    let batch = || get_all(runtime, &(0..spawn::BATCH).map(|_| empty.remote()).collect::<Vec<_>>());
+    rate(batches * spawn::BATCH, || repeat(batches, batch))
+}
+
 fn submit_get(ctx: &mut Ctx) -> Outcome<f64> {
     let tasks = ctx.size(TASKS_ONE_BY_ONE);
     let runtime = runtime(ctx)?;
@@ -56,7 +72,7 @@ fn submit_get(ctx: &mut Ctx) -> Outcome<f64> {
 
 /// A gate blocks the workers, so that every task stays queued until the memory is measured.
 fn queued_bytes(ctx: &mut Ctx) -> Outcome<f64> {
-    let tasks = ctx.size(TASKS);
+    let tasks = ctx.size(QUEUED);
     let runtime = runtime(ctx)?;
     set_gate(false);
     let held: Vec<ObjectRef<()>> = (0..WORKERS).map(|_| hold.remote()).collect();
