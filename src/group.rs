@@ -7,7 +7,13 @@ use actinic_actors::{
     core_worker::CoreWorker,
     options::SchedulingStrategy,
     placement::{GroupRequest, GROUP_REMOVED},
-    runtime::{actor::cell::life_of, context, engine::Engine, slot::Stored},
+    runtime::{
+        actor::cell::life_of,
+        context,
+        engine::Engine,
+        slot::Stored,
+        task::{Object, TaskHead, TaskKind},
+    },
 };
 use actinic_gcs::{spec, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::Mutex;
@@ -100,10 +106,10 @@ impl Runtime {
         if let Some(cluster) = CoreWorker::of(&self.node) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
             request.check()?;
-            let creator = enter(&self.node, id);
+            let creator = enter(&self.node, id, &ready);
             let on_placed = move |placed| ours.set(placed);
             cluster.create_group(recorded, request, Box::new(on_placed));
-            return Ok(PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() });
+            return Ok(created(id, creator, ready, bundles));
         }
         let node = self.node.clone();
         let nodes = vec![node.id; bundles.len()];
@@ -114,14 +120,14 @@ impl Runtime {
             }
             ours.set(placed);
         };
-        let creator = enter(&self.node, id);
+        let creator = enter(&self.node, id, &ready);
         self.node.gcs.group_created(recorded);
         if let Err(error) = self.node.scheduler.create_group(request, Box::new(on_placed)) {
             Services::of(&self.node).groups.0.lock().remove(&(creator, id));
             self.node.gcs.group_removed(id);
             return Err(error.into());
         }
-        Ok(PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() })
+        Ok(created(id, creator, ready, bundles))
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended.
@@ -143,7 +149,12 @@ fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
 
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
 #[derive(Default)]
-pub(crate) struct GroupsOfTasks(Mutex<BTreeMap<(TaskId, PlacementGroupId), u32>>);
+pub(crate) struct GroupsOfTasks(Mutex<BTreeMap<(TaskId, PlacementGroupId), OwnGroup>>);
+
+struct OwnGroup {
+    life: u32,
+    ready: Arc<ObjectCell<()>>,
+}
 
 impl GroupsOfTasks {
     fn of(&self, task: TaskId) -> Vec<PlacementGroupId> {
@@ -155,7 +166,7 @@ impl GroupsOfTasks {
     /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
         let all = self.0.lock();
-        all.range((task, PlacementGroupId(0))..).next().is_some_and(|((of, _), at)| *of == task && *at != life)
+        all.range((task, PlacementGroupId(0))..).next().is_some_and(|((of, _), own)| *of == task && own.life != life)
     }
 }
 
@@ -168,12 +179,39 @@ pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
 }
 
 /// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
-fn enter(node: &Arc<Engine>, group: PlacementGroupId) -> TaskId {
+fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
     let Some(task) = context::current_task() else { return context::current_id(node) };
     let (groups, creator, life) = (&Services::of(node).groups, task.head().id, life_of(task.head()));
     if groups.are_stale(creator, life) {
         remove_of_failed(node, creator);
     }
-    groups.0.lock().insert((creator, group), life);
+    groups.0.lock().insert((creator, group), OwnGroup { life, ready: ready.clone() });
     creator
+}
+
+fn created(
+    id: PlacementGroupId,
+    creator: TaskId,
+    ready: Arc<ObjectCell<()>>,
+    bundles: Vec<ResourceSet>,
+) -> PlacementGroup {
+    // The cancel may have come before the group.
+    context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
+    PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() }
+}
+
+/// Removes the groups of a cancelled function that are not placed yet, so that it does not wait for them.
+pub(crate) fn cancel_unplaced(task: &TaskHead) {
+    if task.kind != TaskKind::Function || !task.is_cancelled() {
+        return;
+    }
+    let Ok(node) = context::with_thread(|thread| thread.node.clone()) else { return };
+    let groups = &Services::of(&node).groups;
+    for group in groups.of(task.id) {
+        let ready = groups.0.lock().get(&(task.id, group)).map(|own| own.ready.clone());
+        if let Some(ready) = ready.filter(|ready| !ready.is_ready()) {
+            ready.fill(Err(task.cancelled_error()));
+            remove(&node, task.id, group);
+        }
+    }
 }

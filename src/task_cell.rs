@@ -347,8 +347,9 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The method has returned, and its reply ends the call. From now on a cancel ends it at once.
     #[cold]
-    pub(crate) fn defer<V>(&self, deferred: Deferred<V>, call: Arc<dyn DeferredCall<V>>) {
+    pub(crate) fn defer<V>(self: &Arc<Self>, deferred: Deferred<V>, call: Arc<dyn DeferredCall<V>>) {
         K::on_deferred(self, true);
+        let _ = context::with_thread(|thread| thread.node.actors.port.on_deferred(Arc::<Self>::downgrade(self)));
         let _ = self.head.suspend();
         deferred.bind(call);
         // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the state.
@@ -695,6 +696,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         if self.head.state() == TaskState::Done {
             return;
         }
+        group::cancel_unplaced(&self.head);
         // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
         let inflight = self.inflight.lock().clone();
         if let Some(inflight) = inflight {

@@ -20,6 +20,7 @@ use std::{
         Arc, Weak,
     },
     task::{Context as TaskContext, Poll},
+    time::Duration,
 };
 
 use actinic_actors::{
@@ -41,6 +42,8 @@ use crate::{error::Result, runtime::running};
 const MAILBOX_DEFAULT: usize = 16;
 /// The number of messages after which a host lets the other actors of its arbiter run.
 const MESSAGES_PER_POLL: usize = 256;
+/// How long the hook `stopping` can delay a stop with `Running::Continue`.
+const CONTINUE_MAX: Duration = Duration::from_secs(3);
 
 /// The state that the host shares with references and messages.
 pub(super) struct Hosting<A> {
@@ -172,7 +175,16 @@ where
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
         let mailbox = Rc::new(RefCell::new(Inbox { receiver, accepted: None }));
-        actix::spawn(Host { hosting: ours, mailbox, life: None, next_life: 0, has_one_life, end, _thread: thread });
+        actix::spawn(Host {
+            hosting: ours,
+            mailbox,
+            life: None,
+            grace: None,
+            next_life: 0,
+            has_one_life,
+            end,
+            _thread: thread,
+        });
     });
     (Addr::new(sender), hosting)
 }
@@ -193,6 +205,8 @@ struct Host<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     mailbox: Rc<RefCell<Inbox<A>>>,
     life: Option<Life<A>>,
+    /// The time limit of a life that was requested to stop.
+    grace: Option<Pin<Box<tokio::time::Sleep>>>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
     has_one_life: bool,
@@ -333,13 +347,29 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             let crash = match self.poll_life(cx) {
                 Ok(Poll::Ready(())) => return Poll::Ready(()),
                 Ok(Poll::Pending) if self.hosting.crashed.load(Ordering::Relaxed) => None,
-                Ok(Poll::Pending) if self.hosting.lives.is_closing() && self.is_idle() => {
+                Ok(Poll::Pending) if self.grace.is_none() && self.hosting.lives.is_closing() && self.is_idle() => {
+                    self.life.iter_mut().for_each(|life| life.context.ctx().stop());
+                    self.grace = Some(Box::pin(tokio::time::sleep(CONTINUE_MAX)));
+                    continue;
+                }
+                Ok(Poll::Pending) if self.grace.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) => {
+                    let actor = std::any::type_name::<A>();
+                    tracing::warn!(
+                        actor,
+                        "an actor was ended {CONTINUE_MAX:?} after `stopping` returned `Running::Continue`"
+                    );
                     self.stop_life(cx);
                     return Poll::Ready(());
                 }
                 Ok(Poll::Pending) => return Poll::Pending,
                 Err(panic) => Some(panic),
             };
+            if self.grace.is_some() {
+                self.life.iter_mut().for_each(|life| life.context.ctx().terminate());
+                panics::contain_drop(self.life.take());
+                tracing::warn!(actor = std::any::type_name::<A>(), ?crash, "an actor panicked while it was stopping");
+                return Poll::Ready(());
+            }
             if !self.on_crash(crash) {
                 return Poll::Ready(());
             }

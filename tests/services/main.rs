@@ -8,6 +8,7 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actors;
 mod durable;
+mod ends;
 mod entities;
 mod faults;
 mod model;

@@ -4,14 +4,18 @@ use std::{
     any::Any,
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
     },
     time::Instant,
 };
 
+use parking_lot::Mutex;
+
+use super::task::{Task, TaskState};
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::DrainStep,
+    recent::push_pruned,
     state::rows::EntityRow,
 };
 
@@ -34,6 +38,8 @@ pub trait Services: Any + Send + Sync {
 pub struct ServicePort {
     pub services: OnceLock<Arc<dyn Services>>,
     is_draining: AtomicBool,
+    /// Calls that may wait for their reply.
+    deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
 }
@@ -44,6 +50,23 @@ impl ServicePort {
     #[inline]
     pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::SeqCst)
+    }
+
+    /// A method has returned, and its call waits for a reply.
+    pub fn on_deferred(&self, call: Weak<dyn Task>) {
+        push_pruned(&mut self.deferred.lock(), call, |all| all.retain(|call| call.strong_count() > 0));
+    }
+
+    /// Whether any call waits for its reply.
+    pub(super) fn has_deferred_calls(&self) -> bool {
+        loop {
+            // Without the lock, since the drop of a call can run user code.
+            let Some(last) = self.deferred.lock().last().cloned() else { return false };
+            if last.upgrade().is_some_and(|call| call.head().state() != TaskState::Done) {
+                return true;
+            }
+            self.deferred.lock().pop_if(|call| call.ptr_eq(&last));
+        }
     }
 
     /// Whether the shutdown has begun.

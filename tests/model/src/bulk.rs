@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 26] = [
+    pub(crate) const SITUATIONS: [Self; 27] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -55,6 +55,7 @@ impl Make {
         Self::PrefetchedQueues,
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
+        Self::CancelledWaitsForGroups,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -116,6 +117,9 @@ impl Make {
             Self::PollingParents => ("polling_parents", &["one", "polls_child"], situations::polling_parents),
             Self::CrashesBetweenMessages => {
                 ("crashes_between_messages", &["block_on"], situations::crashes_between_messages)
+            }
+            Self::CancelledWaitsForGroups => {
+                ("cancelled_waits_for_groups", &[], situations::cancelled_waits_for_groups)
             }
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {

@@ -72,6 +72,13 @@ fn waiting() -> String {
     waiting.flatten().map(|demand| format!("; {demand}")).collect()
 }
 
+/// The tasks of all processes that may hold resources.
+fn unfinished_tasks(rt: &Runtime) -> String {
+    let workers = rt.state().list::<actinic::state::WorkerRow>(&actinic::state::StateQuery::default());
+    let workers = workers.into_iter().flat_map(|page| page.rows).filter(|worker| worker.state != "IDLE");
+    workers.map(|worker| format!("; {} is {} with {:?}", worker.id, worker.state, worker.running)).collect()
+}
+
 /// The actors without a death in the control store.
 fn living_actors(rt: &Runtime) -> Option<String> {
     let actors = rt.list_actors().unwrap_or_default();
@@ -101,7 +108,8 @@ pub(crate) fn of_runtime(rt: &Runtime, machine: Machine) -> Result<(), String> {
     nothing(|| {
         let (free, all) = (rt.available_resources(), rt.cluster_resources());
         (free != all).then(|| format!("resources: {free} of {all} are free{}", waiting()))
-    })?;
+    })
+    .map_err(|left| left + &unfinished_tasks(rt))?;
     if let Machine::Cluster(_) = machine {
         nothing(|| living_actors(rt))?;
         nothing(|| stored_bytes(rt))?;

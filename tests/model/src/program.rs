@@ -424,6 +424,7 @@ pub(crate) enum Make {
     RetriesInRemovedGroups,
     /// Tasks that create a placement group in each attempt, and fail.
     RetriesWithGroups,
+    CancelledWaitsForGroups,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

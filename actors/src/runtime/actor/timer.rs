@@ -71,6 +71,8 @@ struct Calls {
 struct Timer {
     flags: Arc<Flags>,
     repeat: bool,
+    /// Whether the call of a single timer has set it. Such a chain repeats, too.
+    is_chained: bool,
     tick: Tick,
     id: TaskId,
     calls: Mutex<Calls>,
@@ -128,6 +130,7 @@ impl Timers {
         let timer = Arc::new(Timer {
             flags: Arc::default(),
             repeat,
+            is_chained: context::current_task().is_some_and(|task| task.head().is_essential()),
             tick,
             id,
             calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0 }),
@@ -238,8 +241,9 @@ impl Turn for Timer {
 
     fn run(self: Arc<Self>, node: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
-            // A repeating timer would keep a drain from ending.
-            if !(self.repeat && node.actors.port.is_draining()) {
+            // A repeating timer would keep a drain from ending. A chain may be needed for a reply.
+            let port = &node.actors.port;
+            if !(port.is_draining() && (self.repeat || (self.is_chained && !port.has_deferred_calls()))) {
                 self.tick();
             }
             self.flags.busy.store(false, Ordering::Release);

@@ -679,3 +679,26 @@ pub(crate) fn retries_in_removed_groups(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(is_unsafe).collect()
 }
+
+pub(crate) fn cancelled_waits_for_groups(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    fn waits_for_a_group(bundle: ResourceSet, begun: actinic::util::Queue<()>) -> Result<(), TaskError> {
+        let _ = begun.put(());
+        Runtime::current()?.placement_group(vec![bundle], PlacementStrategy::Pack).unwrap().ready().get()
+    }
+
+    let (rt, begun) = (Runtime::current().unwrap(), actinic::util::Queue::new(0));
+    let gpu = ResourceSet::new().with("GPU", 1.0);
+    let all = vec![gpu.clone(); rt.cluster_resources().of("GPU").units() as usize];
+    let held = rt.placement_group(all, PlacementStrategy::Pack).unwrap();
+    held.ready().get().unwrap();
+    let is_cancelled = |_| {
+        let task = waits_for_a_group.remote(&gpu, &begun);
+        begun.get().unwrap();
+        rt.cancel(&task);
+        actinic::put(u64::from(task.get().is_err())).unwrap()
+    };
+    let answers = (0..count).map(is_cancelled).collect();
+    rt.remove_placement_group(&held);
+    answers
+}

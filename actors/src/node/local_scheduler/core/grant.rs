@@ -240,7 +240,7 @@ impl LocalSchedulerCore {
     /// Notifies owners of demands that have no lease and do not fit, if their other leases hold the missing resources. Some of
     /// these leases may be idle.
     pub(super) fn notify_of_shortage(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        let waits = |wanted: &ClassDemand| wanted.held == 0 && wanted.unmet() > 0 && group_of(wanted).is_none();
+        let waits = |wanted: &ClassDemand| wanted.held == 0 && wanted.unmet() > 0;
         let is_due =
             |wanted: &ClassDemand| wanted.shortage_sent_at.is_none_or(|sent_at| now.0 >= sent_at.0 + SHORT_AGAIN_MS);
         let (mut over, mut short) = (Vec::new(), Vec::new());
@@ -249,7 +249,9 @@ impl LocalSchedulerCore {
             if !waits(wanted) {
                 over.extend(wanted.shortage_sent_at.map(|_| *key));
             } else if is_due(wanted) && self.is_for_here(now, key, wanted) {
-                let lacking = self.lacking(&wanted.spec.demand);
+                let demand = &wanted.spec.demand;
+                // The free resources of the node are not those of a bundle.
+                let lacking = if group_of(wanted).is_some() { demand.clone() } else { self.lacking(demand) };
                 if lacking.is_empty() {
                     continue;
                 }

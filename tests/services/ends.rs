@@ -1,0 +1,113 @@
+//! Work that continues while an actor, a task or the runtime is requested to end.
+
+use std::{sync::mpsc, time::Duration};
+
+use actinic::{prelude::*, Reply};
+use actix::prelude::*;
+
+use crate::{both, Notes, NotesHandle};
+
+const PAUSE: Duration = Duration::from_millis(1);
+
+#[remote]
+struct Chained {
+    /// A reply, and the number of ticks until it is sent.
+    waiting: Option<(Reply<()>, u32)>,
+}
+
+#[remote]
+impl Chained {
+    fn new() -> Self {
+        Self { waiting: None }
+    }
+
+    async fn tick(&mut self) {
+        // Set first, so that the actor is never idle.
+        ChainedHandle::current().unwrap().start_timer("tick", PAUSE, |me| me.tick());
+        tokio::time::sleep(20 * PAUSE).await;
+        match self.waiting.take() {
+            Some((reply, 0)) => reply.send(()),
+            waiting => self.waiting = waiting.map(|(reply, left)| (reply, left - 1)),
+        }
+    }
+
+    fn answer_after(&mut self, ticks: u32, reply: Reply<()>) {
+        self.waiting = Some((reply, ticks));
+    }
+}
+
+struct Flushing(mpsc::Sender<&'static str>, bool);
+
+impl Actor for Flushing {
+    type Context = Context<Self>;
+
+    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
+        if std::mem::replace(&mut self.1, true) {
+            return Running::Stop;
+        }
+        ctx.wait(tokio::time::sleep(20 * PAUSE).into_actor(self).map(|(), this, ctx| {
+            this.0.send("flushed").unwrap();
+            ctx.stop();
+        }));
+        Running::Continue
+    }
+
+    fn stopped(&mut self, _: &mut Context<Self>) {
+        self.0.send("stopped").unwrap();
+    }
+}
+
+impl Supervised for Flushing {}
+
+fn cpus(count: usize) -> Vec<ResourceSet> {
+    vec![ResourceSet::new().with("CPU", 1.0); count]
+}
+
+#[remote]
+fn waits_for_all_cpus(notes: NotesHandle) -> Result<(), actinic::Error> {
+    let rt = Runtime::current()?;
+    let group = rt.placement_group(cpus(rt.cluster_resources().of("CPU").units() as usize), PlacementStrategy::Pack)?;
+    drop(notes.add("created"));
+    Ok(group.ready().get()?)
+}
+
+#[remote]
+fn nothing() {}
+
+both! {
+    fn a_drain_ends_a_chain_of_timers_after_its_reply(rt: Runtime) {
+        let chained = Chained::remote();
+        chained.tick().get().unwrap();
+        let answer = chained.answer_after(10);
+        assert!(rt.drain(Duration::from_secs(20)));
+        answer.get().unwrap();
+    }
+
+    fn a_plain_actor_can_flush_while_it_is_stopping(rt: Runtime) {
+        let (events, received) = mpsc::channel();
+        let actor = actinic::spawn_actor(move || Flushing(events.clone(), false)).unwrap();
+        rt.get(actor.stop()).unwrap();
+        assert_eq!(received.try_iter().collect::<Vec<_>>(), ["flushed", "stopped"]);
+    }
+
+    fn a_cancelled_task_does_not_wait_for_its_group(rt: Runtime) {
+        rt.placement_group(cpus(1), PlacementStrategy::Pack).unwrap().ready().get().unwrap();
+        let notes = Notes::remote();
+        let task = waits_for_all_cpus.remote(&notes);
+        notes.wait_for(1);
+        rt.cancel(&task);
+        let error = task.get_timeout(Duration::from_secs(20)).unwrap_err();
+        assert!(error.to_string().contains("cancelled"), "{error}");
+    }
+
+    fn an_idle_lease_in_a_bundle_ends_for_another_demand(rt: Runtime) {
+        let group = rt.placement_group(cpus(1), PlacementStrategy::Pack).unwrap();
+        let time_of = |round: usize| {
+            let began = std::time::Instant::now();
+            nothing.options().placement_group(&group, 0).num_cpus([1.0, 0.5][round % 2]).remote().get().unwrap();
+            began.elapsed()
+        };
+        let fastest = (0..20).map(time_of).skip(1).min().unwrap();
+        assert!(fastest < Duration::from_millis(100), "{fastest:?}");
+    }
+}
