@@ -89,7 +89,7 @@ sim: setup ## The replicated control store under 10,000 seeds of faults; SEEDS=n
 	ACTINIC_SIM_SEEDS=$(or $(SEEDS),10000) ACTINIC_SIM_SEED=$(SEED) $(CARGO) test --release -p actinic-gcs --features suite \
 		--test sim -- --nocapture
 
-sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=n, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
+sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=10000 for more, SEED=x, SEEDS=n of random trouble; writes sim-scale-*.svg.
 	$(CARGO) run --release -p actinic-scale -- --seed $(or $(SEED),1) --nodes $(or $(NODES),1000) --seeds $(or $(SEEDS),1000)
 
 sim-recovery: ## Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.

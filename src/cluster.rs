@@ -25,7 +25,10 @@ pub use actinic_actors::{
     },
 };
 
-pub use actinic_actors::{net::tls::TlsFiles, node::settings::IDLE_WORKER_TIMEOUT};
+pub use actinic_actors::{
+    net::tls::TlsFiles,
+    node::settings::{ClusterSettings, IDLE_WORKER_TIMEOUT},
+};
 pub use actinic_gcs::Quantity;
 
 pub(crate) use self::role::{functions, EVENTS_VARIABLE, LINEAGE_VARIABLE};

@@ -169,6 +169,11 @@ impl ConnectionPoller for CoreWorker {
         self.peers.poller().tick()
     }
 
+    fn gcs_addresses(&self, shard: usize) -> Vec<String> {
+        let replicas = self.link.status().ok().and_then(|status| status.gcs.shards.into_iter().nth(shard));
+        replicas.into_iter().flatten().map(|(address, _)| address).collect()
+    }
+
     fn wake_poller(&self) {
         self.peers.poller().wake();
     }

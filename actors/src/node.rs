@@ -56,6 +56,7 @@ mod sessions;
 pub mod settings;
 mod state_server;
 pub mod takeover;
+pub mod topology;
 pub mod worker_pool;
 
 use std::{io, net::TcpListener, path::PathBuf, sync::Arc};
@@ -96,7 +97,7 @@ pub use self::{
 };
 use crate::{
     gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
-    net::{tls::TlsFiles, Membership, NetError, NetLimits},
+    net::{tls::TlsFiles, Membership, NetError},
     protocol::{
         placement_groups::PlacementGroupMessage,
         run_dir::{NodeCard, NodeRunDir},
@@ -219,6 +220,14 @@ impl NodeShared {
         }
     }
 
+    /// The node that places the spilled demands of this one.
+    #[must_use]
+    pub fn scheduler_node(&self) -> NodeId {
+        let view = self.cluster_view();
+        let head = (view.topology == topology::Topology::Mesh).then(|| self.head_node()).flatten();
+        view.topology.scheduler_of(self.spec.id, head, |node| self.router.has_node(node))
+    }
+
     /// A process of this node has ended. The local scheduler notifies all other components and nodes.
     pub fn process_died(&self, process: ProcessId, reason: &str) {
         self.router.remove_process(process.worker);
@@ -332,14 +341,14 @@ fn connect(settings: &mut NodeSettings, callers: &Callers) -> Result<Connected, 
     let is_founder = is_head && restart.is_none();
     let gcs_folder = settings.gcs_folder.clone().unwrap_or_else(|| folder.path().join("gcs"));
     let shards = gcs_membership::at_start(&gcs_folder, cluster, id, is_founder.then_some(&address));
-    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: NetLimits::default() };
+    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
     let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
     let gcs = match restart {
         Some(_) => reconnect(membership, given.clone())?,
         None => RemoteGcs::connect(membership, given.clone())?,
     };
     if is_founder {
-        members::found(&gcs, settings.gcs_replicas)?;
+        members::found(&gcs, settings.cluster)?;
     }
     if let Some(kept) = &kept {
         let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());

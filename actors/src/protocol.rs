@@ -294,6 +294,8 @@ pub enum WorkerToNode {
     /// The reply to [`NodeToWorker::NodeDied`]: the tasks and calls in flight to this node count as lost.
     LossConfirmed(NodeId),
     State(StateMessage),
+    /// The sender has a direct connection to a process of this other node, and needs the notice of its end.
+    Uses(NodeId),
 }
 
 /// From a node to one of its drivers or workers.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io::Write as _, net::SocketAddr, path::PathBuf,
 
 use actinic::cluster::{
     ask, check_name, check_resource, check_text, drain_node, find, has_saved_node, node_of, run_folder, run_node,
-    spawn_node, Caller, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits,
+    spawn_node, Caller, ClusterSettings, DrainError, Found, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits,
     IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
 };
 use actinic::{
@@ -267,10 +267,8 @@ struct Start {
     /// the node. If a node has run with this folder, the new one returns to its cluster, and needs neither `--head` nor `--join`.
     #[arg(long, value_name = "FOLDER")]
     gcs_folder: Option<PathBuf>,
-    /// The number of nodes with a replica of the control store, once there are that many nodes. Three replicas survive the loss of
-    /// any one node, five that of any two.
-    #[arg(long, default_value = "3", value_name = "N", value_parser = odd, conflicts_with = "join")]
-    gcs_replicas: u32,
+    #[command(flatten)]
+    cluster: NewCluster,
     /// Runs the node in the foreground until `actinic stop`, Ctrl-C or SIGTERM. Otherwise it continues in a session of its own.
     #[arg(long)]
     block: bool,
@@ -278,6 +276,17 @@ struct Start {
     limits: Limits,
     #[command(flatten)]
     observation: NodeObservation,
+}
+
+#[derive(Args)]
+struct NewCluster {
+    /// The number of nodes with a replica of the control store, once there are that many nodes. Three replicas survive the loss of
+    /// any one node, five that of any two.
+    #[arg(long, default_value = "3", value_name = "N", value_parser = odd, conflicts_with = "join")]
+    gcs_replicas: u32,
+    /// Up to this number, all nodes of a new cluster stay connected to each other; beyond it, most connect on demand.
+    #[arg(long, default_value_t = ClusterSettings::default().mesh_nodes_max, value_name = "N", conflicts_with = "join")]
+    mesh_nodes_max: u32,
 }
 
 #[derive(Args)]
@@ -457,7 +466,10 @@ fn begin(start: Start) -> Outcome {
         gcs_folder: start.gcs_folder,
         history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
         dashboard: start.observation.dashboard,
-        gcs_replicas: start.gcs_replicas,
+        cluster: ClusterSettings {
+            gcs_replicas: start.cluster.gcs_replicas,
+            mesh_nodes_max: start.cluster.mesh_nodes_max,
+        },
         limits: WorkerLimits {
             memory_threshold: start.limits.memory_threshold,
             cgroup: start.limits.cgroup.map(absolute).transpose()?,

@@ -140,7 +140,7 @@ pub struct Cluster {
 /// ```
 #[derive(Clone, Debug)]
 pub struct ClusterBuilder {
-    gcs_replicas: u32,
+    cluster: super::ClusterSettings,
     gcs_folder: Option<PathBuf>,
     history_folder: Option<PathBuf>,
     memory_threshold: f64,
@@ -152,7 +152,14 @@ impl ClusterBuilder {
     /// The number of replicas of the control store, once there are enough nodes. The default is 1.
     #[must_use]
     pub fn gcs_replicas(mut self, replicas: u32) -> Self {
-        self.gcs_replicas = replicas;
+        self.cluster.gcs_replicas = replicas;
+        self
+    }
+
+    /// Up to this number of nodes, all stay connected to each other; 64 by default. With 0, a small cluster connects like a large one.
+    #[must_use]
+    pub fn mesh_nodes_max(mut self, nodes: u32) -> Self {
+        self.cluster.mesh_nodes_max = nodes;
         self
     }
 
@@ -225,7 +232,7 @@ impl Cluster {
     #[must_use]
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
-            gcs_replicas: 1,
+            cluster: Default::default(),
             gcs_folder: None,
             history_folder: None,
             memory_threshold: MEMORY_THRESHOLD,
@@ -287,7 +294,7 @@ impl Cluster {
     }
 
     fn wait_for_replicas(&self) {
-        let most = self.nodes.len().min(self.settings.gcs_replicas as usize);
+        let most = self.nodes.len().min(self.settings.cluster.gcs_replicas as usize);
         let wanted = most - usize::from(most.is_multiple_of(2) && most > 0);
         let has_voters = || {
             let status = node_of(self.address()).and_then(|found| ask(&found, Caller::Status));
@@ -313,7 +320,7 @@ impl Cluster {
             gcs_folder: self.settings.gcs_folder.as_ref().map(|folder| folder.join(format!("node-{index}"))),
             history_folder: self.settings.history_folder.clone(),
             dashboard: None,
-            gcs_replicas: self.settings.gcs_replicas,
+            cluster: self.settings.cluster,
             limits: WorkerLimits { memory_threshold: self.settings.memory_threshold, cgroup: None },
             idle_worker_timeout: self.settings.idle_worker_timeout,
             attached: true,

@@ -109,7 +109,7 @@ fn start_node_in(
     (settings.listen, settings.advertise, settings.apart) = (listen.parse().unwrap(), advertise, true);
     settings.resources.insert(format!("host{host}"), 10.0);
     if folder.is_some() {
-        (settings.gcs_folder, settings.gcs_replicas) = (folder, 3);
+        (settings.gcs_folder, settings.cluster.gcs_replicas) = (folder, 3);
     }
     network.at(host, || spawn_node(settings, None)).unwrap()
 }

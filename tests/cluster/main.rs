@@ -32,6 +32,8 @@ mod guards;
 mod handles;
 mod hostile;
 mod hosts;
+#[cfg(target_os = "linux")]
+mod hubs;
 mod isolation;
 mod lasting;
 #[path = "../support/leftovers.rs"]

@@ -79,3 +79,39 @@ fn a_dropped_map_cancels_its_remaining_tasks() {
         wait_until("no task is left", || rt.graph().tasks.is_empty());
     });
 }
+
+#[remote(max_restarts = -1, max_task_retries = -1, checkpoint_every = 1)]
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Flooded(u32);
+
+#[remote]
+impl Flooded {
+    fn new() -> Self {
+        Self(0)
+    }
+
+    fn process(&self) -> u32 {
+        std::process::id()
+    }
+
+    fn count(&mut self, _text: String) -> u32 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+#[test]
+fn a_kill_during_a_flood_of_calls_loses_none() {
+    use rustix::process::{kill_process, Pid, Signal};
+    let cluster = Cluster::local(1).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    for _ in 0..8 {
+        let actor = Flooded::remote();
+        let worker = Pid::from_raw(actor.process().get().unwrap() as i32).unwrap();
+        let kill = std::thread::spawn(move || kill_process(worker, Signal::KILL));
+        let calls: Vec<_> =
+            (1..=100).map(|call| actor.count("x".repeat([200_000, 10, 90_000, 10, 10][call % 5]))).collect();
+        assert_eq!(rt.get_timeout(calls, Duration::from_secs(60)).unwrap(), (1..=100).collect::<Vec<u32>>());
+        kill.join().unwrap().unwrap();
+    }
+}

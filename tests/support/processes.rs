@@ -103,7 +103,7 @@ pub(crate) fn node_settings(join: Option<&str>, token: Option<&str>) -> NodeSett
         gcs_folder: None,
         history_folder: None,
         dashboard: None,
-        gcs_replicas: 1,
+        cluster: Default::default(),
         limits: WorkerLimits::NONE,
         idle_worker_timeout: Duration::from_secs(10),
         attached: true,

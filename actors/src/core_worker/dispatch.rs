@@ -24,8 +24,8 @@ use super::{
 };
 use crate::{
     core_worker::poller::{
-        channel::Channel,
         connection::{ConnectionHandler, PeerConnection},
+        ring_channel,
     },
     error::{TaskError, TaskErrorKind},
     net::{
@@ -516,7 +516,7 @@ async fn greet(core: Arc<CoreWorker>, mut stream: UnixStream) {
         Ok(_) => return tracing::warn!("connection refused: the caller is not a process of this node"),
         Err(why) => return tracing::warn!(why, "connection refused: invalid handshake"),
     };
-    let peer = stream.into_std().and_then(Channel::unix).and_then(|channel| core.peers.add(from, channel));
+    let peer = ring_channel::accept(stream).await.and_then(|channel| core.peers.add(from, channel));
     match peer {
         Ok(peer) => core.peers.on_connected(from, &peer),
         Err(error) => tracing::error!(%error, "cannot register an accepted connection"),

@@ -25,7 +25,7 @@ use super::{
     poller::{
         channel::Channel,
         connection::{ConnectionHandler, PeerConnection},
-        Poller,
+        ring_channel, Poller,
     },
     relayed::RelayedMessages,
     remote_connections::{
@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     net::{connection, frame::PROTOCOL_VERSION},
-    protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToWorker},
+    protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
 };
 
 #[derive(Clone)]
@@ -181,7 +181,7 @@ impl PeerConnections {
     fn call(&self, to: ProcessId, socket: &str) -> io::Result<Arc<PeerConnection>> {
         let hello = Hello { version: PROTOCOL_VERSION, caller: Caller::Process(self.me) };
         let stream = connection::connect_unix(socket.as_ref(), &hello)?;
-        self.add(to, Channel::unix(stream)?)
+        self.add(to, ring_channel::offer(stream)?)
     }
 
     /// Reads messages of the process `from` from this channel.
@@ -191,6 +191,9 @@ impl PeerConnections {
 
     fn handler(&self, from: ProcessId, peer: &Weak<PeerConnection>) -> Box<dyn ConnectionHandler> {
         self.ends.lock().on_opened(from, peer.clone());
+        if let Some(core) = self.core.upgrade().filter(|_| from.node != self.me.node) {
+            core.link.send(&WorkerToNode::Uses(from.node));
+        }
         PeerHandler::handler(&self.core, from, peer)
     }
 

@@ -18,9 +18,12 @@
 pub mod channel;
 pub mod connection;
 pub(super) mod handling;
+mod ring;
+pub mod ring_channel;
 pub mod session;
 pub mod spin_policy;
 pub(super) mod tcp;
+mod waiting;
 
 use std::{
     cell::RefCell,
@@ -32,7 +35,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mio::{Events, Poll, Registry, Token, Waker};
+use mio::{Poll, Registry, Token, Waker};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use slab::Slab;
@@ -41,7 +44,7 @@ use smallvec::SmallVec;
 use self::{
     channel::Channel,
     connection::{ConnectionHandler, PeerConnection},
-    spin_policy::SpinPolicy,
+    waiting::PollState,
 };
 use super::next_work::{self, NextWork};
 use crate::runtime::{
@@ -52,11 +55,6 @@ use crate::runtime::{
 
 /// The token of the waker among those of the connections.
 const WAKER: Token = Token(usize::MAX);
-/// Events read by one poll.
-const EVENTS: usize = 64;
-/// Reads of the most recently active connection between two polls of all. A read alone notices a message half a microsecond
-/// earlier.
-const READS: usize = 4;
 /// Interval of the ticks of sessions.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
@@ -97,45 +95,6 @@ pub(super) fn step_back() -> bool {
     give_up_lead();
     next_work::hand_over();
     handling::step_back()
-}
-
-struct PollState {
-    poll: Poll,
-    events: Events,
-    looked_at: Instant,
-    /// None on a machine with one processor.
-    spin_policy: Option<SpinPolicy>,
-    /// The connection with the latest message; usually the next message arrives there too.
-    last: Weak<PeerConnection>,
-}
-
-impl PollState {
-    /// Polls for the time that the spin policy allows, then blocks. Returns a connection if one of its reads has found data: the
-    /// poll reports nothing for it.
-    fn wait(&mut self, timeout: Duration) -> io::Result<Option<Arc<PeerConnection>>> {
-        let Some(spin_policy) = self.spin_policy.as_mut().filter(|_| !timeout.is_zero()) else {
-            return self.poll.poll(&mut self.events, Some(timeout)).map(|()| None);
-        };
-        let (began, polls) = (Instant::now(), spin_policy.polls().min(timeout));
-        let last = self.last.upgrade().filter(|_| !polls.is_zero());
-        let (mut came, mut found) = (false, false);
-        while !came && !found && began.elapsed() < polls {
-            // All connections first, so that a busy one does not delay the others.
-            self.poll.poll(&mut self.events, Some(Duration::ZERO))?;
-            came = !self.events.is_empty();
-            if !came {
-                found = last.as_ref().is_some_and(|last| (0..READS).any(|_| last.look_for_bytes()));
-            }
-            if !came && !found {
-                std::thread::yield_now();
-            }
-        }
-        if !came && !found {
-            self.poll.poll(&mut self.events, Some(timeout))?;
-        }
-        spin_policy.on_waited(began.elapsed(), found || self.events.iter().any(|event| event.token() != WAKER));
-        Ok(last.filter(|_| found))
-    }
 }
 
 /// Connections with new data.
@@ -191,11 +150,8 @@ impl Poller {
         let poll = Poll::new()?;
         let registry = poll.registry().try_clone()?;
         let waker = Waker::new(&registry, WAKER)?;
-        let several = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1);
-        let (events, spin_policy) = (Events::with_capacity(EVENTS), several.then(SpinPolicy::default));
-        let polling = PollState { poll, events, looked_at: Instant::now(), spin_policy, last: Weak::new() };
         Ok(Arc::new(Self {
-            polling: Mutex::new(polling),
+            polling: Mutex::new(PollState::new(poll)),
             registry,
             waker,
             lead: Mutex::default(),
@@ -383,33 +339,26 @@ impl Poller {
     fn poll(&self, timeout: Duration) -> ReadyConnections {
         self.flush();
         let mut polling = self.polling.lock();
-        let found = match polling.wait(timeout.min(ROUND_MAX)) {
-            Ok(found) => found,
-            Err(error) => {
-                if error.kind() != io::ErrorKind::Interrupted {
-                    tracing::error!(%error, "cannot poll the connections to other processes");
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-                return ReadyConnections::new();
+        let mut ready = ReadyConnections::new();
+        if let Err(error) = polling.wait(timeout.min(ROUND_MAX), &mut ready) {
+            if error.kind() != io::ErrorKind::Interrupted {
+                tracing::error!(%error, "cannot poll the connections to other processes");
+                std::thread::sleep(Duration::from_millis(1));
             }
-        };
-        let PollState { events, looked_at, last, .. } = &mut *polling;
-        let connections = self.connections.lock();
-        if looked_at.elapsed() > ROUND_MAX {
-            *looked_at = Instant::now();
+            return ready;
+        }
+        if polling.polled_at > polling.ticked_at + ROUND_MAX {
+            polling.ticked_at = polling.polled_at;
+            let connections = self.connections.lock();
             connections.iter().for_each(|(_, peer)| peer.tick());
             self.is_crowded.store(connections.iter().any(|(_, peer)| peer.is_crowded()), Ordering::Relaxed);
         }
-        for event in events.iter().filter(|event| event.is_read_closed()) {
-            connections.get(event.token().0).into_iter().for_each(|peer| peer.on_hang_up());
+        let unreported = ready.len();
+        for event in &polling.events {
+            let peer = self.connections.lock().get(event.token().0).cloned();
+            ready.extend(peer.inspect(|peer| peer.on_event(event.is_read_closed())));
         }
-        let ready: ReadyConnections = match found {
-            Some(found) => ReadyConnections::from_iter([found]),
-            None => events.iter().filter_map(|event| connections.get(event.token().0).cloned()).collect(),
-        };
-        if let Some(peer) = ready.last() {
-            *last = Arc::downgrade(peer);
-        }
+        ready[unreported..].iter().for_each(|peer| polling.on_event(peer));
         ready
     }
 

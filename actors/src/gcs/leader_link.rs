@@ -12,7 +12,7 @@ mod core;
 use std::{
     collections::BTreeMap,
     rc::Rc,
-    sync::mpsc,
+    sync::{mpsc, Arc},
     time::{Duration, Instant},
 };
 
@@ -37,6 +37,9 @@ use crate::{
 
 /// Limit of the unsent bytes.
 const OUTGOING_BYTES_MAX: usize = 64 << 20;
+
+/// The pause between two requests for addresses.
+const FIND_AGAIN: Duration = Duration::from_secs(1);
 
 /// A result of the search for a shard's leader.
 #[derive(Debug)]
@@ -66,7 +69,12 @@ pub struct LinkSetup {
     pub client: ClientId,
     /// Receives the results of searches.
     pub news: Option<mpsc::Sender<LinkUpdate>>,
+    /// If this is set, the link connects on demand. All replicas that it knows may have left while it was dormant.
+    pub on_demand: Option<FindAddresses>,
 }
+
+/// Returns the current addresses of a shard's replicas. It may block.
+type FindAddresses = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// A connection to a replica, open or being opened.
 struct ReplicaConnection {
@@ -95,8 +103,9 @@ impl ShardLink {
     #[must_use]
     pub fn new(setup: LinkSetup) -> Self {
         let seed = setup.client.0 as u64 ^ setup.shard as u64;
+        let core = LinkCore::new(setup.addresses.clone(), seed);
         Self {
-            core: LinkCore::new(setup.addresses.clone(), seed),
+            core: if setup.on_demand.is_some() { core.on_demand() } else { core },
             setup,
             began: Instant::now(),
             effects: Vec::new(),
@@ -127,11 +136,23 @@ impl ShardLink {
                     LinkEffect::NoLeader => {
                         let failure = self.failure.take();
                         self.notify(LeaderUpdate::NoLeader(failure));
+                        self.find_addresses(ctx);
                     }
                 }
             }
         }
         self.arm(ctx);
+    }
+
+    fn find_addresses(&mut self, ctx: &mut Context<Self>) {
+        // Taken, so that one request runs at a time.
+        let Some(find) = self.setup.on_demand.take() else { return };
+        let found = actix_rt::task::spawn_blocking(move || (find(), find));
+        ctx.spawn(found.into_actor(self).map(|found, this, ctx| {
+            let Ok((addresses, find)) = found else { return };
+            this.core.on_addresses(addresses);
+            ctx.run_later(FIND_AGAIN, |this, _| this.setup.on_demand = Some(find));
+        }));
     }
 
     fn notify(&self, what: LeaderUpdate) {

@@ -109,7 +109,7 @@ fn start_client(host: Arc<Host>, membership: &Membership, shards: Vec<Vec<String
     let client = ClientId(host.id.0);
     let link = |(shard, addresses)| {
         let (membership, news) = (membership.clone(), Some(news.clone()));
-        ShardLink::new(LinkSetup { shard, addresses, membership, client, news }).start().recipient()
+        ShardLink::new(LinkSetup { shard, addresses, membership, client, news, on_demand: None }).start().recipient()
     };
     let links = shards.into_iter().enumerate().map(link).collect();
     GcsClient::new(host, links).start();

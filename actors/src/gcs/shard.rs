@@ -295,8 +295,11 @@ impl GcsShard {
             }
             ReplicaEffect::Client(effect) => {
                 // Each expired lease goes to the next client, since one of them may be paused.
-                self.judge = self.judge.wrapping_add(usize::from(matches!(effect, Effect::LeaseExpired { .. })));
-                let judge = self.clients.keys().nth(self.judge % self.clients.len().max(1));
+                let mut judge = None;
+                if matches!(effect, Effect::LeaseExpired { .. }) {
+                    self.judge = self.judge.wrapping_add(1);
+                    judge = self.clients.keys().nth(self.judge % self.clients.len().max(1));
+                }
                 if let Some((client, frame)) = addressed(effect, judge) {
                     out.entry(client).or_default().push(frame);
                 }

@@ -175,7 +175,7 @@ mod tests {
             gcs_folder: None,
             history_folder: None,
             dashboard: None,
-            gcs_replicas: 1,
+            cluster: Default::default(),
             limits: crate::node::WorkerLimits::NONE,
             idle_worker_timeout: Default::default(),
             attached: true,

@@ -8,22 +8,36 @@ use actinic_gcs::{
 };
 use parking_lot::RwLock;
 
-use super::{gcs_membership::GcsMembers, takeover::TakeoverEvent, NodeShared};
+use super::{
+    gcs_membership::GcsMembers,
+    takeover::TakeoverEvent,
+    topology::{Topology, MESH_NODES_MAX},
+    NodeShared,
+};
 use crate::protocol::{run_dir::NodeCard, GcsStatus};
 
 /// The state of the cluster, as this node last read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterView {
-    /// Nodes that are alive.
+    /// Nodes that are alive, by id.
     pub nodes: Vec<NodeInfo>,
     /// The replicas of the control store.
     pub row: GcsMembers,
+    pub topology: Topology,
 }
 
 impl ClusterView {
+    pub(super) fn new(nodes: Vec<NodeInfo>, row: GcsMembers) -> Self {
+        let hubs = nodes.iter().filter(|info| info.spec.head || votes(&row, info)).map(|info| info.spec.id);
+        let is_mesh = nodes.len() <= row.mesh_nodes_max.unwrap_or(MESH_NODES_MAX) as usize;
+        let topology = if is_mesh { Topology::Mesh } else { Topology::Hubs(hubs.collect()) };
+        Self { nodes, row, topology }
+    }
+
     /// The state of the control store's replicas.
     pub(super) fn gcs_status(&self) -> GcsStatus {
-        let node_of = |address: &String| self.nodes.iter().find(|info| info.spec.address == *address);
+        let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
+        let node_of = |address: &String| voting.iter().copied().find(|info| info.spec.address == *address);
         let shards: Vec<Vec<(String, bool)>> = self
             .row
             .addresses()
@@ -47,6 +61,11 @@ impl ClusterView {
                 && self.nodes.iter().all(|one| survives(&|info| info.spec.hostname == one.spec.hostname)),
         }
     }
+}
+
+/// Whether a node has a voting replica of the control store.
+fn votes(row: &GcsMembers, node: &NodeInfo) -> bool {
+    row.voters.iter().flat_map(|voters| voters.values()).any(|address| *address == node.spec.address)
 }
 
 /// What this node knows of the others.

@@ -7,9 +7,13 @@ use actinic_gcs::{
     spec::NodeSpec,
     NodeId, ResourceSet,
 };
+use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 use super::NodeSettings;
-use crate::node::object_manager::{store_config, OBJECT_STORE_MEMORY};
+use crate::{
+    net::NetLimits,
+    node::object_manager::{store_config, OBJECT_STORE_MEMORY},
+};
 
 /// Checks the resources in the settings.
 ///
@@ -87,6 +91,21 @@ fn labels(given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 pub(super) fn fresh_token() -> io::Result<String> {
     let bytes: [u8; 32] = crate::net::proof::random()?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// The limit of open files that a node requests.
+const FILES_MAX: u64 = 1 << 17;
+
+/// Raises the soft limit of open files, since a hub has connections from all nodes. The listener gets half of it.
+pub(super) fn net_limits() -> NetLimits {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.unwrap_or(FILES_MAX).min(FILES_MAX);
+    if current.is_some_and(|current| current < wanted) {
+        // After an error, the former limit applies.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+    }
+    let (files, usual) = (getrlimit(Resource::Nofile).current.unwrap_or(FILES_MAX), NetLimits::default());
+    NetLimits { connections_max: usual.connections_max.max(files.min(FILES_MAX) as usize / 2), ..usual }
 }
 
 #[cfg(test)]

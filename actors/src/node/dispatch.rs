@@ -120,6 +120,7 @@ impl FrameHandler for WorkerHandler {
                     self.shared.router.to_process(to, relayed);
                 }
                 WorkerToNode::LossConfirmed(node) => self.shared.router.on_loss_confirmed(self.process.worker, node),
+                WorkerToNode::Uses(node) => drop(self.shared.router.use_node(node)),
                 WorkerToNode::Segment { to, session, segment } => {
                     self.shared.router.to_process(to, NodeToWorker::Segment { from: self.process, session, segment });
                 }
@@ -147,18 +148,30 @@ impl FrameHandler for WorkerHandler {
 }
 
 /// Handles the messages of one other node.
-struct RemoteNodeHandler {
+pub(super) struct RemoteNodeHandler {
     shared: Arc<NodeShared>,
     spec: NodeSpec,
     sender: FrameSender,
 }
 
 impl RemoteNodeHandler {
+    /// Sends and handles the messages of a session on the current arbiter.
+    pub(super) fn start(self, session: (Reading, Writing)) {
+        let Self { shared, spec, sender } = &self;
+        shared.router.use_node(spec.id);
+        shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
+        Connection::start_on(session, sender.clone(), self);
+    }
+
     fn on_message(&self, frame: NodeToNode) {
         let shared = &self.shared;
         match frame {
             NodeToNode::Hello(_) => {}
             NodeToNode::Load(load) => shared.global(GlobalSchedulerEvent::Load(self.spec.id, load)),
+            NodeToNode::LoadsAfter(after) => {
+                shared.global(GlobalSchedulerEvent::LoadsAfter { from: self.spec.id, after })
+            }
+            NodeToNode::Loads(loads) => shared.global(GlobalSchedulerEvent::Loads(loads)),
             NodeToNode::Spilled(spilled) => shared.global(GlobalSchedulerEvent::Spilled(spilled)),
             NodeToNode::Group(frame) => shared.group_frame(self.spec.id, frame),
             NodeToNode::Place(placed) => shared.local(LocalSchedulerEvent::Place(placed)),
@@ -232,11 +245,10 @@ impl FrameHandler for RemoteNodeHandler {
     }
 }
 
-/// A session with a node has opened. Its messages are handled on the current arbiter.
-pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec, session: (Reading, Writing)) {
+/// A session with a node has opened. Messages to it wait until the handler is started.
+pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec) -> RemoteNodeHandler {
     let sender = FrameSender::new();
     shared.router.add_node(spec.id, sender.clone());
-    shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
     shared.cluster.on_connected(spec.clone());
     shared.local(LocalSchedulerEvent::Peer(spec.id, spec.resources.clone()));
     if spec.shares_memory_with(&shared.spec) {
@@ -246,8 +258,7 @@ pub(super) fn add_node(shared: &Arc<NodeShared>, spec: NodeSpec, session: (Readi
     shared.global(GlobalSchedulerEvent::Node(Box::new(spec.clone())));
     shared.pool(WorkerPoolEvent::Node(spec.id));
     shared.actors(ActorManagerEvent::Node(spec.id));
-    let handler = RemoteNodeHandler { shared: shared.clone(), spec, sender: sender.clone() };
-    Connection::start_on(session, sender, handler);
+    RemoteNodeHandler { shared: shared.clone(), spec, sender }
 }
 
 /// Inbound connections from other nodes. Before this node is ready they are closed, and the other nodes try again.

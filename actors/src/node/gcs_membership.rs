@@ -50,6 +50,9 @@ pub struct GcsMembers {
     pub wanted: u32,
     /// By shard: the voting replicas and their addresses.
     pub voters: Vec<Addresses>,
+    /// The size limit of a mesh. It is stored because all nodes must agree on it.
+    #[serde(default)]
+    pub mesh_nodes_max: Option<u32>,
 }
 
 impl GcsMembers {

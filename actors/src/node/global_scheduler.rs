@@ -1,7 +1,7 @@
 //! The global scheduler: chooses nodes for demands that their own node cannot or should not serve. [`core`] decides; this actor
 //! carries out the effects.
 //!
-//! Every node runs one. Demands go to the head's, or to the scheduler of the owner's node while the head is not connected.
+//! Every node runs one. The [topology](super::topology) decides which one receives the demands of a node.
 
 pub mod core;
 
@@ -14,6 +14,7 @@ use self::core::{GlobalSchedulerCore, GlobalSchedulerEffect};
 use super::{
     local_scheduler::LocalSchedulerEvent,
     placement_groups::{PlacementGroupCore, PlacementGroupEffect},
+    topology::{Topology, LOADS_EVERY_MS},
     NodeShared,
 };
 use crate::protocol::{
@@ -32,6 +33,13 @@ pub enum GlobalSchedulerEvent {
     Spilled(Box<SpilledDemand>),
     /// A node reported its load.
     Load(NodeId, NodeLoad),
+    /// A node requests the loads of others.
+    LoadsAfter {
+        from: NodeId,
+        after: NodeId,
+    },
+    /// The answer of a hub to such a request.
+    Loads(Vec<(NodeId, NodeLoad)>),
     /// A node connected.
     Node(Box<NodeSpec>),
     /// A node disconnected.
@@ -71,6 +79,8 @@ pub struct GlobalScheduler {
     effects: Vec<GlobalSchedulerEffect>,
     group_effects: Vec<PlacementGroupEffect>,
     pass_due: bool,
+    /// The last node with a load from a hub.
+    loads_after: NodeId,
 }
 
 impl GlobalScheduler {
@@ -80,7 +90,15 @@ impl GlobalScheduler {
         let mut core = GlobalSchedulerCore::new();
         core.on_node(shared.spec.clone());
         let groups = PlacementGroupCore::new(shared.spec.id);
-        Self { shared, core, groups, effects: Vec::new(), group_effects: Vec::new(), pass_due: false }
+        Self {
+            loads_after: shared.spec.id,
+            shared,
+            core,
+            groups,
+            effects: Vec::new(),
+            group_effects: Vec::new(),
+            pass_due: false,
+        }
     }
 
     fn on_group(&mut self, event: GlobalSchedulerEvent) {
@@ -124,6 +142,12 @@ impl Actor for GlobalScheduler {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
+        ctx.run_interval(Duration::from_millis(LOADS_EVERY_MS), |Self { shared, loads_after, .. }, _| {
+            let hub = shared.scheduler_node();
+            if hub != shared.spec.id && shared.cluster_view().topology != Topology::Mesh {
+                shared.router.to_node(hub, &NodeToNode::LoadsAfter(*loads_after));
+            }
+        });
         // Waiting groups are tried again periodically, even without an event.
         ctx.run_interval(GROUP_TICK, |this, _| {
             if this.groups.is_busy() {
@@ -174,6 +198,15 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
         match event {
             GlobalSchedulerEvent::Spilled(spilled) => self.core.on_spilled(self.shared.now(), *spilled),
             GlobalSchedulerEvent::Load(node, load) => self.core.on_load(node, load),
+            GlobalSchedulerEvent::LoadsAfter { from, after } => {
+                return self.shared.router.to_node(from, &NodeToNode::Loads(self.core.loads_after(after)));
+            }
+            GlobalSchedulerEvent::Loads(loads) => {
+                for (node, load) in loads {
+                    self.loads_after = node;
+                    self.core.on_load(node, load);
+                }
+            }
             GlobalSchedulerEvent::Node(spec) => {
                 self.groups.on_node(spec.id, &mut self.group_effects);
                 self.core.on_node(*spec);

@@ -12,8 +12,12 @@ use actix::prelude::*;
 
 use self::core::{LocalSchedulerCore, LocalSchedulerEffect, Served};
 use super::{
-    actor_manager::ActorManagerEvent, detect::is_machine_busy, global_scheduler::GlobalSchedulerEvent,
-    worker_pool::WorkerPoolEvent, NodeShared,
+    actor_manager::ActorManagerEvent,
+    detect::is_machine_busy,
+    global_scheduler::GlobalSchedulerEvent,
+    topology::{skipped_reports_min, Topology},
+    worker_pool::WorkerPoolEvent,
+    NodeShared,
 };
 use crate::{
     node::takeover::TakeoverEvent,
@@ -181,16 +185,10 @@ impl LocalScheduler {
         }
     }
 
-    /// The node with the global scheduler in charge: the head, or this node while the head is not connected.
-    fn in_charge(&self) -> NodeId {
-        let head = self.shared.head_node().filter(|head| self.shared.router.has_node(*head));
-        head.unwrap_or(self.shared.spec.id)
-    }
-
     fn spill(&self, spilled: Box<SpilledDemand>) {
-        match self.in_charge() {
+        match self.shared.scheduler_node() {
             node if node == self.shared.spec.id => self.shared.global(GlobalSchedulerEvent::Spilled(spilled)),
-            head => self.shared.router.to_node(head, &NodeToNode::Spilled(spilled)),
+            node => self.shared.router.to_node(node, &NodeToNode::Spilled(spilled)),
         }
     }
 
@@ -201,7 +199,7 @@ impl LocalScheduler {
         let reason = reason.to_owned();
         self.shared.global(GlobalSchedulerEvent::ProcessDied(process));
         self.shared.router.to_all_processes(&NodeToWorker::ProcessDied { process, reason: reason.clone() });
-        self.shared.router.to_all_nodes(&NodeToNode::ProcessDied { process, reason });
+        self.shared.router.report_end(process, reason);
     }
 
     fn arm(&mut self, ctx: &mut Context<Self>) {
@@ -231,26 +229,26 @@ impl LocalScheduler {
         self.arm(ctx);
     }
 
-    /// Reports the load of this node: to the global scheduler in charge if it has changed, and to one other node in turn, which may
-    /// have to take over. So the number of messages does not grow with the number of nodes.
+    /// Reports the load of this node: to the global schedulers in charge if it has changed. In a mesh, one other node in turn gets it
+    /// too, since it may have to take over. So the number of messages does not grow with the number of nodes.
     fn report(&mut self) {
         let mut load = self.core.load(self.shared.processes.workers(), self.reported.revision);
         load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
         let me = self.shared.spec.id;
-        let in_charge = self.in_charge();
+        let (in_charge, view) = (self.shared.scheduler_node(), self.shared.cluster_view());
         let known = load == self.reported && self.reported_to == Some(in_charge);
-        if known && self.same < SAME_MAX {
+        if (known && self.same < SAME_MAX) || self.same < skipped_reports_min(view.nodes.len()) {
             self.same += 1;
         } else {
             (self.same, self.reported_to) = (0, Some(in_charge));
             self.reported = NodeLoad { revision: load.revision + 1, ..load };
             self.shared.global(GlobalSchedulerEvent::Load(me, self.reported.clone()));
-            if in_charge != me {
-                self.shared.router.to_node(in_charge, &NodeToNode::Load(self.reported.clone()));
+            for node in view.topology.load_receivers(&in_charge).iter().filter(|node| **node != me) {
+                self.shared.router.to_node(*node, &NodeToNode::Load(self.reported.clone()));
             }
         }
         self.turn = self.shared.router.node_after(self.turn);
-        if let Some(other) = self.turn.filter(|other| *other != in_charge) {
+        if let Some(other) = self.turn.filter(|other| *other != in_charge && view.topology == Topology::Mesh) {
             self.shared.router.to_node(other, &NodeToNode::Load(self.reported.clone()));
         }
     }
@@ -310,7 +308,9 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Peer(node, has) => {
                 self.core.on_peer(node, has);
                 // The new node has no report of this one yet.
-                self.reported_to = None;
+                if self.shared.cluster_view().topology.load_receivers(&node).contains(&node) {
+                    self.reported_to = None;
+                }
             }
             LocalSchedulerEvent::NodeDied(node) => self.core.on_peer_died(now, node, &mut self.effects),
             LocalSchedulerEvent::DeclaredDead(dead) => self.core.on_declared_dead(dead),

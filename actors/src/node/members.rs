@@ -1,7 +1,7 @@
 //! Membership of this node in the cluster, and the connections to the other nodes.
 //!
 //! A thread registers the node in the control store, renews its lease every second, and follows the list of nodes ([`core`]). Of
-//! two nodes, the one with the smaller id connects to the other.
+//! two nodes that stay connected, the one with the smaller id connects to the other.
 //!
 //! A node is declared dead when its lease of [`LEASE_MS`] has expired. The node that leads the control store declares it dead
 //! earlier, if it has not been connected there for [`UNCONNECTED_MAX`] and its process has provably ended.
@@ -34,7 +34,9 @@ use self::core::{in_turn, NodeList};
 use super::{
     fence::{self, core::LEASE_MS},
     gcs_membership::GcsMembers,
-    sessions, ClusterView, NodeError, NodeShared,
+    sessions,
+    settings::ClusterSettings,
+    ClusterView, NodeError, NodeShared,
 };
 use crate::{
     gcs::{
@@ -121,10 +123,11 @@ fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<St
     }
 }
 
-/// Writes the intended number of replicas to the control store of a new cluster.
-pub(super) fn found(gcs: &RemoteGcs, replicas: u32) -> Result<(), NodeError> {
+/// Writes the intended number of replicas and the size limit of a mesh to the control store of a new cluster.
+pub(super) fn found(gcs: &RemoteGcs, settings: ClusterSettings) -> Result<(), NodeError> {
+    let (replicas, mesh_nodes_max) = (settings.gcs_replicas, Some(settings.mesh_nodes_max));
     let begin = || match GcsMembers::read(gcs)? {
-        row if row.wanted == 0 => GcsMembers { wanted: replicas.max(1), ..row }.write(gcs),
+        row if row.wanted == 0 => GcsMembers { wanted: replicas.max(1), mesh_nodes_max, ..row }.write(gcs),
         _ => Ok(()),
     };
     begin().map_err(|error| NodeError::Refused(error.to_string()))
@@ -146,7 +149,7 @@ pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<M
         tracing::warn!(%error, "cannot list the nodes of the cluster");
     }
     let mut unconnected = Unconnected::default();
-    look(&shared, &arbiter, &shared.cluster_view().nodes, &mut unconnected);
+    look(&shared, &arbiter, &shared.cluster_view(), &mut unconnected);
     let thread = thread::Builder::new().name("actinic-members".to_owned());
     let keep = move || keep(&shared, &arbiter, &woken, node_list, &news, unconnected);
     thread.spawn(keep).map_err(NodeError::Folder)?;
@@ -230,7 +233,7 @@ fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) ->
     }
     if changed || row.is_some() {
         let row = row.unwrap_or_else(|| shared.cluster_view().row.clone());
-        shared.set_cluster_view(ClusterView { nodes: node_list.alive(), row });
+        shared.set_cluster_view(ClusterView::new(node_list.alive(), row));
     }
     failed.map_or(Ok(()), Err)
 }
@@ -265,7 +268,7 @@ fn keep(
         match learn(shared, &mut node_list, news) {
             Ok(()) => {
                 let cluster_view = shared.cluster_view();
-                look(shared, arbiter, &cluster_view.nodes, &mut unconnected);
+                look(shared, arbiter, &cluster_view, &mut unconnected);
                 // Without a renewed lease, the list may be outdated. Two reports must be apart in time, because the worker pool
                 // compares them.
                 if renewed_at.elapsed() < FRESH && reported_at.elapsed() >= LOOK {
@@ -292,20 +295,30 @@ fn nodes(shared: &NodeShared) -> Result<Vec<NodeInfo>, GcsError> {
     }
 }
 
-fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, nodes: &[NodeInfo], unconnected: &mut Unconnected) {
-    let me = shared.spec.id;
+fn look(shared: &Arc<NodeShared>, arbiter: &ArbiterHandle, view: &ClusterView, unconnected: &mut Unconnected) {
+    let (me, nodes) = (shared.spec.id, &view.nodes);
     let Unconnected { since: unconnected, checked } = unconnected;
-    unconnected.retain(|node, _| nodes.iter().any(|info| info.spec.id == *node));
+    unconnected.retain(|node, _| nodes.binary_search_by_key(node, |info| info.spec.id).is_ok());
     let mut silent = Vec::new();
     for info in nodes.iter().filter(|info| info.spec.id != me) {
         let node = info.spec.id;
+        let is_kept = view.topology.keeps_connected(me, node);
         if shared.router.has_node(node) {
             unconnected.remove(&node);
+            if is_kept && me < node {
+                shared.sessions.wake(node);
+            }
+            continue;
+        }
+        if !is_kept && !shared.sessions.is_lost(node) {
+            let (shared, spec) = (shared.clone(), info.spec.clone());
+            arbiter.spawn_fn(move || drop(actix_rt::spawn(sessions::open_dormant(shared, spec))));
             continue;
         }
         let first = !unconnected.contains_key(&node);
         let since = *unconnected.entry(node).or_insert_with(Instant::now);
-        if me < node && (first || since.elapsed() > LOOK) {
+        // A dormant end has not noticed the end of its session.
+        if (me < node || !is_kept) && (first || since.elapsed() > LOOK) {
             call(shared, arbiter, info);
         }
         if since.elapsed() > UNCONNECTED_MAX {

@@ -9,16 +9,18 @@
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
 //! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
 //!   messages wait, because their receiver would wait for them for ever.
+//! - The end of a process is not reported over a session that was never used. Its first use reports the latest ends.
 
 pub mod core;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, OnceLock},
 };
 
 use actinic_gcs::{NodeId, WorkerId};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
 
 use self::core::UnconfirmedLosses;
 use crate::{
@@ -32,11 +34,23 @@ use crate::{
     },
 };
 
+/// The number of ended processes that the first use of a session reports.
+const ENDS_MAX: usize = 1_024;
+
+/// The sessions that have never had a connection.
+#[derive(Default)]
+struct UnusedSessions {
+    /// The drop of a sender signals the first use.
+    nodes: BTreeMap<NodeId, oneshot::Sender<()>>,
+    ends: VecDeque<NodeToNode>,
+}
+
 /// The connections of a node.
 pub struct Router {
     pub node: NodeId,
     processes: RwLock<BTreeMap<WorkerId, FrameSender>>,
     nodes: RwLock<BTreeMap<NodeId, FrameSender>>,
+    unused: Mutex<UnusedSessions>,
     losses: RwLock<UnconfirmedLosses>,
     manager: OnceLock<Box<dyn Fn(NodeToWorker) + Send + Sync>>,
 }
@@ -45,8 +59,8 @@ impl Router {
     /// A router without connections.
     #[must_use]
     pub fn new(node: NodeId) -> Arc<Self> {
-        let (processes, nodes, losses, manager) = Default::default();
-        Arc::new(Self { node, processes, nodes, losses, manager })
+        let (processes, nodes, unused, losses, manager) = Default::default();
+        Arc::new(Self { node, processes, nodes, unused, losses, manager })
     }
 
     /// Sets the receiver of messages to this node's actor manager.
@@ -78,6 +92,23 @@ impl Router {
 
     pub fn add_node(&self, node: NodeId, sender: FrameSender) {
         self.nodes.write().insert(node, sender);
+    }
+
+    /// The session that is added next for this node has no connection. The result ends at its first use.
+    pub(super) fn mark_unused(&self, node: NodeId) -> oneshot::Receiver<()> {
+        let (signal, first_use) = oneshot::channel();
+        self.unused.lock().nodes.insert(node, signal);
+        first_use
+    }
+
+    /// The sender of the session with a node, which counts as used from now on.
+    pub(super) fn use_node(&self, node: NodeId) -> Option<FrameSender> {
+        let sender = self.nodes.read().get(&node).cloned()?;
+        let mut unused = self.unused.lock();
+        if unused.nodes.remove(&node).is_some() {
+            unused.ends.iter().for_each(|end| _ = sender.send(end));
+        }
+        Some(sender)
     }
 
     pub fn remove_node(&self, node: NodeId) {
@@ -132,7 +163,7 @@ impl Router {
             }
             return;
         }
-        let mut sender = self.nodes.read().get(&to.node).cloned();
+        let mut sender = self.use_node(to.node);
         if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame {
             if sender.is_none() || self.losses.read().blocks(from.worker, to.node) {
                 self.losses.write().on_notice(from.worker, to.node);
@@ -180,8 +211,7 @@ impl Router {
 
     /// Sends a message to another node, if it is connected.
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
-        let sender = self.nodes.read().get(&to).cloned();
-        match sender.map(|sender| sender.send(frame)) {
+        match self.use_node(to).map(|sender| sender.send(frame)) {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::warn!(%to, %error, "cannot send a message"),
             None => tracing::debug!(%to, "dropped a message for a node that is not connected"),
@@ -197,9 +227,21 @@ impl Router {
 
     /// Sends a message to every other node.
     pub fn to_all_nodes(&self, frame: &NodeToNode) {
-        for sender in self.nodes.read().values() {
+        for sender in self.nodes().into_iter().filter_map(|node| self.use_node(node)) {
             let _ = sender.send(frame);
         }
+    }
+
+    /// Reports the end of a process to the nodes that may depend on it.
+    pub(super) fn report_end(&self, process: ProcessId, reason: String) {
+        let (end, mut unused) = (NodeToNode::ProcessDied { process, reason }, self.unused.lock());
+        for (_, sender) in self.nodes.read().iter().filter(|(node, _)| !unused.nodes.contains_key(node)) {
+            let _ = sender.send(&end);
+        }
+        if unused.ends.len() == ENDS_MAX {
+            unused.ends.pop_front();
+        }
+        unused.ends.push_back(end);
     }
 }
 
@@ -222,6 +264,20 @@ mod tests {
         let locate = ObjectUpdate::Locate { stored, to: NodeId(2), failed: None, near: vec![] };
         router.to_process(process(1, 9), NodeToWorker::Object(locate));
         assert!(reader.waiting_bytes() > 0);
+    }
+
+    #[test]
+    fn ends_of_processes_wait_for_the_first_use_of_a_session() {
+        let (router, sender) = (Router::new(NodeId(1)), FrameSender::new());
+        let mut first_use = router.mark_unused(NodeId(2));
+        router.add_node(NodeId(2), sender.clone());
+        router.report_end(process(1, 1), String::new());
+        assert_eq!((sender.waiting_bytes(), first_use.try_recv()), (0, Err(oneshot::error::TryRecvError::Empty)));
+        router.use_node(NodeId(2));
+        assert_eq!(first_use.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        let one = sender.waiting_bytes();
+        router.report_end(process(1, 2), String::new());
+        assert!(one > 0 && sender.waiting_bytes() == 2 * one);
     }
 
     #[test]

@@ -8,6 +8,9 @@
 //! - The other node sends a reset or invalid data.
 //! - The session was suspended for [`SUSPENDED_MS_MAX`].
 //!
+//! Unless the [topology](super::topology) keeps two nodes connected, their session is *dormant* without traffic: it has no connection.
+//! The node with the next message connects.
+//!
 //! Invariant: all received messages are handled before the end of their session.
 
 mod core;
@@ -16,7 +19,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use actinic_gcs::{spec::NodeSpec, NodeId};
@@ -29,7 +32,10 @@ use tokio::{
 };
 
 use self::core::{ConnectionUse, NodeSessionsCore};
-use super::{dispatch, fence, NodeShared};
+use super::{
+    dispatch::{self, RemoteNodeHandler},
+    fence, NodeShared,
+};
 use crate::{
     net::{
         frame::{NodeSessionRequest, Purpose},
@@ -52,18 +58,25 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(1);
+/// After this time of a suspension, the node with the larger id also connects, if the other end may be dormant.
+const BOTH_CONNECT_AFTER: Duration = Duration::from_secs(3);
 
 /// What a session does next.
 enum SessionStep {
     Use(Stream),
     /// The connection has broken, for this reason.
     Suspend(String),
+    /// Wait for a message or a connection.
+    Sleep,
+    /// Connect, because a dormant session is needed.
+    Wake,
     End(String),
 }
 
 struct OpenSession {
     steps: mpsc::UnboundedSender<SessionStep>,
     is_connected: bool,
+    is_dormant: bool,
     end_reason: Option<String>,
 }
 
@@ -76,6 +89,12 @@ struct SessionTable {
 }
 
 impl SessionTable {
+    fn insert(&mut self, node: NodeId, is_connected: bool) -> mpsc::UnboundedReceiver<SessionStep> {
+        let (steps, received) = mpsc::unbounded_channel();
+        self.open.insert(node, OpenSession { steps, is_connected, is_dormant: !is_connected, end_reason: None });
+        received
+    }
+
     fn send(&self, node: NodeId, step: SessionStep) {
         if let Some(session) = self.open.get(&node) {
             // Fails if the session is ending.
@@ -96,6 +115,14 @@ impl NodeSessions {
     /// Whether the last session with a node has ended, or the node is dead.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
         self.0.lock().core.is_lost(node)
+    }
+
+    /// Connects the session with a node if it is dormant.
+    pub(super) fn wake(&self, node: NodeId) {
+        let mut table = self.0.lock();
+        if table.open.get_mut(&node).is_some_and(|session| std::mem::take(&mut session.is_dormant)) {
+            table.send(node, SessionStep::Wake);
+        }
     }
 
     pub(super) fn on_declared_dead(&self, nodes: &BTreeSet<NodeId>) {
@@ -133,6 +160,24 @@ pub(super) async fn open(shared: Arc<NodeShared>, other: NodeSpec) {
     table.lock().connecting.remove(&node);
 }
 
+/// Opens the first session with a node, without a connection. It has no buffers until its first use.
+pub(super) async fn open_dormant(shared: Arc<NodeShared>, other: NodeSpec) {
+    let mut steps = {
+        let mut table = shared.sessions.0.lock();
+        if table.core.on_connection(other.id, 0) != ConnectionUse::Open {
+            return;
+        }
+        table.insert(other.id, false)
+    };
+    let first_use = shared.router.mark_unused(other.id);
+    let handler = dispatch::add_node(&shared, other.clone());
+    let step = tokio::select! {
+        _ = first_use => SessionStep::Wake,
+        step = steps.recv() => step.unwrap_or_else(closed_here),
+    };
+    actix_rt::spawn(NodeSession::new(shared, other, 0, steps, handler).run(step));
+}
+
 /// Another node has connected.
 pub(super) fn accept(shared: &Arc<NodeShared>, request: NodeSessionRequest, stream: Stream) {
     if request.to == shared.spec.id && request.from.id != shared.spec.id {
@@ -155,14 +200,12 @@ fn on_connection(shared: &Arc<NodeShared>, other: NodeSpec, number: u64, stream:
         ConnectionUse::EndFormer => table.send(other.id, SessionStep::End("it has opened a new session".to_owned())),
         ConnectionUse::Reset => reset(stream),
         ConnectionUse::Open => {
-            let (sender, steps) = mpsc::unbounded_channel();
-            table.open.insert(other.id, OpenSession { steps: sender, is_connected: true, end_reason: None });
+            let steps = table.insert(other.id, true);
             drop(table);
-            let (own_end, handler_end) = tokio::io::duplex(PAYLOAD_BYTES_MAX);
-            let ((written, received), (reading, writing)) = (tokio::io::split(own_end), tokio::io::split(handler_end));
-            dispatch::add_node(shared, other.clone(), (Box::new(reading), Box::new(writing)));
-            let (shared, core) = (shared.clone(), SessionCore::default());
-            actix_rt::spawn(NodeSession { shared, other, number, core, steps, written, received }.run(stream));
+            let handler = dispatch::add_node(shared, other.clone());
+            actix_rt::spawn(
+                NodeSession::new(shared.clone(), other, number, steps, handler).run(SessionStep::Use(stream)),
+            );
         }
     }
 }
@@ -195,14 +238,34 @@ fn closed_here() -> SessionStep {
 }
 
 impl NodeSession {
-    async fn run(mut self, stream: Stream) {
-        let mut step = SessionStep::Use(stream);
+    fn new(
+        shared: Arc<NodeShared>,
+        other: NodeSpec,
+        number: u64,
+        steps: mpsc::UnboundedReceiver<SessionStep>,
+        handler: RemoteNodeHandler,
+    ) -> Self {
+        let (own_end, handler_end) = tokio::io::duplex(PAYLOAD_BYTES_MAX);
+        let ((written, received), (reading, writing)) = (tokio::io::split(own_end), tokio::io::split(handler_end));
+        handler.start((Box::new(reading), Box::new(writing)));
+        Self { shared, other, number, core: SessionCore::default(), steps, written, received }
+    }
+
+    async fn run(mut self, mut step: SessionStep) {
         let reason = loop {
-            self.update(|session| session.is_connected = matches!(step, SessionStep::Use(_)));
+            self.update(|session| {
+                session.is_connected = matches!(step, SessionStep::Use(_));
+                session.is_dormant = matches!(step, SessionStep::Sleep);
+            });
             step = match step {
                 SessionStep::Use(stream) => {
                     self.exchange(stream).await.unwrap_or_else(|error| SessionStep::Suspend(error.to_string()))
                 }
+                SessionStep::Suspend(_) if self.core.is_nearly_idle() && may_sleep(&self.shared, &self.other) => {
+                    SessionStep::Sleep
+                }
+                SessionStep::Sleep => self.sleep().await,
+                SessionStep::Wake => self.wake().await,
                 SessionStep::Suspend(reason) => self.suspend(&reason).await,
                 SessionStep::End(reason) => break reason,
             };
@@ -223,7 +286,7 @@ impl NodeSession {
 
     /// Sends and receives segments until the connection breaks or is replaced.
     async fn exchange(&mut self, stream: Stream) -> io::Result<SessionStep> {
-        let Self { core, steps, written, received, .. } = self;
+        let Self { shared, other, core, steps, written, received, .. } = self;
         let (mut reading, mut writing) = stream.split();
         let (mut incoming, mut outgoing, mut payload) = (BytesMut::new(), BytesMut::new(), vec![0; PAYLOAD_BYTES_MAX]);
         let (mut has_received, mut is_sending, mut can_send) = (true, false, true);
@@ -260,9 +323,36 @@ impl NodeSession {
                     if core.on_tick(std::mem::take(&mut has_received)) == PathHealth::Silent {
                         return Err(io::Error::other("its connection is silent"));
                     }
+                    if core.is_idle() && may_sleep(shared, other) {
+                        return Ok(SessionStep::Sleep);
+                    }
                 }
                 step = steps.recv() => return Ok(step.unwrap_or_else(closed_here)),
             }
+        }
+    }
+
+    async fn sleep(&mut self) -> SessionStep {
+        if !self.core.is_acknowledged() {
+            return SessionStep::Wake;
+        }
+        tokio::select! {
+            first = self.written.read_u8() => first.map_or_else(|_| closed_here(), |first| {
+                self.core.write(&[first]);
+                SessionStep::Wake
+            }),
+            step = self.steps.recv() => step.unwrap_or_else(closed_here),
+        }
+    }
+
+    /// If both nodes connect at once, each may close the other's connection. The suspension that follows has an order.
+    async fn wake(&mut self) -> SessionStep {
+        self.core.on_new_path();
+        tokio::select! {
+            stream = connect(&self.shared, &self.other, self.number) => {
+                stream.map_or_else(|error| SessionStep::Suspend(error.to_string()), SessionStep::Use)
+            }
+            step = self.steps.recv() => step.unwrap_or_else(closed_here),
         }
     }
 
@@ -270,12 +360,12 @@ impl NodeSession {
     async fn suspend(&mut self, reason: &str) -> SessionStep {
         let Self { shared, other, number, steps, .. } = self;
         let attempts = async {
-            let mut pause = PAUSE_MIN;
+            let (mut pause, began) = (PAUSE_MIN, Instant::now());
             while !fence::has_ended(&other.address).await {
                 // Before the attempt: a node that is starting accepts connections and closes them.
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
-                if shared.spec.id < other.id {
+                if shared.spec.id < other.id || (began.elapsed() > BOTH_CONNECT_AFTER && may_sleep(shared, other)) {
                     match connect(shared, other, *number).await {
                         Ok(stream) => return SessionStep::Use(stream),
                         Err(error) => tracing::debug!(%error, "cannot resume the session with a node"),
@@ -301,6 +391,10 @@ impl NodeSession {
         }
         step
     }
+}
+
+fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
+    !shared.cluster_view().topology.keeps_connected(shared.spec.id, other.id)
 }
 
 /// Cancelling this loses no bytes.

@@ -34,8 +34,8 @@ pub struct NodeSettings {
     /// The address at which the node serves the dashboard. This needs the feature `dashboard`.
     #[serde(default)]
     pub dashboard: Option<SocketAddr>,
-    /// Intended number of replicas of a new cluster's control store, once there are enough nodes; an odd number.
-    pub gcs_replicas: u32,
+    /// Used only by the head of a new cluster.
+    pub cluster: ClusterSettings,
     /// What workers may use.
     pub limits: WorkerLimits,
     /// How long a worker may be idle before it ends, except as many as were started in advance. [`IDLE_WORKER_TIMEOUT`] suits most
@@ -46,6 +46,21 @@ pub struct NodeSettings {
     /// Whether nodes on the same machine transfer objects as if they were on different ones; for tests and benchmarks of the
     /// network.
     pub apart: bool,
+}
+
+/// The settings of a whole cluster. By default it has one replica.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ClusterSettings {
+    /// Intended number of replicas of the control store, once there are enough nodes; an odd number.
+    pub gcs_replicas: u32,
+    /// Up to this number, all nodes stay connected to each other. Beyond it, most connect on demand.
+    pub mesh_nodes_max: u32,
+}
+
+impl Default for ClusterSettings {
+    fn default() -> Self {
+        Self { gcs_replicas: 1, mesh_nodes_max: super::topology::MESH_NODES_MAX }
+    }
 }
 
 /// How a node keeps its workers from using too much.

@@ -107,6 +107,9 @@ pub enum NodeToNode {
     Object(ObjectMessage),
     Drain(DrainMessage),
     State(StateMessage),
+    /// To a hub: requests the loads of some nodes, after this one in a cyclic order.
+    LoadsAfter(NodeId),
+    Loads(Vec<(NodeId, NodeLoad)>),
 }
 
 /// Between two nodes, about the drain of one of them.

@@ -31,6 +31,9 @@ pub trait ConnectionPoller: Send + Sync {
     /// Wakes the thread that polls.
     fn wake_poller(&self);
 
+    /// Requests the addresses of a shard of the control store from the node. It blocks.
+    fn gcs_addresses(&self, shard: usize) -> Vec<String>;
+
     /// Closes all connections.
     fn close(&self);
 

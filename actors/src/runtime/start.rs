@@ -308,7 +308,8 @@ fn links(
 ) -> Vec<Recipient<Ask>> {
     let client = ClientId(node.id.0);
     let link = |(shard, addresses)| {
-        let setup = LinkSetup { shard, addresses, membership: membership.clone(), client, news: None };
+        let on_demand = node.config.cluster.clone().map(|cluster| Arc::new(move || cluster.gcs_addresses(shard)) as _);
+        let setup = LinkSetup { shard, addresses, membership: membership.clone(), client, news: None, on_demand };
         ShardLink::start_in_arbiter(arbiter, move |_| ShardLink::new(setup)).recipient()
     };
     shards.into_iter().enumerate().map(link).collect()

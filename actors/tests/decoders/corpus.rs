@@ -417,7 +417,7 @@ fn files(add: Add<'_>) {
         gcs_folder: None,
         history_folder: None,
         dashboard: None,
-        gcs_replicas: 1,
+        cluster: Default::default(),
         limits: WorkerLimits::NONE,
         idle_worker_timeout: Duration::from_secs(10),
         attached: true,

@@ -113,7 +113,7 @@ fn node(name: &str, head: Option<&LocalNode>) -> Outcome<(LocalNode, Link)> {
         gcs_folder: None,
         history_folder: None,
         dashboard: None,
-        gcs_replicas: 1,
+        cluster: Default::default(),
         limits: WorkerLimits::NONE,
         idle_worker_timeout: IDLE_WORKER_TIMEOUT,
         attached: true,

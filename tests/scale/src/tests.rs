@@ -46,6 +46,19 @@ fn an_idle_connection_sends_a_keepalive_after_a_second() {
 }
 
 #[test]
+fn heartbeats_of_a_node_are_constant_in_large_clusters() {
+    let rows = [100, 400].map(|nodes| control::measure(nodes, 0, 0, 1).unwrap());
+    let [few, many] = rows.each_ref().map(|row| row.loads_s[0] + row.signs_s[0]);
+    assert!(many < 1.2 * few && many < 20.0, "{rows:?}");
+}
+
+#[test]
+fn one_driver_keeps_a_cluster_with_hubs_busy() {
+    let row = spread::measure(100, 100, 20, 1).unwrap();
+    assert!(row.busy > 0.9 * row.cpus, "{row:?}");
+}
+
+#[test]
 fn tasks_go_to_their_inputs_or_wait_for_the_network() {
     let run_on = |one_machine, bytes, locality| {
         let case = locality::Case {

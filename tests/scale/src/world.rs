@@ -28,7 +28,10 @@ mod worker;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use actinic_actors::protocol::{ExecutableHash, JobCode, ProcessId};
+use actinic_actors::{
+    node::topology::{Topology, MESH_NODES_MAX},
+    protocol::{ExecutableHash, JobCode, ProcessId},
+};
 use actinic_gcs::{JobId, Millis, NodeId, ResourceSet, TaskId, WorkerId};
 use rustc_hash::FxHashMap;
 
@@ -47,6 +50,9 @@ use crate::{meter::Meter, model::Model, plan::Plan, rng::Rng};
 
 /// The first number of a driver, as in the shell.
 const FIRST_DRIVER: u32 = 1 << 31;
+
+/// The number of hubs of a large cluster: the default number of replicas of the control store.
+const HUBS: u32 = 3;
 
 /// The settings of a simulation.
 #[derive(Clone, Debug)]
@@ -84,7 +90,7 @@ impl Settings {
             seed,
             model,
             check: false,
-            globals: 1,
+            globals: if nodes > MESH_NODES_MAX { HUBS } else { 1 },
             actor_managers: 0,
             one_machine: false,
             refs: false,
@@ -101,6 +107,7 @@ pub(crate) struct World {
     /// The counters.
     pub(crate) meter: Meter,
     settings: Settings,
+    topology: Topology,
     model: Model,
     rng: Rng,
     queue: Queue,
@@ -125,12 +132,14 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Idle nodes that are all connected to each other.
+    /// Idle nodes with their permanent connections.
     pub(crate) fn new(settings: Settings) -> Self {
         let mut rng = Rng::new(settings.seed);
         let nodes = (0..settings.nodes).map(|at| NodeSim::new(at, &settings, &mut rng)).collect();
         let model = settings.model.clone();
+        let hubs = (1..=HUBS).map(|number| NodeId(number.into())).collect();
         let mut world = Self {
+            topology: if settings.nodes > MESH_NODES_MAX { Topology::Hubs(hubs) } else { Topology::Mesh },
             now: 0,
             meter: Meter::default(),
             settings,

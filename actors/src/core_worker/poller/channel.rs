@@ -9,11 +9,13 @@ use std::{
 
 use mio::{unix::SourceFd, Interest, Registry, Token};
 
-use super::session::PeerSession;
+use super::{ring_channel::RingChannel, session::PeerSession};
 
 /// A transport that any thread can use.
 pub enum Channel {
     /// To a process of the same machine.
+    Ring(RingChannel),
+    /// The same, if the system provides no shared memory.
     Unix(UnixStream),
     /// To a process of another machine.
     Session(Arc<PeerSession>),
@@ -29,7 +31,7 @@ impl Channel {
 
     /// A session registers each of its sockets when it gets it.
     pub(super) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
-        let Self::Unix(socket) = self else { return Ok(()) };
+        let (Self::Unix(socket) | Self::Ring(RingChannel { socket, .. })) = self else { return Ok(()) };
         registry.register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE)
     }
 
@@ -43,11 +45,12 @@ impl Channel {
 
     /// Whether a read that does not fill the buffer has emptied the socket, as it has for a stream socket (epoll(7)).
     pub(super) fn is_drained_by_a_short_read(&self) -> bool {
-        matches!(self, Self::Unix(_))
+        matches!(self, Self::Ring(_) | Self::Unix(_))
     }
 
     pub(super) fn read(&self, bytes: &mut [u8]) -> io::Result<usize> {
         match self {
+            Self::Ring(ring) => ring.read(bytes),
             Self::Unix(socket) => (&*socket).read(bytes),
             Self::Session(session) => session.read(bytes),
         }
@@ -55,6 +58,7 @@ impl Channel {
 
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
+            Self::Ring(ring) => ring.write(bytes),
             Self::Unix(socket) => (&*socket).write(bytes),
             Self::Session(session) => session.write(bytes),
         }
@@ -64,7 +68,7 @@ impl Channel {
     pub(super) fn shut(&self) {
         match self {
             // An error means that the socket is already closed.
-            Self::Unix(socket) => drop(socket.shutdown(Shutdown::Both)),
+            Self::Unix(socket) | Self::Ring(RingChannel { socket, .. }) => drop(socket.shutdown(Shutdown::Both)),
             Self::Session(session) => session.shut(),
         }
     }

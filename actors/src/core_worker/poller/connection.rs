@@ -24,6 +24,7 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use super::{
     channel::Channel,
     handling::{handle, Source},
+    ring_channel::RingChannel,
     session::PeerSession,
     tcp::TcpChannel,
     Poller,
@@ -137,12 +138,20 @@ impl PeerConnection {
         self.channel.shut();
     }
 
+    /// The rings, if the connection uses shared memory.
+    pub(super) fn ring(&self) -> Option<&RingChannel> {
+        match &self.channel {
+            Channel::Ring(ring) => Some(ring),
+            Channel::Unix(_) | Channel::Session(_) => None,
+        }
+    }
+
     // --- sessions ----------------------------------------------------------------------------------------------------
 
     /// The session, if the connection leads over a network.
     pub(in crate::core_worker) fn session(&self) -> Option<&Arc<PeerSession>> {
         match &self.channel {
-            Channel::Unix(_) => None,
+            Channel::Ring(_) | Channel::Unix(_) => None,
             Channel::Session(session) => Some(session),
         }
     }
@@ -220,9 +229,12 @@ impl PeerConnection {
         self.waiting_bytes() > CROWDED_BYTES
     }
 
-    /// The other process has closed its end. What it has sent before is still to be read.
-    pub(super) fn on_hang_up(&self) {
-        self.hung_up.store(true, Ordering::Release);
+    /// The poll has reported the socket. If the other process has hung up, its earlier messages are still to be read.
+    pub(super) fn on_event(&self, has_hung_up: bool) {
+        if has_hung_up {
+            self.hung_up.store(true, Ordering::Release);
+        }
+        self.ring().into_iter().for_each(|ring| ring.on_event(has_hung_up));
     }
 
     /// Writes queued frames, as far as the socket accepts them.
@@ -683,6 +695,41 @@ mod tests {
         let ready = poller.poll(Duration::from_secs(1));
         poller.on_message(ready);
         assert_eq!(*ended.lock(), Some(3));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_ring_delivers_all_whole_messages_before_its_end() {
+        const COUNT: u32 = 50_000;
+        let (calling, accepting) = UnixStream::pair().unwrap();
+        let (sender, receiver, ended) = (Poller::new().unwrap(), Poller::new().unwrap(), Arc::new(Mutex::new(None)));
+        let connection = sender.add(poller::ring_channel::offer(calling).unwrap(), |_| Box::new(Ignore)).unwrap();
+        (0..COUNT).for_each(|number| connection.send(&release(number), false).unwrap());
+        accepting.set_nonblocking(true).unwrap();
+        let accepted = poller::ring_channel::accept(accepting.try_into().unwrap()).await.unwrap();
+        let accepted = receiver.add(accepted, |_| Box::new(CountsUntilEnd(Mutex::new(0), ended.clone()))).unwrap();
+        assert!(accepted.ring().is_some() && sender.has_unsent(), "the ring is full");
+        while sender.has_unsent() {
+            [&receiver, &sender, &receiver].iter().for_each(|poller| poller.on_message(poller.poll(Duration::ZERO)));
+        }
+        // The process ends after the first bytes of a frame.
+        connection.channel.write(&[9, 0, 0, 0, 1]).unwrap();
+        drop((connection, sender));
+        while ended.lock().is_none() {
+            receiver.on_message(receiver.poll(Duration::from_secs(1)));
+        }
+        assert_eq!(*ended.lock(), Some(COUNT));
+    }
+
+    #[test]
+    fn the_end_of_a_connection_spares_the_next_with_its_token() {
+        let (first, poller, _) = connection();
+        first.serve();
+        let ((local, _remote), ended) = (UnixStream::pair().unwrap(), Arc::new(AtomicBool::new(false)));
+        let next = poller.add(poller::ring_channel::offer(local).unwrap(), |_| Box::new(Ends(ended.clone()))).unwrap();
+        assert_eq!(first.token, next.token);
+        poller.on_message(poller.poll(Duration::ZERO));
+        assert!(!ended.load(Ordering::Relaxed));
     }
 
     #[test]

@@ -26,9 +26,12 @@
 //! Silence refers to the connection, not to a request. While requests are unanswered, the link sends pings. The connection's actor
 //! answers them without waiting for a disk, so a long fsync does not count as silence.
 //!
+//! A link *on demand* is dormant until its first request, and again after [`IDLE_MS`] without one. So idle processes of a cluster
+//! cost the leader nothing. A subscription ends this mode.
+//!
 //! Invariants:
-//! - There is a leader or a search; both only while the leader is silent. So at most two connections are open. Each has the number
-//!   of its attempt, and messages from earlier ones are ignored.
+//! - Unless the link is dormant, there is a leader or a search; both only while the leader is silent. So at most two connections are
+//!   open. Each has the number of its attempt, and messages from earlier ones are ignored.
 //! - After a switch the client receives [`AnswerFrame::Reopened`] before anything from the new leader. Frames held until then are
 //!   dropped, since the client sends them again.
 //! - The number of held frames has a limit. Beyond it, all are dropped and requested again.
@@ -52,6 +55,17 @@ use crate::gcs::client::messages::{AnswerFrame, Frame};
 
 /// Limit of the frames that are held while there is no leader.
 pub(super) const HELD_MAX: usize = 4_096;
+
+/// The time without a request after which a link on demand closes its connection.
+pub(super) const IDLE_MS: u64 = 5_000;
+
+/// The state of a link on demand.
+struct Demand {
+    /// The time of the last request, or of the last event while dormant.
+    used_at: Millis,
+    /// The index of the last leader's address.
+    place: usize,
+}
 
 /// To be carried out in this order.
 #[derive(Debug)]
@@ -88,24 +102,58 @@ pub(super) struct LinkCore {
     held: Vec<Frame>,
     /// Whether the client must repeat all unanswered requests.
     stale: bool,
+    demand: Option<Demand>,
 }
 
 impl LinkCore {
     /// `seed` determines the random part of the pauses. The first deadline has already passed.
     pub(super) fn new(addresses: Vec<String>, seed: u64) -> Self {
         let (book, search) = (Book::new(addresses, seed), Some(Search::first()));
-        Self { book, leader: None, search, held: Vec::new(), stale: false }
+        Self { book, leader: None, search, held: Vec::new(), stale: false, demand: None }
+    }
+
+    /// Makes a new link one on demand.
+    pub(super) fn on_demand(self) -> Self {
+        Self { search: None, demand: Some(Demand { used_at: Millis(0), place: 0 }), ..self }
+    }
+
+    /// Further addresses of replicas are known.
+    pub(super) fn on_addresses(&mut self, addresses: Vec<String>) {
+        for address in addresses {
+            self.place_of(address);
+        }
+    }
+
+    fn on_use(&mut self, now: Millis, frames: &[Frame], effects: &mut Vec<LinkEffect>) {
+        let Some(demand) = &mut self.demand else { return };
+        demand.used_at = now;
+        if self.leader.is_none() && self.search.is_none() {
+            self.search.insert(Search::from(demand.place)).on_time(now, &mut self.book, effects);
+        }
+        self.demand.take_if(|_| frames.iter().any(|frame| matches!(frame, Frame::Subscribe { .. })));
+    }
+
+    fn sleep_if_idle(&mut self, now: Millis, effects: &mut Vec<LinkEffect>) {
+        let Some(demand) = self.demand.as_mut().filter(|demand| now.since(demand.used_at) >= IDLE_MS) else { return };
+        demand.used_at = now;
+        if let Some(leader) = self.leader.take_if(|leader| leader.has_answered_all()) {
+            demand.place = leader.place;
+            effects.push(LinkEffect::Close { attempt: leader.attempt });
+            self.call_off(effects);
+        }
     }
 
     /// The latest time for the next call of [`LinkCore::on_time`].
     pub(super) fn deadline(&self) -> Millis {
         let leader = self.leader.as_ref().map(Leader::deadline);
         let both = leader.into_iter().chain(self.search.as_ref().map(Search::deadline));
-        both.min().expect("invariant: there is a leader or a search")
+        let idle = self.demand.as_ref().map(|demand| demand.used_at.after(IDLE_MS));
+        both.chain(idle).min().expect("invariant: only a link on demand is dormant")
     }
 
     /// The client sends frames to the shard.
     pub(super) fn on_frames(&mut self, now: Millis, mut frames: Vec<Frame>, effects: &mut Vec<LinkEffect>) {
+        self.on_use(now, &frames, effects);
         if let Some(leader) = &mut self.leader {
             leader.on_sent(now, &frames);
             return effects.push(LinkEffect::Send { attempt: leader.attempt, frames });
@@ -138,9 +186,7 @@ impl LinkCore {
         effects: &mut Vec<LinkEffect>,
     ) {
         if self.search.as_mut().is_some_and(|search| search.on_connected(now, attempt, effects)) {
-            for address in addresses {
-                self.place_of(address);
-            }
+            self.on_addresses(addresses);
         }
     }
 
@@ -185,11 +231,7 @@ impl LinkCore {
                 }
                 // The client repeats the request later.
                 AnswerFrame::Reply { outcome: Err(RequestError::Busy), .. } => {}
-                AnswerFrame::Members(addresses) => {
-                    for address in addresses {
-                        self.place_of(address);
-                    }
-                }
+                AnswerFrame::Members(addresses) => self.on_addresses(addresses),
                 AnswerFrame::NotLeader { leader } => elsewhere = Some(leader.or(elsewhere.flatten())),
                 // Irrelevant if the replica is not the leader.
                 AnswerFrame::Reopened if !self.leads(attempt) => {}
@@ -211,6 +253,7 @@ impl LinkCore {
 
     /// Time has passed.
     pub(super) fn on_time(&mut self, now: Millis, effects: &mut Vec<LinkEffect>) {
+        self.sleep_if_idle(now, effects);
         if let Some(search) = &mut self.search {
             search.on_time(now, &mut self.book, effects);
         }
@@ -286,7 +329,7 @@ impl LinkCore {
         assert!(self.held.is_empty() || !self.stale, "frames that the client repeats are not held");
         self.book.addresses.sanity_check();
         match (&self.leader, &self.search) {
-            (None, None) => panic!("there is neither a leader nor a search"),
+            (None, None) => assert!(self.demand.is_some() && self.held.is_empty(), "only an idle link is dormant"),
             (Some(leader), search) => {
                 assert!(self.held.is_empty() && !self.stale, "the leader has received all frames");
                 assert!(search.is_none() || leader.is_silent(), "only a silent leader is replaced");

@@ -23,6 +23,8 @@ pub const RESET: &[u8] = &[0xff; HEADER_BYTES];
 const ACKNOWLEDGE_BYTES: u64 = 256 << 10;
 /// A connection counts as broken after this number of ticks without received data.
 const SILENT_TICKS_MAX: u32 = 3;
+/// A session is idle after this number of ticks without a payload.
+const IDLE_TICKS: u32 = 10;
 
 /// Why a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +60,8 @@ pub struct SessionCore {
     /// Whether a segment is due, even without a payload.
     is_segment_due: bool,
     silent_ticks: u32,
+    /// The ticks since a byte was last read or acknowledged.
+    idle_ticks: u32,
 }
 
 /// Whether a session can begin with this segment.
@@ -97,6 +101,9 @@ impl SessionCore {
     pub fn on_read(&mut self, count: usize) {
         self.unread.advance(count);
         self.read += count as u64;
+        if count > 0 {
+            self.idle_ticks = 0;
+        }
         self.is_segment_due |= self.read - self.reported >= ACKNOWLEDGE_BYTES;
     }
 
@@ -105,6 +112,19 @@ impl SessionCore {
     /// Further segments take another path. Those on the former one may be lost, or arrive late.
     pub fn on_new_path(&mut self) {
         (self.sent, self.is_segment_due, self.silent_ticks) = (self.acknowledged, true, 0);
+        self.idle_ticks = 0;
+    }
+
+    /// Whether this end may close a connection that is kept only for traffic.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.idle_ticks >= IDLE_TICKS && self.is_acknowledged() && self.unread.is_empty()
+    }
+
+    /// Whether the other end may have found the session idle. Its ticks have another phase, and acknowledgements arrive late.
+    #[must_use]
+    pub fn is_nearly_idle(&self) -> bool {
+        self.idle_ticks + SILENT_TICKS_MAX >= IDLE_TICKS
     }
 
     /// Appends the next segment. Returns false if none is due.
@@ -152,6 +172,9 @@ impl SessionCore {
         }
         self.unacknowledged.advance(count as usize);
         self.acknowledged += count;
+        if count > 0 {
+            self.idle_ticks = 0;
+        }
         self.sent = self.sent.max(self.acknowledged);
         Ok(())
     }
@@ -170,6 +193,7 @@ impl SessionCore {
     /// A second has passed on a TCP connection. `has_received` tells whether any data has arrived on it meanwhile.
     pub fn on_tick(&mut self, has_received: bool) -> PathHealth {
         self.on_relayed_tick();
+        self.idle_ticks = IDLE_TICKS.min(self.idle_ticks + 1);
         self.is_segment_due |= std::mem::replace(&mut self.sent_at_tick, self.sent) == self.sent;
         self.silent_ticks = if has_received { 0 } else { self.silent_ticks + 1 };
         if self.silent_ticks >= SILENT_TICKS_MAX {

@@ -16,6 +16,7 @@
 //! - If no node meets the labels of a demand, its first fallback applies that a node meets.
 //! - Leases for which no node is faster also queue where other jobs hold resources to which their job has a claim.
 //! - A demand that no node can hold waits until such a node joins. The owner is notified once.
+//! - In a large cluster, most passes compare only a sample of the nodes (`effort.rs`).
 //!
 //! # Invariants
 //!
@@ -24,18 +25,21 @@
 //! - The leases placed for a demand never exceed its number.
 
 pub mod cost;
+mod effort;
 mod kinds;
 mod place;
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    ops::Bound::{Excluded, Unbounded},
 };
 
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId, ResourceSet};
 
 use self::{
     cost::NodeEstimate,
+    effort::{Comparison, Effort},
     kinds::{Kinds, Service},
 };
 use crate::{
@@ -53,6 +57,9 @@ pub const FORGET_MS: u64 = 3_500;
 pub const SPREAD_NODES_MAX: usize = 128;
 /// A demand that no node can serve is reported to its owner after this time.
 pub const HOPELESS_MS: u64 = 1_000;
+
+/// The number of loads in one answer to another node.
+const LOADS_MAX: usize = 16;
 
 /// Effects for the shell.
 #[derive(Debug, PartialEq, Eq)]
@@ -82,12 +89,24 @@ pub(super) struct PendingDemand {
     due: bool,
     /// Whether the labels in `last` are those of a fallback, which the owner's node does not serve by itself.
     has_fallen_back: bool,
+    /// Whether it was repeated since queued leases last moved to free nodes.
+    may_shift: bool,
 }
+
+impl PendingDemand {
+    /// The number of leases that are not placed yet.
+    fn missing(&self) -> u32 {
+        self.last.want.min(PLACED_MAX).saturating_sub(self.placed.values().sum())
+    }
+}
+
+type DemandKey = (ProcessId, ClassId);
 
 #[derive(Default)]
 pub struct GlobalSchedulerCore {
     nodes: BTreeMap<NodeId, NodeEstimate>,
-    asked: BTreeMap<(ProcessId, ClassId), PendingDemand>,
+    asked: BTreeMap<DemandKey, PendingDemand>,
+    effort: Effort,
 }
 
 impl GlobalSchedulerCore {
@@ -100,6 +119,7 @@ impl GlobalSchedulerCore {
 
     /// A node connected.
     pub fn on_node(&mut self, spec: NodeSpec) {
+        self.effort.on_node(spec.id);
         self.nodes.insert(spec.id, NodeEstimate::new(spec));
     }
 
@@ -137,59 +157,61 @@ impl GlobalSchedulerCore {
             placed: BTreeMap::new(),
             due: true,
             has_fallen_back: false,
+            may_shift: true,
         });
         if spilled.revision >= asked.last.revision {
             (asked.last, asked.received_at, asked.due) = (spilled, now, true);
-            asked.has_fallen_back = false;
+            (asked.has_fallen_back, asked.may_shift) = (false, true);
+            self.effort.on_arrived(key);
         }
     }
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
-    /// One pass over all demands: by priority, then those with the fewest placed leases, then the oldest.
+    /// One pass over the demands: by priority, then those with the fewest placed leases, then the oldest.
     /// Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<GlobalSchedulerEffect>) {
-        self.asked.retain(|_, asked| now.0 < asked.received_at.0 + FORGET_MS);
         let order = |asked: &PendingDemand| {
             (Reverse(asked.last.code.share.priority), asked.placed.values().sum::<u32>(), asked.since)
         };
-        let mut keys: Vec<_> = self.asked.iter().map(|(key, asked)| (order(asked), *key)).collect();
-        keys.sort_unstable();
-        let (mut kinds, shared) = (Kinds::default(), place::jobs_with_tasks(&self.nodes));
-        for (_, key) in keys {
-            let Some(asked) = self.asked.get_mut(&key) else { continue };
+        let planned = self.effort.plan(now, self.nodes.len(), &self.asked).into_iter();
+        let mut planned: Vec<_> =
+            planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();
+        planned.sort_unstable();
+        let (mut kinds, mut holders) = (Kinds::default(), None);
+        for (_, key, comparison) in planned {
+            let Some(asked) = self.asked.get_mut(&key).filter(|asked| now.0 < asked.received_at.0 + FORGET_MS) else {
+                self.asked.remove(&key);
+                continue;
+            };
             let before = asked.placed.clone();
             shrink(asked);
             leave_start_failure(asked, &self.nodes);
             fall_back(asked, &self.nodes);
-            leave_full_node(asked, &self.nodes);
-            if asked.due {
-                place::shift(asked, &mut self.nodes);
-            }
-            place::grow(now, asked, &mut self.nodes, &mut kinds);
-            place::claim(now, asked, &self.nodes, &shared);
-            let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };
-            note_unschedulable(now, asked, service, &self.nodes, effects);
-            note_start_failure(now, asked, service, &self.nodes, effects);
-            let due = std::mem::take(&mut asked.due);
-            let is_spread = asked.last.spec.strategy == SchedulingStrategy::Spread;
-            if due && is_spread && asked.last.want > 0 && !asked.last.owner.is_manager() {
-                let nodes = place::spread_nodes(asked, &self.nodes);
-                // Before the nodes are notified: the owner learns of the others before the first lease.
-                effects.push(GlobalSchedulerEffect::SpreadNodes(asked.last.owner, asked.last.class, nodes));
-            }
-            let all: BTreeSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
-            for node in all {
-                let count = asked.placed.get(&node).copied().unwrap_or(0);
-                if due || before.get(&node).copied().unwrap_or(0) != count {
-                    let work = asked.last.work.share(count, asked.last.want);
-                    let demand = SpilledDemand { want: count, work, ..asked.last.clone() };
-                    effects.push(GlobalSchedulerEffect::Place(node, Box::new(demand)));
+            if comparison == Comparison::AllNodes {
+                leave_full_node(asked, &self.nodes);
+                if std::mem::take(&mut asked.may_shift) {
+                    place::shift(asked, &mut self.nodes);
                 }
+                place::grow(now, asked, &mut self.nodes, &mut kinds, None);
+                place::claim(
+                    now,
+                    asked,
+                    &self.nodes,
+                    holders.get_or_insert_with(|| place::jobs_with_tasks(&self.nodes)),
+                );
+                let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };
+                note_unschedulable(now, asked, service, &self.nodes, effects);
+                note_start_failure(now, asked, service, &self.nodes, effects);
+            } else if asked.missing() > 0 {
+                let sample = self.effort.sample(asked, &self.nodes);
+                place::grow(now, asked, &mut self.nodes, &mut kinds, Some(&sample));
             }
-            asked.placed.retain(|_, count| *count > 0);
+            notify_nodes(asked, &before, &self.nodes, effects);
+            if asked.last.want == 0 && asked.placed.is_empty() {
+                self.asked.remove(&key);
+            }
         }
-        self.asked.retain(|_, asked| asked.last.want > 0 || !asked.placed.is_empty());
     }
 
     // --- getters ---------------------------------------------------------------------------------------------------
@@ -197,6 +219,13 @@ impl GlobalSchedulerCore {
     /// All nodes with their last load reports.
     pub fn nodes(&self) -> impl Iterator<Item = (&NodeSpec, &NodeLoad)> {
         self.nodes.values().map(|known| (&known.spec, &known.load))
+    }
+
+    /// The loads of some nodes, after this one in a cyclic order.
+    #[must_use]
+    pub fn loads_after(&self, after: NodeId) -> Vec<(NodeId, NodeLoad)> {
+        let next = self.nodes.range((Excluded(after), Unbounded)).chain(self.nodes.range(..=after));
+        next.take(LOADS_MAX).map(|(node, known)| (*node, known.load.clone())).collect()
     }
 
     /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
@@ -225,6 +254,35 @@ impl GlobalSchedulerCore {
         });
         waits.chain(start_failures).collect()
     }
+}
+
+/// Sends a demand to the nodes with a changed number of leases, or to all of its nodes if it is due.
+fn notify_nodes(
+    asked: &mut PendingDemand,
+    before: &BTreeMap<NodeId, u32>,
+    nodes: &BTreeMap<NodeId, NodeEstimate>,
+    effects: &mut Vec<GlobalSchedulerEffect>,
+) {
+    let due = std::mem::take(&mut asked.due);
+    let is_spread = asked.last.spec.strategy == SchedulingStrategy::Spread;
+    if due && is_spread && asked.last.want > 0 && !asked.last.owner.is_manager() {
+        let nodes = place::spread_nodes(asked, nodes);
+        // Before the nodes are notified: the owner learns of the others before the first lease.
+        effects.push(GlobalSchedulerEffect::SpreadNodes(asked.last.owner, asked.last.class, nodes));
+    }
+    if !due && *before == asked.placed {
+        return;
+    }
+    let all: BTreeSet<NodeId> = before.keys().chain(asked.placed.keys()).copied().collect();
+    for node in all {
+        let count = asked.placed.get(&node).copied().unwrap_or(0);
+        if due || before.get(&node).copied().unwrap_or(0) != count {
+            let work = asked.last.work.share(count, asked.last.want);
+            let demand = SpilledDemand { want: count, work, ..asked.last.clone() };
+            effects.push(GlobalSchedulerEffect::Place(node, Box::new(demand)));
+        }
+    }
+    asked.placed.retain(|_, count| *count > 0);
 }
 
 fn is_unschedulable(asked: &PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) -> bool {
@@ -314,14 +372,15 @@ fn note_start_failure(
 
 /// Withdraws leases that are no longer requested, first from the node with the most.
 fn shrink(asked: &mut PendingDemand) {
-    let mut over = asked.placed.values().sum::<u32>().saturating_sub(asked.last.want);
-    while over > 0 {
-        let Some(count) = asked.placed.iter_mut().max_by_key(|(_, count)| **count).map(|(_, count)| count) else {
-            return;
-        };
-        *count -= 1;
-        over -= 1;
+    let over = asked.placed.values().sum::<u32>().saturating_sub(asked.last.want);
+    if over == 0 {
+        return;
     }
+    let mut fullest: BinaryHeap<_> = asked.placed.iter().map(|(node, count)| (*count, *node)).collect();
+    for _ in 0..over {
+        fullest.peek_mut().into_iter().for_each(|mut first| first.0 -= 1);
+    }
+    asked.placed = fullest.into_iter().map(|(count, node)| (node, count)).collect();
 }
 
 #[cfg(test)]

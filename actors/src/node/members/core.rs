@@ -1,7 +1,7 @@
 //! The list of nodes, from complete listings and from single changes.
 //!
 //! All nodes are listed once. After that, a subscription delivers each change, so the traffic grows with the number of nodes, not
-//! with its square. The nodes are listed again if changes were missed, and every [`LIST_AGAIN_MS`] as a precaution.
+//! with its square. The nodes are listed again if changes were missed, and after [`list_interval_ms`] as a precaution.
 //!
 //! A node joins once and dies once. So listings and changes can arrive in any order: the more final state is the newer one.
 //!
@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_gcs::{spec::NodeInfo, Millis, NodeId};
 
-/// Interval between listings without a cause.
-pub(crate) const LIST_AGAIN_MS: u64 = 30_000;
+use crate::node::topology::list_interval_ms;
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeList {
@@ -25,7 +24,7 @@ pub(crate) struct NodeList {
 impl NodeList {
     /// Whether to list all nodes; `missed` is the total number of missed changes.
     pub(crate) fn is_list_due(&self, now: Millis, missed: u64) -> bool {
-        self.listed.is_none_or(|(at, known)| known != missed || now.0 >= at.0 + LIST_AGAIN_MS)
+        self.listed.is_none_or(|(at, known)| known != missed || now.0 >= at.0 + list_interval_ms(self.alive.len()))
     }
 
     /// Applies a listing that was requested at `asked`. Returns whether anything has changed.
@@ -75,6 +74,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    const LIST_AGAIN_MS: u64 = 30_000;
 
     fn alive(number: u128) -> NodeInfo {
         let spec = NodeSpec {

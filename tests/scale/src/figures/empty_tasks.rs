@@ -19,6 +19,8 @@ use crate::{
 const BEGIN_NS: u64 = 300 * MS;
 /// The number of tasks of each driver.
 const TASKS: u32 = 10_000;
+/// Limit of the tasks of all drivers, which must fit into the memory of this process.
+const ALL_TASKS_MAX: u32 = 10_000_000;
 /// The number of tasks of all drivers for the comparison of costs.
 const EQUAL_TASKS: u32 = 1_000_000;
 /// The number of runs for the mean, because processor time is real.
@@ -152,7 +154,7 @@ pub(crate) fn sizes(most: u32) -> Vec<u32> {
 pub(crate) fn figure(options: &Options) -> Result<(), Box<dyn Error>> {
     let mut rows = Vec::new();
     for nodes in sizes(options.nodes) {
-        let mut row = measure(nodes, TASKS, LoadTo::Scheduler, options.seed)?;
+        let mut row = measure(nodes, TASKS.min(ALL_TASKS_MAX / options.nodes), LoadTo::Scheduler, options.seed)?;
         row.equal_ns = cost_of_equal_work(nodes, options.seed)?;
         rows.push(row);
     }

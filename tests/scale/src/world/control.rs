@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use actinic_actors::node::topology::list_interval_ms;
 use actinic_gcs::{
     spec::{JobOutcome, JobSpec, NodeInfo, NodeState},
     tables::{limits::PAGE_LEN_MAX, JobWrite, KeyValueRead, NodeRead, NodeWrite, PageRequest, Read, Write},
@@ -20,9 +21,6 @@ use crate::{meter::Count, model::MS};
 
 /// The interval at which a node renews its lease, as in `node/members.rs`.
 const RENEW_NS: u64 = 1_000 * MS;
-/// The interval at which a node lists all nodes, as in `node/members/core.rs`. Changes would be sent by themselves, but
-/// here nothing changes.
-const LIST_NS: u64 = 30_000 * MS;
 /// The duration of a lease, as in `node/fence/core.rs`.
 const LEASE_MS: u64 = 10_000;
 
@@ -70,7 +68,7 @@ impl World {
     /// Lets all nodes, which have run for a long time, renew their leases and list all nodes periodically.
     pub(crate) fn keep_membership(&mut self) {
         for node in 0..self.settings.nodes {
-            let (renew, list) = (self.rng.below(RENEW_NS), self.rng.below(LIST_NS));
+            let (renew, list) = (self.rng.below(RENEW_NS), self.rng.below(list_interval_ms(self.nodes.len()) * MS));
             self.queue.at(self.now + renew, Event::Renew(node));
             self.queue.at(self.now + list, Event::Members(node));
         }
@@ -90,7 +88,7 @@ impl World {
         if !self.nodes[at as usize].alive {
             return;
         }
-        self.queue.at(self.now + LIST_NS, Event::Members(at));
+        self.queue.at(self.now + list_interval_ms(self.nodes.len()) * MS, Event::Members(at));
         let rows = self.nodes.iter().filter(|node| node.alive).count() as u64;
         for _ in 0..rows.div_ceil(PAGE_LEN_MAX as u64).max(1) {
             self.gcs_requests.count("lists of nodes", encoded(&Read::from(NodeRead::List(PageRequest::default()))));

@@ -89,7 +89,7 @@ fn name_of_data(data: &Data, between: bool) -> &'static str {
 
 fn name_of(frame: &NodeToNode) -> &'static str {
     match frame {
-        NodeToNode::Load(_) => "load",
+        NodeToNode::Load(_) | NodeToNode::LoadsAfter(_) | NodeToNode::Loads(_) => "load",
         NodeToNode::Spilled(_) => "spilled",
         NodeToNode::Place(_) => "place",
         NodeToNode::Object(_) => "object, to a node",
@@ -174,6 +174,11 @@ impl World {
     }
 
     pub(super) fn to_all_nodes(&mut self, at: u32, frame: &NodeToNode) {
+        (0..self.settings.nodes).for_each(|other| self.use_session(at, other));
+        self.to_used_nodes(at, frame);
+    }
+
+    pub(super) fn to_used_nodes(&mut self, at: u32, frame: &NodeToNode) {
         let (bytes, name) = (encoded(frame), name_of(frame));
         let others: Vec<u32> = self.nodes[at as usize].router.keys().copied().collect();
         for to in others {
@@ -187,11 +192,13 @@ impl World {
     }
 
     fn between(&mut self, at: u32, to: u32, from: u64, bytes: u64, name: &'static str, what: Between) {
+        self.use_session(at, to);
         let node = &mut self.nodes[at as usize];
         let Some(conn) = node.router.get(&to).copied() else { return };
         node.card_free = node.card_free.max(from) + self.model.wire_ns(bytes);
         let leaves = node.card_free;
-        self.keepalives.on_request(from, at, to);
+        let is_kept = self.keeps_connected(at, to);
+        self.keepalives.on_request(from, at, to, is_kept);
         if let Between::Relay { data, .. } = &what {
             for one in data {
                 self.meter.sent(name_of_data(one, true), 1, self.sizes.of(one));
@@ -269,6 +276,7 @@ impl World {
         if to.node != self.nodes[at as usize].id {
             let bytes = data.iter().map(|one| self.sizes.of(one)).sum();
             let other = self.index(to.node);
+            self.use_session(at, other);
             if !self.nodes[at as usize].router.contains_key(&other) {
                 let reason = "its node is not connected".to_owned();
                 return self.to_process(at, from, NodeToWorker::NodeDied { node: to.node, reason });
@@ -300,6 +308,11 @@ impl World {
         let ready = self.arbiter(at, 1);
         match frame {
             NodeToNode::Load(load) => self.send_to_global_at(at, MAIN, ready, GlobalSchedulerEvent::Load(id, load)),
+            NodeToNode::LoadsAfter(after) => {
+                let loads =
+                    self.nodes[at as usize].global.iter().flat_map(|global| global.loads_after(after)).collect();
+                self.to_node(at, id, NodeToNode::Loads(loads));
+            }
             NodeToNode::Spilled(spilled) => {
                 self.send_to_global_at(at, MAIN, ready, GlobalSchedulerEvent::Spilled(spilled))
             }

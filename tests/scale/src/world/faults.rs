@@ -4,7 +4,7 @@
 
 use super::{
     events::{Between, Channel, Event, Fault, Up},
-    node::REPORT_NS,
+    node::{id_of, REPORT_NS},
     World,
 };
 use crate::model::MS;
@@ -15,12 +15,14 @@ const CHECK_NS: u64 = 200 * MS;
 const SILENCE_NS: u64 = 5_000 * MS;
 
 impl World {
-    /// All nodes are connected and have started.
+    /// All nodes have started, and have their permanent connections.
     pub(super) fn connect_all(&mut self) {
         let count = self.settings.nodes;
         for one in 0..count {
             for other in one + 1..count {
-                self.connect_quietly(one, other);
+                if self.keeps_connected(one, other) {
+                    self.connect_quietly(one, other);
+                }
             }
         }
         for node in 0..count {
@@ -34,7 +36,21 @@ impl World {
         }
     }
 
-    /// Like [`World::connect`], but before the start, when no messages are counted or in flight.
+    pub(super) fn keeps_connected(&self, one: u32, other: u32) -> bool {
+        self.topology.keeps_connected(id_of(one), id_of(other))
+    }
+
+    /// Connects two nodes for their first message. Real nodes know each other before that; here that would take N² entries in one
+    /// process. The handshake takes no time.
+    pub(super) fn use_session(&mut self, one: u32, other: u32) {
+        let is_missing =
+            one != other && !self.keeps_connected(one, other) && !self.nodes[one as usize].router.contains_key(&other);
+        if is_missing && self.nodes[other as usize].alive {
+            self.connect_quietly(one, other);
+        }
+    }
+
+    /// Like [`World::connect`], without messages.
     fn connect_quietly(&mut self, one: u32, other: u32) {
         self.conns += 1;
         for (at, peer) in [(one, other), (other, one)] {

@@ -1,8 +1,8 @@
 //! Keepalives between nodes.
 //!
 //! An idle direction of a TCP connection carries an empty segment each second, which shows the other end that the
-//! connection is alive (`net/session.rs`). All nodes are connected to each other, so N² keepalives are sent each
-//! second in an idle cluster. They do not affect this simulation, because faults break connections explicitly. So they
+//! connection is alive (`net/session.rs`). A connection on demand sends them for ten seconds after its last
+//! message. They do not affect this simulation, because faults break connections explicitly. So they
 //! are no events, but are computed from the times of other messages.
 
 use rustc_hash::FxHashMap;
@@ -12,6 +12,8 @@ use crate::{meter::Count, model::MS};
 
 /// The idle time after which a keepalive is sent, as in `net/session.rs`.
 const QUIET_NS: u64 = 1_000 * MS;
+/// The idle time after which a connection on demand is closed.
+const IDLE_NS: u64 = 10 * QUIET_NS;
 const KEEPALIVE_BYTES: u64 = actinic_actors::net::session::core::HEADER_BYTES as u64;
 
 /// The last message in each direction of each connection, and the number of earlier keepalives.
@@ -25,8 +27,14 @@ pub(super) struct Keepalives {
 
 impl Keepalives {
     /// A node sends a message to another one.
-    pub(super) fn on_request(&mut self, now: u64, from: u32, to: u32) {
-        let quiet = now.saturating_sub(self.last_sent.insert((from, to), now).unwrap_or(self.since));
+    pub(super) fn on_request(&mut self, now: u64, from: u32, to: u32, is_kept: bool) {
+        let quiet = match (self.last_sent.insert((from, to), now), is_kept) {
+            (last, true) => now.saturating_sub(last.unwrap_or(self.since)),
+            (last, false) => now.saturating_sub(last.unwrap_or(now)).min(IDLE_NS),
+        };
+        if !is_kept {
+            self.last_sent.entry((to, from)).or_insert(now);
+        }
         self.earlier += quiet / QUIET_NS;
         self.at_head += if to == 0 { quiet / QUIET_NS } else { 0 };
     }
@@ -45,7 +53,8 @@ impl World {
         for (from, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.alive) {
             for to in node.router.keys() {
                 let last = last_sent.get(&(from as u32, *to)).unwrap_or(since);
-                let quiet = self.now.saturating_sub(*last) / QUIET_NS;
+                let longest = if self.keeps_connected(from as u32, *to) { u64::MAX } else { IDLE_NS };
+                let quiet = self.now.saturating_sub(*last).min(longest) / QUIET_NS;
                 all += quiet;
                 head += if *to == 0 { quiet } else { 0 };
             }

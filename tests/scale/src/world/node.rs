@@ -26,6 +26,7 @@ use actinic_actors::{
             },
         },
         placement_groups::PlacementGroupCore,
+        topology::{skipped_reports_min, Topology, LOADS_EVERY_MS},
         worker_pool::{core::WorkerPoolCore, WorkerPoolEvent},
     },
     placement::NodeResources,
@@ -116,9 +117,13 @@ pub(super) struct NodeSim {
     pub(super) workers: u32,
 }
 
+pub(super) fn id_of(at: u32) -> NodeId {
+    NodeId(u128::from(at) + 1)
+}
+
 impl NodeSim {
     pub(super) fn new(at: u32, settings: &Settings, rng: &mut Rng) -> Self {
-        let id = NodeId(u128::from(at) + 1);
+        let id = id_of(at);
         let resources = ResourceSet::new().with(CPU, settings.cpus);
         let spec = NodeSpec {
             id,
@@ -165,7 +170,8 @@ impl NodeSim {
             reported: NodeLoad::default(),
             notified_to: None,
             turn: None,
-            same: 0,
+            // Real nodes have not started at the same time.
+            same: at % (1 + skipped_reports_min(settings.nodes as usize)),
             workers: 0,
         }
     }
@@ -314,13 +320,10 @@ impl World {
         self.arm(at);
     }
 
-    /// The node with the responsible global scheduler: the head if it is connected, otherwise this node.
+    /// The node with the responsible global scheduler.
     fn scheduler_of(&self, at: u32) -> u32 {
-        if at == 0 || self.nodes[at as usize].router.contains_key(&0) {
-            0
-        } else {
-            at
-        }
+        let has_session = |node| self.nodes[at as usize].router.contains_key(&self.index(node));
+        self.index(self.topology.scheduler_of(id_of(at), Some(id_of(0)), has_session))
     }
 
     fn spill(&mut self, at: u32, spilled: Box<SpilledDemand>) {
@@ -368,17 +371,25 @@ impl World {
         let core = &node.local;
         let load = self.meter.timed(Core::Local, || core.load(node.workers, node.reported.revision));
         let known = load == node.reported && (all || node.notified_to == Some(to));
-        if known && node.same < SAME_MAX {
+        if (known && node.same < SAME_MAX) || node.same < skipped_reports_min(self.settings.nodes as usize) {
             node.same += 1;
         } else {
             (node.same, node.notified_to) = (0, Some(to));
             node.reported = NodeLoad { revision: load.revision + 1, ..load };
             let (reported, id) = (node.reported.clone(), node.id);
             self.send_to_global_at(at, SCHEDULING, self.now, GlobalSchedulerEvent::Load(id, reported.clone()));
-            match all {
-                true => return self.to_all_nodes(at, &NodeToNode::Load(reported)),
-                false => self.to_node(at, self.nodes[to as usize].id, NodeToNode::Load(reported)),
+            if all {
+                return self.to_all_nodes(at, &NodeToNode::Load(reported));
             }
+            for receiver in self.topology.clone().load_receivers(&id_of(to)) {
+                self.to_node(at, *receiver, NodeToNode::Load(reported.clone()));
+            }
+        }
+        if self.topology != Topology::Mesh {
+            if (self.now / REPORT_NS + u64::from(at)).is_multiple_of(LOADS_EVERY_MS * MS / REPORT_NS) {
+                self.to_node(at, id_of(to), NodeToNode::LoadsAfter(id_of(at)));
+            }
+            return;
         }
         let node = &mut self.nodes[at as usize];
         let after = node.turn.and_then(|turn| node.router.range(turn + 1..).next());
@@ -394,7 +405,7 @@ impl World {
         self.post_to_actor_manager(at, ActorManagerMessage::ProcessDied(process, reason.clone()));
         self.send_to_global_at(at, SCHEDULING, self.now, GlobalSchedulerEvent::ProcessDied(process));
         self.to_all_processes(at, &NodeToWorker::ProcessDied { process, reason: reason.clone() });
-        self.to_all_nodes(at, &NodeToNode::ProcessDied { process, reason });
+        self.to_used_nodes(at, &NodeToNode::ProcessDied { process, reason });
     }
 
     // --- the global scheduler --------------------------------------------------------------------------------------

@@ -103,6 +103,10 @@ impl Leader {
         self.unanswered.remove(&request);
     }
 
+    pub(super) fn has_answered_all(&self) -> bool {
+        self.unanswered.is_empty()
+    }
+
     #[cfg(test)]
     pub(super) fn is_silent(&self) -> bool {
         matches!(self.doubt, Doubt::Silent(_))

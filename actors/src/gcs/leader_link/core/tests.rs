@@ -352,3 +352,20 @@ proptest! {
         prop_assert_eq!(world.given_to("b").pop(), Some(u64::MAX));
     }
 }
+
+#[test]
+fn a_link_on_demand_is_connected_only_while_it_is_used() {
+    let mut world = World::new(&[("a", Replica::Follows(Some("b"))), ("b", Replica::Leads)]);
+    world.core = LinkCore::new(vec!["a".to_owned()], 7).on_demand();
+    world.run_until(3 * IDLE_MS);
+    assert!(world.calls.is_empty());
+    world.request(1);
+    world.run_until(4 * IDLE_MS);
+    assert_eq!((world.calls.len(), world.delivered.len(), world.open.len()), (2, 1, 0));
+    world.request(2);
+    assert_eq!((world.calls.len(), world.delivered.len()), (3, 2), "it connects to the last leader");
+    world.replicas.insert("b", Replica::Slow);
+    world.request(3);
+    world.run_until(9 * IDLE_MS);
+    assert_eq!(world.open.len(), 1, "a request is unanswered");
+}

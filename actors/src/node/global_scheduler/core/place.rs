@@ -13,7 +13,7 @@ use actinic_gcs::{JobId, Millis, NodeId};
 use super::{
     cost::{Inputs, NodeEstimate},
     kinds::Kinds,
-    PendingDemand, PLACED_MAX, SPREAD_NODES_MAX,
+    PendingDemand, SPREAD_NODES_MAX,
 };
 use crate::{
     options::SchedulingStrategy,
@@ -29,13 +29,15 @@ const CLAIM_AFTER_MS: u64 = 100;
 /// The order of nodes for the next lease; the smallest is the best.
 type Rank = (bool, u64, u64, u64, NodeId);
 
+/// With a `sample`, only free and preferred nodes get leases, since a better one may be among the others.
 pub(super) fn grow(
     now: Millis,
     asked: &mut PendingDemand,
     nodes: &mut BTreeMap<NodeId, NodeEstimate>,
     kinds: &mut Kinds,
+    sample: Option<&BTreeSet<NodeId>>,
 ) {
-    let missing = asked.last.want.min(PLACED_MAX).saturating_sub(asked.placed.values().sum());
+    let missing = asked.missing();
     if missing == 0 || kinds.is_in_vain(asked) {
         return;
     }
@@ -49,13 +51,24 @@ pub(super) fn grow(
     let job = asked.last.code.job;
     let may =
         |id: NodeId, known: &NodeEstimate| (everywhere || id != home) && known.can_hold(&spec) && known.is_fit(job);
-    let candidates = nodes.iter().filter(|(id, known)| may(**id, known));
-    let mut best: BinaryHeap<Reverse<Rank>> =
-        candidates.map(|(_, known)| Reverse(rank(asked, &inputs, known))).collect();
+    let ranked = |known: &NodeEstimate| may(known.id(), known).then(|| Reverse(rank(asked, &inputs, known)));
+    let mut best: BinaryHeap<Reverse<Rank>> = match sample {
+        Some(sample) => sample.iter().filter_map(|node| ranked(nodes.get(node)?)).collect(),
+        None => nodes.values().filter_map(ranked).collect(),
+    };
     for _ in 0..missing {
-        let next = best.pop().and_then(|Reverse((.., node))| Some((node, nodes.get_mut(&node)?)));
-        let next = next.filter(|(_, known)| everywhere || is_worth_it(asked, &inputs, known, at_home));
-        let Some((node, known)) = next else { return kinds.on_unplaced(asked) };
+        let next = best
+            .pop()
+            .and_then(|Reverse((is_unpreferred, .., node))| Some((is_unpreferred, node, nodes.get_mut(&node)?)));
+        let next = next.filter(|(.., known)| everywhere || is_worth_it(asked, &inputs, known, at_home));
+        if sample.is_some()
+            && next
+                .as_ref()
+                .is_none_or(|(is_unpreferred, _, known)| *is_unpreferred || known.free_slots(&spec.demand) == 0)
+        {
+            return;
+        }
+        let Some((_, node, known)) = next else { return kinds.on_unplaced(asked) };
         *asked.placed.entry(node).or_insert(0) += 1;
         known.promise(&spec.demand, work_us);
         best.push(Reverse(rank(asked, &inputs, known)));
@@ -107,7 +120,7 @@ pub(super) fn claim(
     holders: &BTreeSet<JobId>,
 ) {
     let (spec, code) = (&asked.last.spec, &asked.last.code);
-    let mut missing = asked.last.want.min(PLACED_MAX).saturating_sub(asked.placed.values().sum());
+    let mut missing = asked.missing();
     if missing == 0 || now.since(asked.since) < CLAIM_AFTER_MS || holders.iter().all(|job| *job == code.job) {
         return;
     }

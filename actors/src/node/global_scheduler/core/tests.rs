@@ -357,3 +357,14 @@ fn a_demand_moves_or_fails_if_its_workers_cannot_start() {
         core.unschedulable()
     );
 }
+
+#[test]
+fn a_large_cluster_places_from_samples_and_reviews_the_rest() {
+    let mut core = core(&(1..=1_000).map(|id| (id, if id == 900 { 8.0 } else { 1.0 })).collect::<Vec<_>>());
+    assert_eq!(placed(&mut core, 0), []);
+    core.on_spilled(Millis(1), spilled_by(2));
+    core.on_spilled(Millis(1), spilled(1, 8.0, SchedulingStrategy::Default, 1));
+    assert!(matches!(placed(&mut core, 1)[..], [(..100, 1)]), "the large node is in no sample");
+    assert_eq!(placed(&mut core, 49), []);
+    assert_eq!(placed(&mut core, 50), [(900, 1)]);
+}

@@ -103,9 +103,9 @@ impl WorkerPoolCore {
     /// Another node connected.
     pub fn on_node(&mut self, node: NodeId, effects: &mut Vec<WorkerPoolEffect>) {
         self.connected.insert(node);
-        let (me, connected) = (self.node, self.connected.clone());
-        let is_remote = |at: NodeId| at != me && !connected.contains(&at);
-        self.start_missing_of(|code| code.driver.node == node || is_remote(code.driver.node), effects);
+        let may_help = |at: &NodeId| *at == node || (*at != self.node && !self.connected.contains(at));
+        let drivers: Vec<NodeId> = self.jobs.values().map(|job| job.code.driver.node).filter(may_help).collect();
+        self.start_missing_of(|code| drivers.contains(&code.driver.node), effects);
     }
 
     /// Another node disconnected; it may connect again.

@@ -1,0 +1,86 @@
+//! Limits the work of a pass in a large cluster, so that a placement costs the same for any number of nodes.
+//!
+//! A demand that has arrived is compared with a *sample* of the nodes, as in Sparrow (Ousterhout et al., SOSP 2013, 3.3). It gets
+//! only free resources that way. *Reviews* handle all demands, and compare a few of them in turn with all nodes. Their interval grows
+//! with the number of nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::{Millis, NodeId};
+
+use super::{cost::NodeEstimate, DemandKey, PendingDemand};
+
+/// Up to this number of nodes, each pass compares all demands with all nodes.
+const EXACT_NODES_MAX: usize = 64;
+/// The interval of reviews is a millisecond for this number of nodes.
+const NODES_PER_MS: usize = 20;
+/// The number of demands that a review compares with all nodes.
+const COMPARED_MAX: usize = 16;
+/// A sample has one node for each missing lease, and this number of further ones.
+const SAMPLE_NODES: usize = 32;
+
+/// The nodes with which a pass compares a demand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Comparison {
+    AllNodes,
+    Sample,
+}
+
+#[derive(Default)]
+pub(super) struct Effort {
+    arrived: BTreeSet<DemandKey>,
+    reviewed_at: Option<Millis>,
+    /// The last demand that was compared with all nodes.
+    compared: Option<DemandKey>,
+    /// Where the next sample begins.
+    cursor: Option<NodeId>,
+}
+
+impl Effort {
+    /// The first node is that of the scheduler. So several schedulers begin with different samples.
+    pub(super) fn on_node(&mut self, node: NodeId) {
+        self.cursor.get_or_insert(node);
+    }
+
+    pub(super) fn on_arrived(&mut self, key: DemandKey) {
+        self.arrived.insert(key);
+    }
+
+    /// The demands of the next pass.
+    pub(super) fn plan(
+        &mut self,
+        now: Millis,
+        nodes: usize,
+        demands: &BTreeMap<DemandKey, PendingDemand>,
+    ) -> Vec<(DemandKey, Comparison)> {
+        let arrived = std::mem::take(&mut self.arrived);
+        if nodes <= EXACT_NODES_MAX {
+            return demands.keys().map(|key| (*key, Comparison::AllNodes)).collect();
+        }
+        if self.reviewed_at.is_some_and(|at| now.since(at) < (nodes / NODES_PER_MS) as u64) {
+            return arrived.into_iter().map(|key| (key, Comparison::Sample)).collect();
+        }
+        self.reviewed_at = Some(now);
+        let mut all: Vec<_> = demands.keys().map(|key| (*key, Comparison::Sample)).collect();
+        let first = all.partition_point(|(key, _)| Some(*key) <= self.compared);
+        all.rotate_left(first);
+        for (key, comparison) in all.iter_mut().take(COMPARED_MAX) {
+            (self.compared, *comparison) = (Some(*key), Comparison::AllNodes);
+        }
+        all
+    }
+
+    /// The nodes with inputs of a demand, and the next ones in a cyclic order.
+    pub(super) fn sample(
+        &mut self,
+        demand: &PendingDemand,
+        nodes: &BTreeMap<NodeId, NodeEstimate>,
+    ) -> BTreeSet<NodeId> {
+        let (from, len) = (self.cursor.unwrap_or(NodeId(0)), SAMPLE_NODES + demand.missing() as usize);
+        let mut next = nodes.range(from..).chain(nodes.range(..from)).map(|(node, _)| *node);
+        let with_inputs = demand.last.work.inputs.on.iter().map(|(node, _)| *node);
+        let sample = next.by_ref().take(len).chain(with_inputs).collect();
+        self.cursor = next.next().or(self.cursor);
+        sample
+    }
+}

@@ -1,0 +1,83 @@
+//! Decides which nodes stay connected, and which global scheduler serves a node. A core.
+//!
+//! A small cluster is a *mesh*: all nodes stay connected, and the head places all spilled demands. In a larger one, a node stays
+//! connected only to the *hubs*: the head and the nodes with a replica of the control store. Each hub receives all load reports, and
+//! places the demands of a part of the nodes. So the traffic of an idle cluster is linear in its size.
+
+use actinic_gcs::NodeId;
+
+/// The default size limit of a mesh.
+pub const MESH_NODES_MAX: u32 = 64;
+/// The interval at which a node requests loads of other nodes from its hub, in milliseconds.
+pub const LOADS_EVERY_MS: u64 = 500;
+
+/// The interval at which a node lists all nodes without a cause. It grows, so that all lists together are linear in their number.
+#[must_use]
+pub fn list_interval_ms(nodes: usize) -> u64 {
+    300 * nodes.max(100) as u64
+}
+
+/// The number of load reports that a node skips even if its load changes. So a hub receives at most those of a thousand nodes.
+#[must_use]
+pub fn skipped_reports_min(nodes: usize) -> u32 {
+    (nodes / 1_000) as u32
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Topology {
+    #[default]
+    Mesh,
+    /// The hubs, in the same order on all nodes.
+    Hubs(Vec<NodeId>),
+}
+
+impl Topology {
+    /// Whether two nodes stay connected without traffic.
+    #[must_use]
+    pub fn keeps_connected(&self, one: NodeId, other: NodeId) -> bool {
+        match self {
+            Self::Mesh => true,
+            Self::Hubs(hubs) => hubs.contains(&one) || hubs.contains(&other),
+        }
+    }
+
+    /// The node that places the spilled demands of `me`. Without a session to any candidate, that is `me`.
+    #[must_use]
+    pub fn scheduler_of(&self, me: NodeId, head: Option<NodeId>, has_session: impl Fn(NodeId) -> bool) -> NodeId {
+        let found = match self {
+            Self::Mesh => head.filter(|head| has_session(*head)),
+            Self::Hubs(hubs) if hubs.is_empty() || hubs.contains(&me) => None,
+            Self::Hubs(hubs) => {
+                let (before, from) = hubs.split_at((me.0 % hubs.len() as u128) as usize);
+                from.iter().chain(before).copied().find(|hub| has_session(*hub))
+            }
+        };
+        found.unwrap_or(me)
+    }
+
+    /// The nodes that receive each change of the load of a node with this scheduler.
+    #[must_use]
+    pub fn load_receivers<'a>(&'a self, scheduler: &'a NodeId) -> &'a [NodeId] {
+        match self {
+            Self::Mesh => std::slice::from_ref(scheduler),
+            Self::Hubs(hubs) => hubs,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hubs_share_the_nodes_and_replace_each_other() {
+        let topology = Topology::Hubs([1, 2, 3].map(NodeId).into());
+        let schedulers = |lost: &[u128]| {
+            [2, 30, 31, 32].map(|me| topology.scheduler_of(NodeId(me), None, |hub| !lost.contains(&hub.0)).0)
+        };
+        assert_eq!(schedulers(&[]), [2, 1, 2, 3]);
+        assert_eq!(schedulers(&[3]), [2, 1, 2, 1]);
+        assert_eq!(schedulers(&[1, 2, 3]), [2, 30, 31, 32]);
+        assert!(topology.keeps_connected(NodeId(30), NodeId(2)) && !topology.keeps_connected(NodeId(30), NodeId(31)));
+    }
+}
