@@ -143,6 +143,7 @@ impl Client {
     }
 
     /// Sends a [direct call](super::direct). Returns `call` if it must be a request.
+    #[allow(clippy::result_large_err)] // A box would cost each durable call an allocation.
     pub(super) fn submit_direct(
         self: &Arc<Self>,
         call: EncodedCall,

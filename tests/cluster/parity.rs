@@ -84,6 +84,25 @@ fn a_removed_group_takes_no_objects_of_other_tasks() {
     assert_eq!(rt.get(&kept).unwrap(), [7]);
 }
 
+#[remote]
+fn leaves_a_child(folder: PathBuf) {
+    drop(until_cancelled.options().resource("later", 1).remote(folder));
+}
+
+#[test]
+fn a_removed_group_takes_no_children_of_other_tasks() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    rt.get(leaves_a_child.remote(folder.path().to_owned())).unwrap();
+    let group = rt.placement_group(vec![cpus(1.0)], PlacementStrategy::Pack).unwrap();
+    let inside = until_cancelled.options().placement_group(&group, 0).remote(folder.path().to_owned());
+    wait_until("it runs in the only worker", || !here(folder.path()).is_empty());
+    rt.remove_placement_group(&group);
+    wait_until("it ends", || inside.is_ready());
+    cluster.add_node(&[("CPU", 1.0), ("later", 1.0)]).unwrap();
+    wait_until("the child runs", || here(folder.path()).len() == 2);
+}
+
 #[test]
 fn short_tasks_without_cpus_share_their_workers() {
     on_both(|rt, _| {

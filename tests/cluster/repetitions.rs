@@ -103,7 +103,7 @@ impl Flooded {
 #[test]
 fn a_kill_during_a_flood_of_calls_loses_none() {
     use rustix::process::{kill_process, Pid, Signal};
-    let cluster = Cluster::local(1).unwrap();
+    let cluster = actinic::cluster::Cluster::local(1).unwrap();
     let rt = Runtime::builder().address(cluster.address()).init().unwrap();
     for _ in 0..8 {
         let actor = Flooded::remote();

@@ -42,7 +42,7 @@ use crate::{
         cancel, context,
         engine::Engine,
         task::{Grant, RunMark},
-        WireForm,
+        task_registry, WireForm,
     },
     state::Want,
 };
@@ -139,10 +139,10 @@ impl CoreWorker {
         self.carry_out(self.submitter.on_recalled(lease));
     }
 
-    /// The tasks of a lease must end. Objects of earlier tasks must not be lost with this worker.
+    /// The tasks of a lease must end. Objects and children of earlier tasks must not be lost with this worker.
     fn revoked(&self, lease: LeaseId) {
         let tasks = self.receiver.tasks_under(lease);
-        if self.is_owner() {
+        if self.is_owner() || self.engine().is_some_and(|node| task_registry::has_work_beside(node.tag, &tasks)) {
             tasks.iter().for_each(|task| _ = cancel::cancel(task));
         } else if !tasks.is_empty() {
             self.to_node(&WorkerToNode::Expendable(lease));

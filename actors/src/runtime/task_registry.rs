@@ -10,6 +10,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeSet,
     sync::{
         atomic::{AtomicU64, AtomicUsize, Ordering},
         Arc, LazyLock, Weak,
@@ -21,7 +22,10 @@ use crossbeam::utils::CachePadded;
 use parking_lot::Mutex;
 use slab::Slab;
 
-use crate::{recent::push_pruned, runtime::task::Task};
+use crate::{
+    recent::push_pruned,
+    runtime::task::{Task, TaskState},
+};
 
 const SHARDS: usize = 128;
 /// The number of shards that a thread uses in turn.
@@ -160,6 +164,19 @@ pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
         all.extend(shard.iter().filter(|(_, entry)| entry.node == node).filter_map(|(_, entry)| entry.task.upgrade()));
     }
     all
+}
+
+/// Whether the engine has an unfinished task that is neither among `tasks` nor one of their descendants.
+pub(crate) fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
+    // Listed first, so that a later child does not count as other work.
+    let all = snapshot(node);
+    let (mut family, mut parents) = (BTreeSet::new(), tasks.to_vec());
+    while let Some(task) = parents.pop() {
+        if family.insert(task.head().id) {
+            parents.extend(task.head().children().of(task.head().id));
+        }
+    }
+    all.iter().any(|task| task.head().state() != TaskState::Done && !family.contains(&task.head().id))
 }
 
 /// The number of entries, over all engines of the process.

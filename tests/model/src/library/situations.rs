@@ -305,7 +305,7 @@ pub(crate) fn reopened_names(count: u64) -> Vec<ObjectRef<u64>> {
 /// Each call crashes the actor at its first attempt, and has one retry.
 pub(crate) fn flaky_calls(count: u64) -> Vec<ObjectRef<u64>> {
     let options = Fragile::options().memory(1 << 20).backoff(actinic::supervision::Backoff::NONE);
-    let options = if count % 2 == 0 { options } else { options.max_concurrency(1) };
+    let options = if count.is_multiple_of(2) { options } else { options.max_concurrency(1) };
     let (actor, driver) = (options.max_restarts(-1).max_task_retries(1).remote(), std::process::id());
     let file = |call| std::env::temp_dir().join(format!("actinic-model-{driver}-{call}"));
     (0..count).for_each(|call| std::fs::write(file(call), []).unwrap());
