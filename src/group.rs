@@ -109,7 +109,7 @@ impl Runtime {
             let creator = enter(&self.node, id, &ready);
             let on_placed = move |placed| ours.set(placed);
             cluster.create_group(recorded, request, Box::new(on_placed));
-            return Ok(created(id, creator, ready, bundles));
+            return Ok(created(&self.node, id, creator, ready, bundles));
         }
         let node = self.node.clone();
         let nodes = vec![node.id; bundles.len()];
@@ -127,7 +127,7 @@ impl Runtime {
             self.node.gcs.group_removed(id);
             return Err(error.into());
         }
-        Ok(created(id, creator, ready, bundles))
+        Ok(created(&self.node, id, creator, ready, bundles))
     }
 
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended.
@@ -190,6 +190,7 @@ fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>
 }
 
 fn created(
+    node: &Arc<Engine>,
     id: PlacementGroupId,
     creator: TaskId,
     ready: Arc<ObjectCell<()>>,
@@ -197,6 +198,10 @@ fn created(
 ) -> PlacementGroup {
     // The cancel may have come before the group.
     context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
+    if context::is_cancelled() && ready.error().is_some() {
+        // The removal by the cancelling thread may have preceded the creation.
+        remove(node, creator, id);
+    }
     PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() }
 }
 
