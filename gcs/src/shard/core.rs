@@ -314,10 +314,7 @@ impl<S: Store> ShardCore<S> {
                         state.applied += 1;
                         let remembered = Remembered { applied: state.applied, outcome };
                         let outcome = remembered.outcome.clone().map_err(RequestError::Refused);
-                        // A repeated heartbeat only prolongs a lease. Those of a large cluster would displace all other clients.
-                        if !matches!(write, Write::Node(tables::NodeWrite::Heartbeat { .. })) {
-                            self.requests.remember(client, request, remembered);
-                        }
+                        self.requests.remember(client, request, remembered);
                         (outcome, Order::AfterDurable(state.applied))
                     }
                 };
