@@ -719,6 +719,7 @@ mod tests {
             receiver.on_message(receiver.poll(Duration::from_secs(1)));
         }
         assert_eq!(*ended.lock(), Some(COUNT));
+        assert_eq!(Arc::strong_count(&accepted), 1, "the poller keeps no closed ring");
     }
 
     #[test]

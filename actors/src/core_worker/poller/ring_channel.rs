@@ -115,6 +115,10 @@ impl RingChannel {
         self.finish(copied.inspect_err(|_| drop(self.socket.shutdown(Shutdown::Both)))?)
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
     fn finish(&self, copied: Copied) -> io::Result<usize> {
         if copied.must_wake {
             // A full socket has wake-ups already, and the poll reports a closed one.

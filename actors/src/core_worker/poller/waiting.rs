@@ -90,6 +90,8 @@ impl PollState {
     pub(super) fn on_event(&mut self, peer: &Arc<PeerConnection>) {
         if peer.ring().is_none() {
             self.last = Arc::downgrade(peer);
+        } else if peer.ring().is_some_and(|ring| ring.is_closed()) {
+            self.watched.retain(|other| !Arc::ptr_eq(other, peer));
         } else if !self.watched.iter().any(|other| Arc::ptr_eq(other, peer)) {
             self.last = Weak::new();
             self.watched.push(peer.clone());
