@@ -172,6 +172,11 @@ impl RemoteNodeHandler {
                 shared.global(GlobalSchedulerEvent::LoadsAfter { from: self.spec.id, after })
             }
             NodeToNode::Loads(loads) => shared.global(GlobalSchedulerEvent::Loads(loads)),
+            NodeToNode::Unreachable { from, to } if to == shared.spec.id => {
+                shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
+                shared.sessions.wake(from);
+            }
+            NodeToNode::Unreachable { to, .. } => shared.router.to_node(to, &frame),
             NodeToNode::Spilled(spilled) => shared.global(GlobalSchedulerEvent::Spilled(spilled)),
             NodeToNode::Group(frame) => shared.group_frame(self.spec.id, frame),
             NodeToNode::Place(placed) => shared.local(LocalSchedulerEvent::Place(placed)),

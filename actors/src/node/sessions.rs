@@ -9,7 +9,7 @@
 //! - The session was suspended for [`SUSPENDED_MS_MAX`].
 //!
 //! Unless the [topology](super::topology) keeps two nodes connected, their session is *dormant* without traffic: it has no connection.
-//! The node with the next message connects.
+//! The node with the next message connects. If that fails, the hubs notify the other node, so that both suspend the session.
 //!
 //! Invariant: all received messages are handled before the end of their session.
 
@@ -47,7 +47,7 @@ use crate::{
         stream::{Stream, Writing},
         NetError,
     },
-    protocol::NodeToWorker,
+    protocol::{NodeToNode, NodeToWorker},
 };
 
 /// The reason why the session with a node has ended that was stopped.
@@ -334,6 +334,7 @@ impl NodeSession {
 
     async fn sleep(&mut self) -> SessionStep {
         if !self.core.is_acknowledged() {
+            report_unreachable(&self.shared, &self.other);
             return SessionStep::Wake;
         }
         tokio::select! {
@@ -345,7 +346,7 @@ impl NodeSession {
         }
     }
 
-    /// If both nodes connect at once, each may close the other's connection. The suspension that follows has an order.
+    /// If both nodes connect at once, each may close the other's connection. Then the one with the smaller id tries first.
     async fn wake(&mut self) -> SessionStep {
         self.core.on_new_path();
         tokio::select! {
@@ -379,6 +380,7 @@ impl NodeSession {
             // The end of a process is found sooner, and delays nothing.
             sleep(PAUSE_MAX).await;
             shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
+            report_unreachable(shared, other);
             sleep(limit - PAUSE_MAX).await;
         };
         let step = tokio::select! {
@@ -395,6 +397,14 @@ impl NodeSession {
 
 fn may_sleep(shared: &NodeShared, other: &NodeSpec) -> bool {
     !shared.cluster_view().topology.keeps_connected(shared.spec.id, other.id)
+}
+
+/// A dormant end would not notice that messages are late, or that the session ends.
+fn report_unreachable(shared: &NodeShared, other: &NodeSpec) {
+    let (from, to) = (shared.spec.id, other.id);
+    for hub in shared.cluster_view().topology.hubs_between(from, to) {
+        shared.router.to_node(*hub, &NodeToNode::Unreachable { from, to });
+    }
 }
 
 /// Cancelling this loses no bytes.

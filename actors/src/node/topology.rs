@@ -41,6 +41,15 @@ impl Topology {
         }
     }
 
+    /// The hubs that pass notices between two nodes. None if these stay connected.
+    #[must_use]
+    pub fn hubs_between(&self, one: NodeId, other: NodeId) -> &[NodeId] {
+        match self {
+            Self::Hubs(hubs) if !self.keeps_connected(one, other) => hubs,
+            _ => &[],
+        }
+    }
+
     /// The node that places the spilled demands of `me`. Without a session to any candidate, that is `me`.
     #[must_use]
     pub fn scheduler_of(&self, me: NodeId, head: Option<NodeId>, has_session: impl Fn(NodeId) -> bool) -> NodeId {

@@ -110,6 +110,11 @@ pub enum NodeToNode {
     /// To a hub: requests the loads of some nodes, after this one in a cyclic order.
     LoadsAfter(NodeId),
     Loads(Vec<(NodeId, NodeLoad)>),
+    /// Through a hub: node `from` cannot reach node `to`.
+    Unreachable {
+        from: NodeId,
+        to: NodeId,
+    },
 }
 
 /// Between two nodes, about the drain of one of them.

@@ -111,3 +111,32 @@ fn lost_packets_and_resets_together_lose_nothing() {
         Some(host) => network.reset_connections(host),
     });
 }
+
+#[test]
+fn a_dormant_end_learns_that_its_link_has_failed() {
+    let network = match Network::make(3) {
+        Ok(network) => network,
+        Err(why) => return passed_over("a_dormant_end_learns_that_its_link_has_failed", &why),
+    };
+    let mut settings = super::node_settings(None, None);
+    (settings.listen, settings.cluster.mesh_nodes_max) = (format!("{}:0", network.address(1)).parse().unwrap(), 0);
+    let head = network.at(1, || super::spawn_node(settings, None)).unwrap();
+    let nodes = [2, 3].map(|host| super::start_node(&network, host, Some(&head), None));
+    let blackhole = |action: &str| {
+        let mut route = std::process::Command::new("ip");
+        route.args(["route", action, "blackhole", &network.address(2)]);
+        assert!(network.at(3, || route.status()).unwrap().success());
+    };
+    let address = nodes[0].card.address.clone();
+    network.at(2, || {
+        let rt = Runtime::builder().address(address).init().unwrap();
+        let has_session = || !rt.available_resources().of("host3").is_zero();
+        super::wait_until("the session is open", has_session);
+        blackhole("add");
+        // The hub places the demand. So only the third host has a message for the second.
+        let task = super::at(3, 1);
+        super::wait_until("the session ends here, too", || !has_session());
+        blackhole("del");
+        assert_eq!(rt.get_timeout(task, PATIENCE).unwrap(), 2);
+    });
+}
