@@ -569,7 +569,7 @@ impl Runtime {
     /// [`Runtime::shutdown`].
     ///
     /// 1. New tasks and calls from the threads of the program are refused with `NoRuntime`, and web requests with status 503.
-    ///    Repeating timers, chains of timers and reminders stop. Running tasks, calls and requests can still submit what they need.
+    ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
     /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
     /// 3. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the

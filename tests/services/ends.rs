@@ -31,6 +31,15 @@ impl Chained {
         }
     }
 
+    fn count_down(&self, left: u32, notes: NotesHandle) {
+        match left.checked_sub(1) {
+            Some(left) => ChainedHandle::current()
+                .unwrap()
+                .start_timer("down", 100 * PAUSE, move |me| me.count_down(left, &notes)),
+            None => drop(notes.add("zero")),
+        }
+    }
+
     fn answer_after(&mut self, ticks: u32, reply: Reply<()>) {
         self.waiting = Some((reply, ticks));
     }
@@ -74,7 +83,19 @@ fn waits_for_all_cpus(notes: NotesHandle) -> Result<(), actinic::Error> {
 #[remote]
 fn nothing() {}
 
+#[remote]
+fn waits_for_a_chain(chained: ChainedHandle, notes: NotesHandle) {
+    drop(chained.count_down(3, &notes));
+    notes.wait_for(1);
+}
+
 both! {
+    fn a_drain_continues_a_chain_that_a_task_waits_for(rt: Runtime) {
+        let task = waits_for_a_chain.remote(Chained::remote(), Notes::remote());
+        assert!(rt.drain(Duration::from_secs(30)));
+        task.get().unwrap();
+    }
+
     fn a_drain_ends_a_chain_of_timers_after_its_reply(rt: Runtime) {
         let chained = Chained::remote();
         chained.tick().get().unwrap();

@@ -11,7 +11,7 @@
 use std::{
     ops::RangeInclusive,
     sync::{
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
         Arc, OnceLock, Weak,
     },
     time::Duration,
@@ -39,6 +39,8 @@ use crate::{
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The time until a single timer ticks again, if it is unknown whether its actor has a handle.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
+/// A drain delays each timer of a chain by this number of ticks. It ends in such a pause, unless other work waits for the chain.
+const DELAYS_MAX: u32 = 10;
 
 /// The actor that a timer calls.
 pub trait Timed: Send + Sync {
@@ -71,8 +73,10 @@ struct Calls {
 struct Timer {
     flags: Arc<Flags>,
     repeat: bool,
-    /// Whether the call of a single timer has set it. Such a chain repeats, too.
+    /// Whether an essential call has set it, such as that of another single timer.
     is_chained: bool,
+    /// The number of ticks that a drain has delayed it.
+    delays: AtomicU32,
     tick: Tick,
     id: TaskId,
     calls: Mutex<Calls>,
@@ -131,6 +135,7 @@ impl Timers {
             flags: Arc::default(),
             repeat,
             is_chained: context::current_task().is_some_and(|task| task.head().is_essential()),
+            delays: AtomicU32::new(0),
             tick,
             id,
             calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0 }),
@@ -243,7 +248,12 @@ impl Turn for Timer {
         if !self.flags.ended.load(Ordering::Acquire) {
             // A repeating timer would keep a drain from ending. A chain may be needed for a reply.
             let port = &node.actors.port;
-            if !(port.is_draining() && (self.repeat || (self.is_chained && !port.has_deferred_calls()))) {
+            let is_delayed = || {
+                self.is_chained
+                    && !port.has_deferred_calls()
+                    && self.delays.fetch_add(1, Ordering::Relaxed) < DELAYS_MAX
+            };
+            if !(port.is_draining() && (self.repeat || is_delayed())) {
                 self.tick();
             }
             self.flags.busy.store(false, Ordering::Release);
