@@ -7,6 +7,7 @@
 //! Invariants:
 //! - The same writes on the same rows give the same effects.
 //! - A write is applied at most once, however often its request is retried within the window.
+//! - The exception is an accepted heartbeat. A retry only renews the lease again, and thousands of nodes would displace all other clients.
 //! - A write, its changes and its outcome become visible together.
 //! - After a failure the core refuses everything. It must be opened again.
 
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     record::{self, RecordError},
     store::{Batch, Column, Store, StoreError},
-    tables::{self, limits::COUNT_MAX, ApplyError, Lease, Read, Reply, Txn, Write},
+    tables::{self, limits::COUNT_MAX, ApplyError, Lease, NodeWrite, Read, Reply, Txn, Write},
     Millis, NodeId,
 };
 
@@ -314,7 +315,9 @@ impl<S: Store> ShardCore<S> {
                         state.applied += 1;
                         let remembered = Remembered { applied: state.applied, outcome };
                         let outcome = remembered.outcome.clone().map_err(RequestError::Refused);
-                        self.requests.remember(client, request, remembered);
+                        if !matches!((&write, &outcome), (Write::Node(NodeWrite::Heartbeat { .. }), Ok(_))) {
+                            self.requests.remember(client, request, remembered);
+                        }
                         (outcome, Order::AfterDurable(state.applied))
                     }
                 };

@@ -114,6 +114,18 @@ fn a_retried_write_is_answered_and_not_applied_again() {
 }
 
 #[test]
+fn heartbeats_do_not_displace_the_retries_of_other_clients() {
+    let mut bench = Bench::with(ShardLimits { clients_max: 2, ..ShardLimits::default() });
+    bench.send(CLIENT, 1, NodeWrite::Register { node: Box::new(node(1)), lease_ms: 10 });
+    let first = bench.send(CLIENT, 2, JobWrite::NextId);
+    for client in 10..20 {
+        let heartbeat = NodeWrite::Heartbeat { node: NodeId(1), lease_ms: 10 };
+        assert_eq!(outcome(&bench.send(ClientId(client), 1, heartbeat)), Ok(Reply::Done));
+    }
+    assert_eq!(bench.reopen().send(CLIENT, 2, JobWrite::NextId), first);
+}
+
+#[test]
 fn a_refusal_is_remembered_as_well() {
     let mut bench = Bench::new();
     let heartbeat = NodeWrite::Heartbeat { node: NodeId(1), lease_ms: 10 };
