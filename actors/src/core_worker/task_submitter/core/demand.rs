@@ -1,6 +1,6 @@
 //! Computes how many leases an owner wants, and tells the node when that changes.
 
-use actinic_gcs::Millis;
+use actinic_gcs::{resources::CPU, Millis, Quantity};
 
 use super::{admission::Admission, Class, QueuedTask, TaskSubmitterCore, TaskSubmitterEffect, CLASSES_MAX, WANT_MAX};
 use crate::protocol::{workload::Workload, ClassId, ClassSpec, Demand, LeaseId};
@@ -10,6 +10,9 @@ const REPEAT_MS: u64 = 1_000;
 
 /// Limit of the workers for short tasks without any demand. No resource limits them, and more processes make each task slower.
 const UNCOUNTED_WORKERS_MAX: u64 = 16;
+
+/// The least time that an owner needs for each task, in microseconds.
+const SEND_US: u64 = 2;
 
 /// What is known of all demands sent.
 pub(super) struct SentDemands {
@@ -138,6 +141,17 @@ fn notify<T>(id: ClassId, class: &mut Class<T>, want: u32, revision: u64) -> Dem
     Demand { class: id, spec: class.spec.clone(), want, elsewhere: class.remote, work, revision }
 }
 
+/// Limit of the workers for short tasks. With less than a CPU each they share processors, so the owner requests only those that it can keep busy.
+fn short_workers_max<T>(class: &Class<T>) -> u64 {
+    match &class.spec.demand {
+        demand if demand.is_empty() => UNCOUNTED_WORKERS_MAX,
+        demand if demand.of(CPU) < Quantity::ONE => {
+            UNCOUNTED_WORKERS_MAX.max(class.pace.mean_us().unwrap_or(0) / SEND_US)
+        }
+        _ => u64::MAX,
+    }
+}
+
 /// The total number of leases wanted: those held, and enough to finish all tasks in time.
 fn wanted<T>(class: &Class<T>) -> u32 {
     if class.queue.is_empty() {
@@ -146,8 +160,9 @@ fn wanted<T>(class: &Class<T>) -> u32 {
         return class.leases.min(class.notified).min(WANT_MAX);
     }
     // A stalled lease cannot serve other tasks, whatever its task was expected to take.
-    let short_max = if class.spec.demand.is_empty() { UNCOUNTED_WORKERS_MAX } else { u64::MAX };
-    let needed = class.pace.workers(short_max) + class.pace.stalled_short();
+    let stalled = class.pace.stalled_short();
+    // A worker that waits for a processor has stalled, too. So it counts for the limit, or each replacement would stall further ones.
+    let needed = class.pace.workers(short_workers_max(class).saturating_sub(stalled).max(1)) + stalled;
     let needed = needed.max(u64::from(class.leases) + u64::from(class.shared.delays_first));
     let needed = needed.clamp(1, class.pace.open().max(1));
     let spread = class.spread.as_ref().map_or(0, |spread| spread.wanted(class.leases, class.queue.len()));

@@ -1,6 +1,6 @@
 //! Tests of the task submitter with fake leases.
 
-use actinic_gcs::{resources::CPU, JobId, ResourceSet, WorkerId};
+use actinic_gcs::{resources::CPU, JobId, Quantity, ResourceSet, WorkerId};
 
 use super::*;
 
@@ -592,6 +592,25 @@ fn short_tasks_without_a_demand_request_few_workers() {
     kit.take();
     kit.submit(1..10_000);
     assert_eq!(kit.wanted(), [16]);
+}
+
+#[test]
+fn stalled_workers_with_a_small_demand_are_replaced_singly() {
+    for cpus in [0, Quantity::UNIT / 100] {
+        let (mut kit, mut spec) = (kit(), ClassSpec { retriable: true, ..ClassSpec::default() });
+        spec.demand.set("CPU", Quantity(cpus));
+        kit.class = kit.core.class(&spec);
+        kit.submit(0..1);
+        kit.grant(1);
+        kit.done(1, 0, 20);
+        kit.submit(1..10_000);
+        (2..=16).for_each(|number| kit.grant(number));
+        assert_eq!(kit.wanted().last(), Some(&16));
+        for now in [0, 10 * STALLED_MS] {
+            kit.core.on_time(Millis(now), &mut kit.effects);
+        }
+        assert_eq!(kit.wanted(), [17]);
+    }
 }
 
 #[test]
