@@ -270,9 +270,12 @@ fn run_system(node: &Arc<Engine>, setup: Control, ready: &mpsc::SyncSender<Start
         let supervisor = Arbiter::new().handle();
         join(&supervisor, node);
         start_on(&supervisor, || NodeSupervisor::new(node.clone()));
-        let engine = node.clone();
-        let store = move || engine.store_if_open().filter(|_| !engine.is_down()).cloned();
-        start_on(&Arbiter::new().handle(), || StoreMaintenance::new(store));
+        // On a cluster, the node has the store.
+        if node.config.cluster.is_none() {
+            let engine = node.clone();
+            let store = move || engine.store_if_open().filter(|_| !engine.is_down()).cloned();
+            start_on(&Arbiter::new().handle(), || StoreMaintenance::new(store));
+        }
         // A request alternates between the two, so they share a thread and need no wake-ups.
         let control = Arbiter::new();
         let shards = match setup {

@@ -71,11 +71,26 @@ pub struct ThreadPoolLimits {
     pub tick_interval: Duration,
     /// The number of ticks without activity before the monitor sleeps.
     pub idle_ticks: u32,
+    /// The same if there was no activity since its last sleep.
+    pub idle_ticks_after_sleep: u32,
+}
+
+impl ThreadPoolLimits {
+    /// The limits for a worker process. Hundreds of them can share a few processors, so their monitors sleep early.
+    #[must_use]
+    pub fn for_worker(self) -> Self {
+        Self { idle_ticks: 6, idle_ticks_after_sleep: 1, ..self }
+    }
 }
 
 impl Default for ThreadPoolLimits {
     fn default() -> Self {
-        Self { threads_max: 8_192, tick_interval: Duration::from_micros(100), idle_ticks: 50 }
+        Self {
+            threads_max: 8_192,
+            tick_interval: Duration::from_micros(100),
+            idle_ticks: 50,
+            idle_ticks_after_sleep: 50,
+        }
     }
 }
 
@@ -111,7 +126,7 @@ impl ThreadPoolCore {
             self.appoint(view, effects);
         }
         if self.quiet_ticks > self.limits.idle_ticks {
-            self.quiet_ticks = 0;
+            self.quiet_ticks = self.limits.idle_ticks.saturating_sub(self.limits.idle_ticks_after_sleep);
             effects.push(ThreadPoolEffect::Sleep);
         } else {
             effects.push(ThreadPoolEffect::TickAgain(self.interval()));
@@ -184,6 +199,16 @@ mod tests {
 
     fn busy() -> ThreadPoolView {
         ThreadPoolView { tasks_waiting: true, permits_free: 1, threads: 2, ..ThreadPoolView::default() }
+    }
+
+    #[test]
+    fn the_monitor_of_an_idle_worker_sleeps_again_at_once() {
+        let mut core = ThreadPoolCore::new(ThreadPoolLimits::default().for_worker());
+        let ticks = [1, 1, 2].map(|progress| {
+            let view = ThreadPoolView { progress, ..ThreadPoolView::default() };
+            (0..100).take_while(|_| look(&mut core, view) != [ThreadPoolEffect::Sleep]).count()
+        });
+        assert_eq!(ticks, [7, 1, 7]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crossbeam::deque::Worker as Deque;
 use super::{
     computing::{thread_id, ComputingWorkers},
     core::{ThreadPoolCore, ThreadPoolEffect, ThreadPoolLimits, ThreadPoolView},
+    leader::PollerState,
 };
 use crate::{
     log_rate::LogRateLimit,
@@ -29,6 +30,12 @@ use crate::{
 
 /// The time after which a sleeping worker thread ends. A few are kept.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// The searches of a worker before it sleeps.
+const SPIN_SEARCHES: usize = 32;
+/// If they take longer, another thread has used the processor. Then the worker skips them before so many sleeps.
+const SPIN_ALONE_MAX: Duration = Duration::from_micros(100);
+const SPINS_SKIPPED: u32 = 256;
 
 /// The size of a worker's stack, that of a program's main thread. Only what is used takes memory.
 const STACK_BYTES: usize = 8 << 20;
@@ -119,7 +126,7 @@ fn work(node: &Arc<Engine>, worker: usize) {
     context::attach(node);
     let own = Deque::new_fifo();
     node.run_queue.add_worker(worker, &own);
-    let mut looking = WorkerLoop { node, worker, own: &own, permit: false, ahead_of_tasks: 0 };
+    let mut looking = WorkerLoop { node, worker, own: &own, permit: false, ahead_of_tasks: 0, spins_to_skip: 0 };
     let (thread, cpus) = (thread_id(), node.cpus_whole());
     loop {
         node.threads.computing.on_woken(thread, cpus);
@@ -137,6 +144,7 @@ struct WorkerLoop<'a> {
     permit: bool,
     /// How often in a row queued tasks had to wait: the work was a turn, or came from the LIFO slot.
     ahead_of_tasks: u32,
+    spins_to_skip: u32,
 }
 
 /// The maximum of [`WorkerLoop::ahead_of_tasks`]. Otherwise two actors that call each other would delay all others, and all tasks.
@@ -262,22 +270,34 @@ impl WorkerLoop<'_> {
         }
     }
 
+    /// Returns whether work has arrived. It often does so in quick succession, and a few more searches cost less than a sleep.
+    ///
+    /// On a shared processor, a thread that yields waits for a whole time slice, while one that is woken runs at once.
+    fn spin(&mut self) -> bool {
+        if self.spins_to_skip > 0 {
+            self.spins_to_skip -= 1;
+            return false;
+        }
+        let (run_queue, began) = (&self.node.run_queue, Instant::now());
+        run_queue.start_search();
+        let found = (0..SPIN_SEARCHES).any(|_| {
+            thread::yield_now();
+            run_queue.has_runnable()
+        });
+        run_queue.end_search();
+        if began.elapsed() > SPIN_ALONE_MAX {
+            self.spins_to_skip = SPINS_SKIPPED;
+        }
+        found
+    }
+
     /// Sleeps until woken. Returns `false` if this thread is no longer needed.
     fn sleep(&mut self) -> bool {
-        let run_queue = &self.node.run_queue;
-        // Work often arrives in quick succession, and a few more searches cost less than a sleep. In a cluster, messages wake the
-        // polling thread, which needs the CPU.
-        if self.node.config.cluster.is_none() {
-            run_queue.start_search();
-            let found = (0..32).any(|_| {
-                thread::yield_now();
-                run_queue.has_runnable()
-            });
-            run_queue.end_search();
-            if found {
-                return true;
-            }
+        // In a cluster, messages wake the polling thread, which needs the CPU.
+        if self.node.config.cluster.is_none() && self.spin() {
+            return true;
         }
+        let run_queue = &self.node.run_queue;
         let since = Instant::now();
         let mut retracted = false;
         if !self.poll(&mut retracted) {
@@ -316,9 +336,10 @@ impl WorkerLoop<'_> {
 /// If the operating system refuses the thread.
 pub fn spawn_monitor(node: &Arc<Engine>, limits: ThreadPoolLimits) -> std::io::Result<()> {
     let ours = node.clone();
+    let is_worker = node.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver());
     thread::Builder::new().name("actinic-monitor".into()).spawn(move || {
         ours.run_queue.set_monitor(thread::current());
-        let mut core = ThreadPoolCore::new(limits);
+        let mut core = ThreadPoolCore::new(if is_worker { limits.for_worker() } else { limits });
         let mut effects = Vec::new();
         let refused = LogRateLimit::new(1, REFUSED_LINE_EVERY);
         while !ours.is_down() {
@@ -375,7 +396,10 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
             ThreadPoolEffect::TickAgain(after) => thread::park_timeout(after),
             ThreadPoolEffect::Sleep => {
                 if run_queue.monitor_sleeps() {
-                    thread::park_timeout(Duration::from_secs(1));
+                    // A leader that has left since the view was made has not woken this thread.
+                    if node.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {
+                        thread::park_timeout(Duration::from_secs(1));
+                    }
                     run_queue.monitor_wakes();
                 }
             }
