@@ -51,6 +51,11 @@ pub(crate) static TCP_STREAMS: Reference =
 
 /// Three concurrent streams. This is the limit for a machine with four nodes that sends to three of them, since all share its
 /// processors and memory.
+pub(crate) static TCP_THREE_COPIES: Reference = Reference {
+    name: "TCP loopback, three streams, beyond the caches",
+    unit: Unit::BytesPerSecond,
+    measure: tcp_copies,
+};
 pub(crate) static TCP_THREE_STREAMS: Reference =
     Reference { name: "TCP loopback, three streams", unit: Unit::BytesPerSecond, measure: tcp_streams::<3> };
 
@@ -199,6 +204,21 @@ fn tcp_stream(ctx: &mut Ctx) -> Outcome<f64> {
     let bytes = rate(chunks * CHUNK_BYTES, || Ok((0..chunks).try_for_each(|_| here.read_exact(&mut chunk))?))?;
     sender.join().map_err(|_| "the sending thread panicked")??;
     Ok(bytes)
+}
+
+/// Sends one buffer of 256 MiB into three others, which are touched before. The other streams reuse a chunk that stays in the cache.
+fn tcp_copies(ctx: &mut Ctx) -> Outcome<f64> {
+    let source = &vec![7_u8; ctx.size(256) * CHUNK_BYTES];
+    let mut copies = (0..3).map(|_| Ok((connected()?, source.clone()))).collect::<Outcome<Vec<_>>>()?;
+    rate(copies.len() * source.len(), || {
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for ((here, there), copy) in &mut copies {
+                threads.extend([scope.spawn(|| there.write_all(source)), scope.spawn(|| here.read_exact(copy))]);
+            }
+            threads.into_iter().try_for_each(|thread| Ok(thread.join().map_err(|_| "a thread panicked")??))
+        })
+    })
 }
 
 fn tcp_streams<const STREAMS: usize>(ctx: &mut Ctx) -> Outcome<f64> {

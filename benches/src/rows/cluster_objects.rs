@@ -93,7 +93,13 @@ pub(super) fn rows() -> Vec<Row> {
             |ctx| to_another(ctx, kept_encrypted),
             vec![&tls::STREAM, &socket::TCP_STREAM],
         ),
-        row("256 MiB to three nodes", Unit::BytesPerSecond, spread, to_three, vec![&socket::TCP_THREE_STREAMS]),
+        row(
+            "256 MiB to three nodes",
+            Unit::BytesPerSecond,
+            spread,
+            to_three,
+            vec![&socket::TCP_THREE_STREAMS, &socket::TCP_THREE_COPIES],
+        ),
     ]
 }
 
