@@ -3,7 +3,7 @@
 use std::{
     any::{Any, TypeId},
     cell::RefCell,
-    collections::HashMap,
+    collections::BTreeMap,
     future::{self, Ready},
     ops::Deref,
     time::Duration,
@@ -84,11 +84,11 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
     }
 }
 
-type HandlesByName = HashMap<String, Box<dyn Any>>;
+type HandlesByName = BTreeMap<String, Box<dyn Any>>;
 
 thread_local! {
     /// The handles that were found within [`KEEP_FOR`], by their type and name.
-    static FOUND: RefCell<HashMap<(TypeId, u32), HandlesByName>> = RefCell::default();
+    static FOUND: RefCell<BTreeMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 
 impl<H: Handle> FromRequest for Named<H> {

@@ -17,14 +17,17 @@ use actinic_actors::runtime::{
     engine::Engine,
     services::refused_by_drain,
 };
-use actix_web::dev::{Service, ServiceRequest, Transform};
+use actix_web::{
+    dev::{Service, ServiceRequest, Transform},
+    http::header::HeaderName,
+};
 use futures::future::LocalBoxFuture;
 
 use super::Error;
 use crate::{services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
-const TIMEOUT_HEADER: &str = "request-timeout";
+static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
 
 /// The middleware for an application that uses a runtime:
 ///
@@ -132,7 +135,7 @@ impl Drop for Accepted {
 }
 
 fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
-    Duration::try_from_secs_f64(request.headers().get(TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
+    Duration::try_from_secs_f64(request.headers().get(&TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
 }
 
 impl<S> Service<ServiceRequest> for RequestsService<S>
