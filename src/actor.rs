@@ -655,7 +655,7 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let inside: codec::AnyRef = match self.place() {
             Ok(Place::There(remote)) => remote.clone(),
-            Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.address.key()).serialize(serializer),
+            Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
             Ok(Place::Here(cell)) => match CoreWorker::of(cell.node()).and_then(|core| core.share_hosted(cell.id())) {
                 Some(Ok(remote)) => remote,
                 Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),

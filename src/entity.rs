@@ -65,6 +65,7 @@ mod journal;
 mod keeper;
 mod ledger;
 mod member;
+mod own_timer;
 mod remote_call;
 pub(crate) mod rows;
 pub(crate) mod system;

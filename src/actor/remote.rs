@@ -435,7 +435,10 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
 fn save_for_move<A: ActorClass>(actor: Arc<dyn AnyActor>) -> Result<Parts, String> {
     let (cell, fns) =
         actor.into_any().downcast::<ActorCell<A>>().ok().zip(A::checkpoints(0)).ok_or("it cannot be encoded")?;
-    let state = cell.save_for_move(fns.save)?;
+    let state = match crate::entity::address::noting_timers(|| cell.save_for_move(fns.save)) {
+        (_, true) => return Err("it has set timers for an entity, which end with its handle".to_owned()),
+        (state, false) => state?,
+    };
     // The next host has no other copy of the state.
     let loaded =
         actinic_actors::panics::catch(|| (fns.load)(&state).map(drop)).unwrap_or_else(|panic| Err(panic.message));

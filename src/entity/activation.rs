@@ -161,6 +161,12 @@ impl Activation {
         Some(Entered(self))
     }
 
+    /// As [`Activation::enter`], but it waits for a check for idleness.
+    pub(super) fn enter_unless_closed(&self) -> Option<Entered<'_>> {
+        let _no_check = self.host.partitions[usize::from(self.address.partition())].lock();
+        self.enter()
+    }
+
     /// Passivates the entity after the accepted calls. Later calls go to the next activation.
     pub(super) fn close(&self) {
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
@@ -187,7 +193,7 @@ impl Activation {
         true
     }
 
-    /// The caller holds the lock of the partition.
+    /// Without the lock of the partition, it can also be true during a check for idleness.
     pub(super) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0
     }

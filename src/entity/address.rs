@@ -2,6 +2,7 @@
 
 use std::{
     any::{Any, TypeId},
+    cell::Cell,
     fmt,
     ops::RangeInclusive,
     sync::{atomic::Ordering, Arc, OnceLock, Weak},
@@ -29,6 +30,7 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
 use super::{
     activation::Activation,
     class::{self, EntityType},
+    own_timer,
     rows::PARTITIONS,
     system,
     wire::{Action, Message},
@@ -138,6 +140,17 @@ struct HandleTimers {
     entity: Address,
 }
 
+thread_local! {
+    /// Whether this thread has encoded a handle with timers.
+    static HAS_ENCODED_TIMERS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `encode`. Also returns whether it has encoded a handle with timers, which the decoded handle lacks.
+pub(crate) fn noting_timers<R>(encode: impl FnOnce() -> R) -> (R, bool) {
+    HAS_ENCODED_TIMERS.set(false);
+    (encode(), HAS_ENCODED_TIMERS.get())
+}
+
 /// The activation of an entity, if it is in this process.
 fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
     context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
@@ -191,6 +204,14 @@ impl EntityRef {
         }))
     }
 
+    /// The key, for an encoded handle.
+    pub(crate) fn encoded(&self) -> Bytes {
+        if matches!(&self.timers, TimerOwner::Handle(own) if own.get().is_some_and(|own| !own.timers.is_empty())) {
+            HAS_ENCODED_TIMERS.set(true);
+        }
+        self.address.key()
+    }
+
     /// A reference that keeps no timer alive, for the callback of a timer.
     pub(crate) fn without_timers(&self) -> Arc<Self> {
         let timers = match &self.timers {
@@ -221,9 +242,9 @@ impl EntityRef {
         let own = Activation::current().map(|(own, _)| own).filter(|own| own.address == self.address);
         let own = own.map(|own| TimerOwner::Activation(Arc::downgrade(&own)));
         let started = match own.as_ref().unwrap_or(&self.timers) {
-            TimerOwner::Activation(activation) => {
-                activation.upgrade().map(|activation| activation.cell.clone().start_timer(period, repeat, tick))
-            }
+            TimerOwner::Activation(activation) => activation
+                .upgrade()
+                .map(|own| own.cell.clone().start_timer(period, repeat, own_timer::bind(&own, tick))),
             TimerOwner::Handle(timers) => {
                 let timers = timers
                     .get_or_init(|| Arc::new(HandleTimers { timers: Arc::default(), entity: self.address.clone() }));

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use super::{
     activation::{Activation, Attempt, Skipped},
     address::EntityRef,
-    remote_call,
+    own_timer, remote_call,
     system::{self, Access},
     wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
 };
@@ -72,6 +72,14 @@ fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::A
             .address
             .not_run(M::INFO.name, "its own hook `stopping` or its `Drop` cannot call it; use `tell`"));
     }
+    if let Some(own) = own_timer::activation_of_caller(thread, &entity.address) {
+        let ended = || entity.address.not_run(M::INFO.name, "the activation that has set this timer has ended");
+        let own = own.upgrade().ok_or_else(ended)?;
+        let _entered = own.enter_unless_closed().ok_or_else(ended)?;
+        // On a cluster, an attempt checks the lease of the host.
+        let call = if own.host.is_on_cluster() { call_as_attempt::<M> } else { call_activation::<M> };
+        return Ok(call(thread, &own, args));
+    }
     match system::access(&thread.node)? {
         Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
         Access::Embedded(host) => host.with_activation(thread, entity.class, &entity.address, |activation| {
@@ -86,6 +94,10 @@ fn call_activation<M: Method>(thread: &ThreadState, activation: &Arc<Activation>
     if !activation.class.is_durable() {
         return call_on::<M>(thread, activation.actor(), args);
     }
+    call_as_attempt::<M>(thread, activation, args)
+}
+
+fn call_as_attempt<M: Method>(thread: &ThreadState, activation: &Arc<Activation>, args: M::Args) -> Refs<M> {
     let cell = EntityCall::<M>::create(thread, activation, Some(args), None);
     let refs = M::Out::refs(&cell);
     offer(thread, activation.actor(), cell, false);

@@ -300,6 +300,10 @@ impl Member {
         self.gates[usize::from(partition)].lock()
     }
 
+    pub(super) fn is_parking(&self, partition: u16) -> bool {
+        self.gate(partition).parked.is_some()
+    }
+
     fn park(&self, partition: u16) {
         self.gate(partition).parked.get_or_insert_default();
     }

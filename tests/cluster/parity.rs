@@ -203,6 +203,15 @@ fn a_restart_ends_all_timers_of_the_former_constructor() {
 }
 
 #[test]
+fn the_timers_of_a_constructor_end_with_its_actor() {
+    on_both(|rt, folder| {
+        let other = Echo::remote(folder.join("echo"));
+        rt.get(Heartbeat::remote(other.clone(), folder.join("ended")).crash()).unwrap_err();
+        wait_until("the timer ends", || folder.join("ended").exists());
+    });
+}
+
+#[test]
 fn waiting_operations_of_a_queue_keep_their_order() {
     use futures::{executor::block_on, future::try_join_all, StreamExt};
     on_both(|_rt, _| {

@@ -90,6 +90,16 @@ impl Session {
         SessionHandle::current().unwrap().every(Duration::from_millis(1), |me| drop(me.slow_tick()));
     }
 
+    /// The callback of its timer waits in `folder`, and then calls it.
+    fn set_late_timer(&self, folder: PathBuf) {
+        let log = self.log.clone();
+        SessionHandle::current().unwrap().after(Duration::ZERO, move |me| {
+            append(&log, "tick");
+            hold(&folder);
+            append(&log, if me.touch().get().is_ok() { "called" } else { "refused" });
+        });
+    }
+
     fn slow_tick(&mut self) {
         std::thread::sleep(Duration::from_millis(10));
         append(&self.log, &SessionHandle::current().unwrap().load().unwrap().0.to_string());
@@ -412,6 +422,19 @@ impl Partner {
 }
 
 both! {
+    fn a_timer_does_not_activate_its_stopped_entity(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join("log");
+        let session = Session::of(&log);
+        rt.get(session.set_late_timer(folder.path().to_owned())).unwrap();
+        wait_until("the timer ticks", || session.touch().get().is_ok() && lines(&log).iter().any(|line| line == "tick"));
+        rt.get(session.stop()).unwrap();
+        let before = lines(&log).len();
+        let_go(folder.path());
+        wait_until("the timer calls", || lines(&log).len() > before);
+        assert_eq!(lines(&log)[before..], ["refused"]);
+    }
+
     fn entities_that_wait_for_each_other_still_stop(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let both = [false, true].map(|side| Partner::of((folder.path().to_owned(), side)));

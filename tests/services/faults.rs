@@ -345,3 +345,48 @@ fn a_second_job_takes_over_the_entities_of_a_drained_one() {
     let other = Runtime::builder().address(cluster.address()).storage(crate::folder_url(folder.path())).init();
     assert!(other.err().unwrap().to_string().contains("set another namespace"));
 }
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Alarm(BellHandle);
+
+#[remote]
+impl Alarm {
+    fn new() -> Self {
+        Self(Bell::of(0))
+    }
+
+    fn set(&self) {
+        self.0.start_timer("alarm", Duration::from_secs(3), |bell| bell.ring());
+    }
+}
+
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Bell(bool);
+
+#[remote]
+impl Bell {
+    fn new(_number: u64) -> Self {
+        Self(false)
+    }
+
+    fn ring(&mut self) {
+        self.0 = true;
+    }
+
+    fn has_rung(&self) -> bool {
+        self.0
+    }
+}
+
+#[test]
+fn a_drain_waits_for_the_timer_of_an_actor_on_an_entity() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0), ("tower", 1.0)]]).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).storage("control-store").init().unwrap();
+    let alarm = Alarm::options().resource("tower", 1).remote();
+    rt.get(alarm.set()).unwrap();
+    cluster.add_node(&[("tower", 1.0)]).unwrap();
+    cluster.nodes()[1].drain(Duration::from_secs(100)).unwrap();
+    wait_until("the timer has called", || Bell::of(0).has_rung().get().unwrap());
+}

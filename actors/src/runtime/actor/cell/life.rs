@@ -426,6 +426,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn on_moved(&self) {
+        // The constructor does not run at the next host, so its timers continue here.
+        self.constructor.timers.lock().retain(|(_, span)| *span == TimerSpan::Life);
         self.signals.skips_stopping.store(true, Ordering::Relaxed);
     }
 
@@ -512,6 +514,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
                 true => timer.run(&self.node),
                 false => self.node.run_queue.push_turn(timer),
             }
+        }
+        if !here && !self.constructor.timers.lock().is_empty() {
+            let (cell, spans) = (self.clone(), [TimerSpan::Constructor, TimerSpan::Life]);
+            self.node.call_back("timer", move |_| spans.into_iter().for_each(|span| cell.constructor.end_timers(span)));
         }
         if here {
             if self.inner.lock().core.begin_help() {
