@@ -130,7 +130,8 @@ impl Runtime {
         Ok(created(&self.node, id, creator, ready, bundles))
     }
 
-    /// Removes a group. Its actors end, and its resources are free once its tasks have ended.
+    /// Removes a group. Its actors end, and its resources are free once its tasks have ended. On a cluster, its running tasks are
+    /// ended after 100 ms.
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
         remove(&self.node, group.creator, group.id);
     }

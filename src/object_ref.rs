@@ -27,7 +27,7 @@ use actinic_actors::{
         context::{self, PendingAwait, ThreadState},
         counters::{Count, Counters},
         engine::Engine,
-        recursion,
+        polling, recursion,
         references::{BorrowedRef, OwnedRef},
         remote_object::Fetching,
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
@@ -102,10 +102,14 @@ impl<T: Data> ObjectRef<T> {
 
     /// Whether a value or an error is ready. For a reference that was part of a value from another process, the first check
     /// asks the owner, which takes a round trip.
+    ///
+    /// In a task, sleep between the checks of a loop. Then other tasks can use its CPU.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.has_come() || {
-            borrowed::catch_up(&[self.as_object()]);
+            let object = [self.as_object()];
+            borrowed::catch_up(&object);
+            polling::on_not_ready(&object, Duration::ZERO);
             self.has_come()
         }
     }
@@ -510,6 +514,10 @@ impl<T: Data> Future for GetFuture<T> {
             return Poll::Ready(ready);
         }
         let is_first = !std::mem::replace(&mut this.asked, true);
+        if is_first && context::cpu() != context::Cpu::None && !context::is_polled_with(cx.waker()) {
+            // The future may be dropped at once, as by `now_or_never`.
+            polling::on_not_ready(&[this.object.as_object()], polling::WAIT_COST);
+        }
         blocking::leave_to_others(&mut this.awaited, cx.waker(), is_first);
         Poll::Pending
     }

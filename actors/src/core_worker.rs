@@ -483,7 +483,7 @@ impl CoreWorker {
                 task.0.fail(if head.attempts() > 0 || head.is_suspect() {
                     // It may have run in part, so it is not safe to retry.
                     let reason = format!("the task cannot run again: {reason}");
-                    TaskErrorKind::WorkerLost { task: task_name, node: "(unknown)".to_owned(), reason }.into()
+                    TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }.into()
                 } else {
                     TaskErrorKind::Infeasible { task: task_name, demand, reason }.into()
                 });

@@ -68,11 +68,11 @@ pub enum TaskErrorKind {
         location: String,
     },
     /// The worker that ran the task was lost. The task may have had effects.
-    #[error("the worker of task `{task}` on node {node} was lost: {reason}; it may have run in part")]
+    #[error("the worker of task `{task}`{}{node} was lost: {reason}; it may have run in part", if node.is_empty() { "" } else { " on node " })]
     WorkerLost {
         /// The name of the function.
         task: String,
-        /// The node on which it ran.
+        /// The node on which it ran. Empty if it is not known.
         node: String,
         /// Why the worker was lost, as far as it is known.
         reason: String,

@@ -42,6 +42,7 @@ pub mod engine;
 pub mod explain;
 pub mod log_label;
 pub mod observer;
+pub mod polling;
 pub mod portable;
 pub mod recursion;
 pub mod references;

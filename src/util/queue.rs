@@ -11,7 +11,7 @@ use std::{
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
-    runtime::{blocking, context, engine::INLINE_BYTES_MAX},
+    runtime::{blocking, context, engine::INLINE_BYTES_MAX, polling},
 };
 use actinic_macros::remote;
 use bytes::Bytes;
@@ -329,11 +329,9 @@ impl<T: Data> Queue<T> {
 
     fn put_for(&self, item: T, timeout: Option<Duration>) -> Result<(), QueueError> {
         let item = Item::of(item)?;
-        if wait_unless_cancelled(timeout, |timeout| self.actor.put(item, timeout))? {
-            Ok(())
-        } else {
-            Err(QueueError::Full)
-        }
+        let is_added = wait_unless_cancelled(timeout, |timeout| self.actor.put(item, timeout))?;
+        polling::on_attempt(is_added);
+        is_added.then_some(()).ok_or(QueueError::Full)
     }
 
     /// Removes the oldest item. Waits for one.
@@ -354,8 +352,9 @@ impl<T: Data> Queue<T> {
 
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
         let caller = caller();
-        let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?
-            .ok_or(QueueError::Empty)?;
+        let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?;
+        polling::on_attempt(item.is_some());
+        let item = item.ok_or(QueueError::Empty)?;
         // A kill does not interrupt a synchronous method.
         if let Some(call) = context::current_task().filter(|task| task.is_actor_ended()) {
             self.actor.restore(Some(item)).get()?;

@@ -284,3 +284,53 @@ fn tasks_that_poll_let_their_children_run() {
         assert_eq!(rt.get_timeout(&parents, PATIENCE).unwrap(), [2; 8]);
     });
 }
+
+#[test]
+fn tasks_that_only_poll_let_the_producer_run() {
+    #[remote]
+    async fn late() -> u64 {
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        1
+    }
+
+    #[remote]
+    fn produces(value: u64) -> u64 {
+        value
+    }
+
+    #[remote]
+    fn fills(queue: actinic::util::Queue<u64>, value: u64) {
+        queue.put(value).unwrap();
+    }
+
+    #[remote]
+    fn streams(value: u64) -> impl Iterator<Item = u64> {
+        std::iter::once(value)
+    }
+
+    #[remote]
+    fn polls(object: ObjectRef<u64>, way: u64) -> u64 {
+        use futures::{FutureExt, StreamExt};
+        let (queue, mut stream) = (actinic::util::Queue::new(0), streams.remote(&object));
+        fills.remote(&queue, &object);
+        let mut is_ready = || match way % 6 {
+            0 => object.is_ready(),
+            1 => object.get_timeout(Duration::ZERO).is_ok(),
+            2 => std::future::IntoFuture::into_future(&object).now_or_never().is_some(),
+            3 => StreamExt::next(&mut stream).now_or_never().is_some(),
+            4 => queue.get_timeout(Duration::ZERO).is_ok(),
+            _ => actinic::wait(vec![object.clone()], 1, Duration::from_millis(1)).unwrap().1.is_empty(),
+        };
+        while !is_ready() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        1
+    }
+
+    test(|| {
+        let rt = runtime(1);
+        let object = produces.remote(late.remote());
+        let pollers: Vec<_> = (0..9_u64).map(|way| polls.remote(object.clone(), way)).collect();
+        assert_eq!(rt.get_timeout(&pollers, PATIENCE).unwrap(), [1; 9]);
+    });
+}

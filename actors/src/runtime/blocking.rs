@@ -24,7 +24,7 @@ use crate::{
         context::{self, Cpu, PendingAwait},
         counters::Count,
         engine::Engine,
-        recursion, shutdown,
+        polling, recursion, shutdown,
         slot::{Latch, Waiter},
         task::{Object, Task, TaskKind, TaskState},
         thread_origin,
@@ -237,6 +237,7 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
     drop(left);
     if !reached && !object.is_ready() {
         object.unregister(key);
+        polling::on_not_ready(std::slice::from_ref(object), polling::WAIT_COST);
         return Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into());
     }
     Ok(())
@@ -280,7 +281,9 @@ pub fn wait_some(node: &Arc<Engine>, objects: &[Arc<dyn Object>], count: usize, 
         if context::runs_cancelled() {
             registered.iter().for_each(|(object, _)| cancel::on_wait(object));
         }
-        sleep_on(node, &signal, deadline);
+        if !sleep_on(node, &signal, deadline) {
+            polling::on_not_ready(objects, polling::WAIT_COST);
+        }
     }
     for (object, key) in registered {
         object.unregister(key);

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 27] = [
+    pub(crate) const SITUATIONS: [Self; 28] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -56,6 +56,7 @@ impl Make {
         Self::StopsWithCrashes,
         Self::LateTasksInGroups,
         Self::CancelledWaitsForGroups,
+        Self::PollersBeforeProducer,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -121,6 +122,7 @@ impl Make {
             Self::CancelledWaitsForGroups => {
                 ("cancelled_waits_for_groups", &[], situations::cancelled_waits_for_groups)
             }
+            Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)

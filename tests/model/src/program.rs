@@ -425,6 +425,8 @@ pub(crate) enum Make {
     /// Tasks that create a placement group in each attempt, and fail.
     RetriesWithGroups,
     CancelledWaitsForGroups,
+    /// Tasks that poll for the result of a task behind them in the queue.
+    PollersBeforeProducer,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

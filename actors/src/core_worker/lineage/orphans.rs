@@ -46,7 +46,7 @@ const DEPTH_MAX: u32 = 32;
 
 /// Why an orphan without an origin cannot be recovered.
 const NO_ORIGIN: &str =
-    "only references that a task with retries has returned are recovered, not those of a driver or an actor";
+    "only references that a task with retries has returned are recovered, not those of a driver, an actor or a stream";
 
 /// Called with the values of a new run, or with the reason why there is none.
 pub(super) type OnRerun = Box<dyn FnOnce(Result<Vec<WireForm>, String>) + Send>;

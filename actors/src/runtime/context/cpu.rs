@@ -13,7 +13,6 @@ use std::{
     cell::{Cell, RefCell},
     future::Future,
     pin::Pin,
-    ptr,
     sync::{Arc, Weak},
     task::{Context, Poll, Waker},
 };
@@ -97,26 +96,26 @@ thread_local! {
     static CPU: Cell<Cpu> = const { Cell::new(Cpu::None) };
     /// Set while `CPU` is [`Cpu::Lent`].
     static LOAN: RefCell<Option<OwnLoan>> = const { RefCell::new(None) };
-    /// The data of the waker with which the runtime polls the task of this thread.
-    static POLLED_WITH: Cell<*const ()> = const { Cell::new(ptr::null()) };
+    /// The data of the waker with which the runtime polls the task of this thread. That of a waker without effect is null.
+    static POLLED_WITH: Cell<Option<*const ()>> = const { Cell::new(None) };
 }
 
 /// Polls the future of a task.
 pub fn poll_with(waker: &Waker, future: Pin<&mut (impl Future<Output = ()> + ?Sized)>) -> Poll<()> {
-    struct Return(*const ());
+    struct Return(Option<*const ()>);
     impl Drop for Return {
         fn drop(&mut self) {
             POLLED_WITH.set(self.0);
         }
     }
-    let _return = Return(POLLED_WITH.replace(waker.data()));
+    let _return = Return(POLLED_WITH.replace(Some(waker.data())));
     future.poll(&mut Context::from_waker(waker))
 }
 
 /// Whether the runtime polls the task of this thread with this waker. Then the thread does not sleep until the future is ready.
 #[must_use]
 pub fn is_polled_with(waker: &Waker) -> bool {
-    ptr::eq(POLLED_WITH.get(), waker.data())
+    POLLED_WITH.get() == Some(waker.data())
 }
 
 fn replace_loan(loan: Option<OwnLoan>) -> Option<OwnLoan> {

@@ -702,3 +702,48 @@ pub(crate) fn cancelled_waits_for_groups(count: u64) -> Vec<ObjectRef<u64>> {
     rt.remove_placement_group(&held);
     answers
 }
+
+pub(crate) fn pollers_before_producer(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    async fn late() -> u64 {
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        1
+    }
+
+    #[remote]
+    fn produces(value: u64) -> u64 {
+        value
+    }
+
+    #[remote]
+    fn fills(queue: actinic::util::Queue<u64>, value: u64) {
+        queue.put(value).unwrap();
+    }
+
+    #[remote]
+    fn streams(value: u64) -> impl Iterator<Item = u64> {
+        std::iter::once(value)
+    }
+
+    #[remote]
+    fn polls(object: ObjectRef<u64>, way: u64) -> u64 {
+        use futures::{FutureExt, StreamExt};
+        let (queue, mut stream) = (actinic::util::Queue::new(0), streams.remote(&object));
+        fills.remote(&queue, &object);
+        let mut is_ready = || match way % 6 {
+            0 => object.is_ready(),
+            1 => object.get_timeout(Duration::ZERO).is_ok(),
+            2 => std::future::IntoFuture::into_future(&object).now_or_never().is_some(),
+            3 => StreamExt::next(&mut stream).now_or_never().is_some(),
+            4 => queue.get_timeout(Duration::ZERO).is_ok(),
+            _ => actinic::wait(vec![object.clone()], 1, Duration::from_millis(1)).unwrap().1.is_empty(),
+        };
+        while !is_ready() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        1
+    }
+
+    let object = produces.remote(late.remote());
+    (0..count).map(|way| polls.remote(object.clone(), way)).collect()
+}

@@ -1,0 +1,158 @@
+//! Lends the CPU of a task that only polls for an object.
+//!
+//! Such a task holds its CPU between its polls, so a few of them could keep the object's producer from running. A task that computes between
+//! its polls must keep its CPU. The processor time of the thread distinguishes the two.
+//!
+//! Invariant: the loan ends when a polled object is ready or an attempt succeeds, when a later poll finds that the task computes, or with the task.
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::TaskId;
+use parking_lot::Mutex;
+
+use super::{
+    blocking,
+    context::{self, Cpu, PendingAwait},
+    slot::{Dependent, Waiter, WaiterKey},
+    task::Object,
+};
+
+/// The least time and number of polls for a decision.
+const WINDOW_MIN: Duration = Duration::from_millis(50);
+const POLLS_MIN: u32 = 3;
+/// A task computes if it uses more than this part of the time.
+const COMPUTING_PART: u32 = 10;
+/// The processor time that a wait with a timeout may need itself.
+pub const WAIT_COST: Duration = Duration::from_micros(20);
+/// The same for a call to an actor.
+const CALL_COST: Duration = Duration::from_micros(100);
+
+/// Consecutive polls of one task.
+struct PollWindow {
+    task: Option<TaskId>,
+    began: Instant,
+    /// The processor time of the thread at the beginning, and the cost of the polls since.
+    excused: Duration,
+    polls: u32,
+}
+
+impl PollWindow {
+    /// At the end of a window, returns whether the task has only polled. `used` reads the processor time of the thread.
+    fn on_poll(&mut self, now: Instant, cost: Duration, used: impl FnOnce() -> Duration) -> Option<bool> {
+        (self.polls, self.excused) = (self.polls + 1, self.excused + cost);
+        if self.polls < POLLS_MIN || now < self.began + WINDOW_MIN {
+            return None;
+        }
+        let used = used();
+        let only_polls = used <= self.excused + (now - self.began) / COMPUTING_PART;
+        *self = Self { task: self.task, began: now, excused: used, polls: 0 };
+        Some(only_polls)
+    }
+}
+
+/// Only the polled objects keep it, so their drop ends the loan, too.
+struct PollLoan(Mutex<PendingAwait>);
+
+impl Dependent for PollLoan {
+    fn dependency_ready(self: Arc<Self>) {
+        self.0.lock().end();
+    }
+}
+
+type Registrations = Vec<(Weak<dyn Object>, WaiterKey)>;
+
+thread_local! {
+    static WINDOW: RefCell<Option<PollWindow>> = const { RefCell::new(None) };
+    /// The places of this thread's latest [`PollLoan`].
+    static REGISTERED: RefCell<Registrations> = const { RefCell::new(Vec::new()) };
+    /// The loan during attempts without an object.
+    static ATTEMPTS: RefCell<Option<PendingAwait>> = const { RefCell::new(None) };
+}
+
+fn processor_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// Counts a failed poll. At the end of a window, returns whether the task has only polled.
+fn count_poll(cost: Duration) -> Option<bool> {
+    if context::cpu() == Cpu::None {
+        return None;
+    }
+    let (task, now) = (context::current_task().map(|task| task.head().id), Instant::now());
+    WINDOW.with_borrow_mut(|window| {
+        window.take_if(|window| window.task != task);
+        let new = || PollWindow { task, began: now, excused: processor_time(), polls: 0 };
+        window.get_or_insert_with(new).on_poll(now, cost, processor_time)
+    })
+}
+
+/// A poll for `objects` has failed. It may have needed `cost` of processor time.
+pub fn on_not_ready(objects: &[Arc<dyn Object>], cost: Duration) {
+    if let Some(only_polls) = count_poll(cost) {
+        replace_loan(if only_polls { lend_until_ready(objects) } else { Vec::new() }, None);
+    }
+}
+
+/// An attempt has ended that calls an actor, such as a read of a queue with a timeout.
+pub fn on_attempt(has_succeeded: bool) {
+    if has_succeeded {
+        let _ = ATTEMPTS.try_with(RefCell::take);
+    } else if let Some(only_polls) = count_poll(CALL_COST) {
+        replace_loan(Vec::new(), only_polls.then(lend));
+    }
+}
+
+/// The new parts exist before the former ones end, so a loan continues without a gap.
+fn replace_loan(registered: Registrations, attempts: Option<PendingAwait>) {
+    let _ = ATTEMPTS.try_with(|former| former.replace(attempts));
+    for (object, key) in REGISTERED.try_with(|former| former.replace(registered)).unwrap_or_default() {
+        object.upgrade().into_iter().for_each(|object| object.unregister(key));
+    }
+}
+
+fn lend() -> PendingAwait {
+    let mut pending = PendingAwait::default();
+    let _ = context::with_thread(|thread| {
+        if context::lend_cpu(&thread.node) {
+            blocking::start_submitted(thread);
+        }
+        // If the former loan has just ended, the next window lends the CPU again.
+        let _ = pending.begin();
+    });
+    pending
+}
+
+fn lend_until_ready(objects: &[Arc<dyn Object>]) -> Registrations {
+    let loan = Arc::new(PollLoan(Mutex::new(lend())));
+    let register =
+        |object: &Arc<dyn Object>| Some((Arc::downgrade(object), object.register(Waiter::Dependent(loan.clone()))?));
+    objects.iter().filter_map(register).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first decision about polls at this interval, each of which uses this processor time.
+    fn only_polls(interval_us: u64, used_us: u64, cost: Duration) -> Option<bool> {
+        let (began, us) = (Instant::now(), Duration::from_micros);
+        let mut window = PollWindow { task: None, began, excused: Duration::ZERO, polls: 0 };
+        (1..100_000).find_map(|poll| window.on_poll(began + us(poll * interval_us), cost, || us(poll * used_us)))
+    }
+
+    #[test]
+    fn a_task_that_sleeps_or_repeats_a_wait_only_polls() {
+        assert_eq!(only_polls(10_000, 50, Duration::ZERO), Some(true));
+        assert_eq!(only_polls(5, 5, WAIT_COST), Some(true));
+    }
+
+    #[test]
+    fn a_task_that_computes_between_polls_keeps_its_cpu() {
+        assert_eq!(only_polls(4_000, 1_000, WAIT_COST), Some(false));
+        assert_eq!(only_polls(1, 1, Duration::ZERO), Some(false));
+    }
+}
