@@ -125,7 +125,7 @@ where
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
         let Self { message, hosting, completion } = self;
         completion.iter().for_each(Handled::on_taken);
-        let life = hosting.on_message();
+        let life = hosting.restarts();
         let handled = panics::catch(|| {
             let mut response = Some(run_handler(actor, message, ctx)?);
             // Futures are polled by this module, so that their panics are caught with their text.

@@ -70,10 +70,10 @@ impl<A> Hosting<A> {
         self.restarts.load(Ordering::Relaxed)
     }
 
-    /// The current life handles a message. Returns its number.
-    pub(super) fn on_message(&self) -> u32 {
+    /// The current life takes a message, also from an `Addr` or a `Recipient`.
+    fn on_message(&self) {
         self.handled.store(self.handled.load(Ordering::Relaxed).saturating_add(1), Ordering::Relaxed);
-        self.restarts()
+        self.lives.taken.store(self.lives.taken.load(Ordering::Relaxed) + 1, Ordering::Release);
     }
 
     /// A handler has returned, and its answer follows.
@@ -174,7 +174,7 @@ where
     let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
-        let mailbox = Rc::new(RefCell::new(Inbox { receiver, accepted: None }));
+        let mailbox = Rc::new(RefCell::new(Inbox { receiver, accepted: None, budget: 0 }));
         actix::spawn(Host {
             hosting: ours,
             mailbox,
@@ -247,7 +247,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         life.taking = Rc::downgrade(&taking);
         life.context.ctx().spawn(TakeMessages {
             mailbox: self.mailbox.clone(),
-            lives: self.hosting.lives.clone(),
+            hosting: self.hosting.clone(),
             life: self.hosting.restarts(),
             // The proxy of an actor from a value waits for the message that it has passed on.
             proxy: self.hosting.lives.proxy().filter(|_| !self.has_one_life).as_ref().map(Arc::downgrade),
@@ -266,8 +266,19 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 return Poll::Pending;
             }
             life.taking.upgrade().inspect(|is_empty| is_empty.set(false));
-            if Pin::new(&mut life.context).poll(cx).is_ready() {
-                return Poll::Ready(());
+            // An actor from a value handles its notifications before each message.
+            let budgets: &[usize] = if self.has_one_life { &[0, 1] } else { &[MESSAGES_PER_POLL] };
+            for budget in budgets {
+                self.mailbox.borrow_mut().budget = *budget;
+                if Pin::new(&mut life.context).poll(cx).is_ready() {
+                    return Poll::Ready(());
+                }
+                if self.hosting.crashed.load(Ordering::Relaxed) {
+                    return Poll::Pending;
+                }
+            }
+            if self.mailbox.borrow().budget == 0 {
+                cx.waker().wake_by_ref();
             }
             // The actor may have created an address of itself after the last one was dropped.
             if life.taking.strong_count() > 0 || !self.mailbox.borrow().receiver.connected() {
@@ -396,6 +407,8 @@ struct Inbox<A: Actor> {
     receiver: channel::AddressReceiver<A>,
     /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
     accepted: Option<VecDeque<Envelope<A>>>,
+    /// The number of messages that the current poll of the context may still take.
+    budget: usize,
 }
 
 impl<A: Actor> Inbox<A> {
@@ -426,7 +439,7 @@ impl<A: Actor> Inbox<A> {
 /// Takes messages from the mailbox of the host, within the context of a life.
 struct TakeMessages<A: Actor<Context = Context<A>>> {
     mailbox: Rc<RefCell<Inbox<A>>>,
-    lives: Arc<Lives>,
+    hosting: Arc<Hosting<A>>,
     life: u32,
     proxy: Option<Weak<dyn AnyActor>>,
     is_empty: Rc<Cell<bool>>,
@@ -438,19 +451,20 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
         self.is_empty.set(false);
-        for _ in 0..MESSAGES_PER_POLL {
+        while mailbox.budget > 0 {
             // The proxy is taken down at once. The change of its permit follows, and wakes the host.
             if ctx.waiting()
                 || proxy.as_ref().is_some_and(|proxy| proxy.is_taken_down())
-                || !self.lives.is_permitted(self.life)
+                || !self.hosting.lives.is_permitted(self.life)
             {
                 return Poll::Pending;
             }
             // Read first, so that messages from before the last address was dropped are taken below.
-            let (is_connected, is_closing) = (mailbox.receiver.connected(), self.lives.is_closing());
+            let (is_connected, is_closing) = (mailbox.receiver.connected(), self.hosting.lives.is_closing());
             match mailbox.next(is_closing, cx) {
                 Some(mut message) => {
-                    self.lives.taken.store(self.lives.taken.load(Ordering::Relaxed) + 1, Ordering::Release);
+                    mailbox.budget -= 1;
+                    self.hosting.on_message();
                     message.handle(state, ctx);
                 }
                 // Without this item the context would stop before the answers of a closed actor are complete.
@@ -463,7 +477,6 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
                 None => {}
             }
         }
-        cx.waker().wake_by_ref();
         Poll::Pending
     }
 }

@@ -88,6 +88,8 @@ enum Later {
     /// A timer starts a `ctx.wait`, which ends with the addition.
     InTimer(u64),
     Never,
+    /// The addition follows as a notification.
+    Notified(u64),
 }
 
 fn add_later(sum: &mut Sum, number: u64) -> impl ActorFuture<Sum, Output = ()> {
@@ -105,6 +107,7 @@ impl Handler<Later> for Sum {
             Later::InTimer(number) => {
                 ctx.run_later(Duration::ZERO, move |sum, ctx| ctx.wait(add_later(sum, number)));
             }
+            Later::Notified(number) => ctx.notify(Add(number)),
             Later::Never => ctx.wait(std::future::pending().into_actor(self)),
         }
     }
@@ -283,6 +286,25 @@ both! {
         add(&sum, 99);
         assert_eq!(rt.get(sum.handle().watch()).unwrap(), Exit::Normal);
         assert!(matches!(block_on(sum.send(Add(1))), Err(AskError::Gone { .. })));
+    }
+
+    fn notifications_run_before_the_next_remote_message(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        for round in 1..=200 {
+            (0..3).for_each(|_| sum.do_send(Later::Notified(1)));
+            assert_eq!(block_on(sum.send(Add(0))).unwrap(), 3 * round);
+        }
+    }
+
+    fn a_crash_keeps_the_messages_of_a_dropped_recipient(_rt: Runtime) {
+        let (stopped, value) = mpsc::channel();
+        let new = move || Sum { stopped: Some(stopped.clone()), ..Sum::default() };
+        let sum = actinic::spawn_actor(new).unwrap();
+        let recipient = sum.recipient().unwrap();
+        drop(sum);
+        [1, 13, 2, 3].into_iter().for_each(|number| recipient.do_send(Later::InWait(number)));
+        drop(recipient);
+        assert_eq!(value.recv_timeout(PATIENCE).unwrap(), 5);
     }
 
     fn a_crash_between_messages_loses_none(rt: Runtime) {
