@@ -165,6 +165,8 @@ pub struct RemoteActor {
     has_cancelled: AtomicBool,
     /// Whether this process has told the actor to stop.
     is_stopping: AtomicBool,
+    /// Whether this process owns the actor, or has received a status of it.
+    has_status: AtomicBool,
     /// The threads of this process that wait until it may make another call.
     callers: CallerQueue,
     /// The constructor's arguments, if this process is the owner.
@@ -193,6 +195,7 @@ impl RemoteActor {
             inner: Mutex::new(inner),
             has_cancelled: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            has_status: AtomicBool::new(owner == core.me()),
             callers: CallerQueue::default(),
             kept: Mutex::default(),
             unschedulable: Mutex::default(),
@@ -430,6 +433,12 @@ impl RemoteActor {
         matches!(self.inner.lock().core.place(), ActorStatus::Alive { .. })
     }
 
+    /// `false` for a moment after the first handle has arrived in this process.
+    #[must_use]
+    pub fn has_status(&self) -> bool {
+        self.has_status.load(Ordering::Acquire)
+    }
+
     /// The last known status.
     pub(crate) fn place(&self) -> ActorStatus {
         self.inner.lock().core.place().clone()
@@ -471,6 +480,7 @@ impl RemoteActor {
         let kept = self.kept.lock().on_status(&place);
         *self.unschedulable.lock() = None;
         self.decide(|core, effects| core.on_place(place, effects));
+        self.has_status.store(true, Ordering::Release);
         if let (Some(kept), Some(core)) = (kept, self.core.upgrade()) {
             core.run_user_code(move |_| drop(kept));
         }

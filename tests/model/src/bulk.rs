@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 28] = [
+    pub(crate) const SITUATIONS: [Self; 29] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -57,6 +57,7 @@ impl Make {
         Self::LateTasksInGroups,
         Self::CancelledWaitsForGroups,
         Self::PollersBeforeProducer,
+        Self::PoolsWithDeadActors,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -123,6 +124,7 @@ impl Make {
                 ("cancelled_waits_for_groups", &[], situations::cancelled_waits_for_groups)
             }
             Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
+            Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)

@@ -427,6 +427,8 @@ pub(crate) enum Make {
     CancelledWaitsForGroups,
     /// Tasks that poll for the result of a task behind them in the queue.
     PollersBeforeProducer,
+    /// Tasks that make a pool of a living and a dead actor.
+    PoolsWithDeadActors,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

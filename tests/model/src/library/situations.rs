@@ -747,3 +747,15 @@ pub(crate) fn pollers_before_producer(count: u64) -> Vec<ObjectRef<u64>> {
     let object = produces.remote(late.remote());
     (0..count).map(|way| polls.remote(object.clone(), way)).collect()
 }
+
+pub(crate) fn pools_with_dead_actors(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    fn counts_idle(actors: Vec<FragileHandle>) -> u64 {
+        actinic::util::ActorPool::new(actors).idle() as u64
+    }
+
+    let actors = vec![Fragile::remote(), Fragile::remote()];
+    actors[0].crash();
+    actors[0].watch().get().unwrap();
+    (0..count).map(|_| counts_idle.remote(actors.clone())).collect()
+}
