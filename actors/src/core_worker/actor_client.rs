@@ -165,7 +165,7 @@ pub struct RemoteActor {
     has_cancelled: AtomicBool,
     /// Whether this process has told the actor to stop.
     is_stopping: AtomicBool,
-    /// Whether this process owns the actor, or has received a status of it.
+    /// Whether this process has created the actor, or has received a status of it.
     has_status: AtomicBool,
     /// The threads of this process that wait until it may make another call.
     callers: CallerQueue,
@@ -195,7 +195,7 @@ impl RemoteActor {
             inner: Mutex::new(inner),
             has_cancelled: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-            has_status: AtomicBool::new(owner == core.me()),
+            has_status: AtomicBool::new(false),
             callers: CallerQueue::default(),
             kept: Mutex::default(),
             unschedulable: Mutex::default(),
@@ -256,6 +256,11 @@ impl RemoteActor {
     #[must_use]
     pub fn managing_node(&self) -> NodeId {
         self.owner.node
+    }
+
+    /// This process has created the actor, so its first status is true.
+    pub(crate) fn on_declared(&self) {
+        self.has_status.store(true, Ordering::Release);
     }
 
     /// The actor never restarts.
