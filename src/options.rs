@@ -82,7 +82,8 @@ macro_rules! __task_options {
                 self.options.max_retries = Some($crate::__private::retry_limit(times_));
                 self
             }
-            /// Runs the task again after an `Err` or a panic of the function, if `decide` returns `true`.
+            /// Runs the task again after an `Err` or a panic of the function, if `decide` returns `true`. On a cluster, `decide` runs
+            /// in the process of the caller. There, `downcast_ref` finds only errors with serde, so not a `std::io::Error`.
             pub fn retry_exceptions(
                 mut self,
                 decide_: impl Fn(&$crate::TaskError) -> bool + Send + Sync + 'static,

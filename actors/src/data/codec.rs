@@ -30,6 +30,7 @@ mod ref_index;
 mod tests;
 
 pub use gather::decode_all;
+pub(crate) use ref_index::BufferIndex;
 pub use ref_index::RefIndex;
 
 /// An object reference within a value, of a type that only the public API knows.

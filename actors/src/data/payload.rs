@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use serde::{de, Deserialize, Deserializer, Serializer};
+use serde::{de, Deserialize, Deserializer, Serialize, Serializer};
 
-use super::codec::context;
+use super::codec::{context, BufferIndex};
 
 /// The maximum size of a buffer within the MessagePack part. A separate buffer costs an allocation and padding.
 pub(super) const INLINE_BYTES_MAX: usize = 256;
@@ -17,7 +17,7 @@ pub(super) fn serialize<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     if bytes.len() > INLINE_BYTES_MAX {
         if let Some(index) = context::push_buffer(shared) {
-            return serializer.serialize_u32(index);
+            return BufferIndex(index).serialize(serializer);
         }
     }
     serializer.serialize_bytes(bytes)
@@ -42,12 +42,10 @@ impl<'de> de::Visitor<'de> for PayloadVisitor {
         f.write_str("bytes or the index of an out-of-band buffer")
     }
 
-    fn visit_u64<E: de::Error>(self, index: u64) -> Result<Payload, E> {
-        u32::try_from(index)
-            .ok()
-            .and_then(context::buffer)
-            .map(Payload)
-            .ok_or_else(|| E::custom(format_args!("the out-of-band buffer {index} is missing")))
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, content: D) -> Result<Payload, D::Error> {
+        let BufferIndex(index) = BufferIndex::from_newtype(content)?;
+        let missing = || de::Error::custom(format_args!("the out-of-band buffer {index} is missing"));
+        context::buffer(index).map(Payload).ok_or_else(missing)
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Payload, E> {

@@ -1,4 +1,4 @@
-//! The encoded form of a reference within a value.
+//! The encoded form of a reference or an out-of-band buffer within a value.
 
 use std::fmt;
 
@@ -7,20 +7,41 @@ use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
 };
 
-/// The MessagePack extension type of a reference.
-const EXTENSION: i8 = b'R' as i8;
+/// The MessagePack extension types. An untagged enum would take a plain number for another of its variants.
+const REFERENCE: i8 = b'R' as i8;
+const BUFFER: i8 = b'B' as i8;
 
-/// An index from [`encode_ref`](super::encode_ref), as a MessagePack extension. An untagged enum would take a plain number for another
-/// of its variants.
+/// An index from [`encode_ref`](super::encode_ref), as a MessagePack extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefIndex(pub u32);
+
+/// The index of an out-of-band buffer, as a MessagePack extension.
+pub(crate) struct BufferIndex(pub(crate) u32);
+
+impl BufferIndex {
+    /// Reads the content of the extension, which serde presents as a newtype.
+    pub(crate) fn from_newtype<'de, D: Deserializer<'de>>(content: D) -> Result<Self, D::Error> {
+        index_of(BUFFER, content).map(Self)
+    }
+}
+
+impl Serialize for BufferIndex {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &(BUFFER, IndexBytes(self.0)))
+    }
+}
+
+fn index_of<'de, D: Deserializer<'de>>(extension: i8, content: D) -> Result<u32, D::Error> {
+    let (found, IndexBytes(index)) = <(i8, IndexBytes)>::deserialize(content)?;
+    (found == extension).then_some(index).ok_or_else(|| de::Error::custom("a MessagePack extension has another type"))
+}
 
 /// The data of the extension.
 struct IndexBytes(u32);
 
 impl Serialize for RefIndex {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &(EXTENSION, IndexBytes(self.0)))
+        serializer.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &(REFERENCE, IndexBytes(self.0)))
     }
 }
 
@@ -40,10 +61,7 @@ impl<'de> Visitor<'de> for IndexVisitor {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<u32, D::Error> {
-        match Deserialize::deserialize(deserializer)? {
-            (EXTENSION, IndexBytes(index)) => Ok(index),
-            _ => Err(de::Error::invalid_type(de::Unexpected::Other("another extension"), &self)),
-        }
+        index_of(REFERENCE, deserializer)
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u32, E> {

@@ -70,6 +70,19 @@ fn structured_values_and_bulk_inside_of_them_round_trip() {
 }
 
 #[test]
+fn an_untagged_enum_distinguishes_buffers_from_numbers() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Either<A, B> {
+        First(A),
+        Second(B),
+    }
+    let large = Bytes::from(vec![1; 5_000]);
+    assert_round_trip(vec![Either::First(0_u64), Either::Second(large.clone())]);
+    assert_round_trip(vec![Either::First(large), Either::Second(0_u64)]);
+}
+
+#[test]
 fn untagged_enums_with_bulk_round_trip() {
     for len in [2, 1000] {
         assert_round_trip(Untagged::Tensor { tensor: Tensor::ones([len]) });
@@ -213,7 +226,7 @@ fn a_value_does_not_decode_as_another_type() {
 
 #[test]
 fn a_shape_that_its_buffer_does_not_fill_is_an_error() {
-    let meta = |shape: &[u64], index: u32| rmp_serde::to_vec(&(DType::F64.code(), shape, index)).unwrap();
+    let meta = |shape: &[u64], index: u32| rmp_serde::to_vec(&(DType::F64.code(), shape, BufferIndex(index))).unwrap();
     let buffers = vec![bytes::Bytes::from_owner([0; 64])];
     let decode = |meta: Vec<u8>| {
         decode::<Tensor<f64>>(&Parts { meta: meta.into(), buffers: buffers.clone(), refs: Arc::new([]) })
