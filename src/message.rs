@@ -278,6 +278,7 @@ where
             },
         }
         if let Some(handled) = completion.filter(|_| ctx.waiting()) {
+            handled.on_wait();
             // The context polls no other future during a `ctx.wait`.
             ctx.spawn(fut::ready(()).map(move |(), _, _| drop(handled)));
         }

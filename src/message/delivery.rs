@@ -59,19 +59,24 @@ impl Drop for Delivery {
 /// Travels with a message. It is dropped when the handler and its `ctx.wait` have ended, or with the mailbox.
 pub(super) struct Handled {
     delivery: Arc<Delivery>,
-    _alive: mpsc::Sender<()>,
+    alive: mpsc::Sender<()>,
 }
 
 impl Handled {
     /// The receiver disconnects at the drop.
     pub(super) fn of(delivery: &Arc<Delivery>) -> (Self, mpsc::Receiver<()>) {
         let (alive, dropped) = mpsc::channel();
-        (Self { delivery: delivery.clone(), _alive: alive }, dropped)
+        (Self { delivery: delivery.clone(), alive }, dropped)
     }
 
     /// The handler is about to run.
     pub(super) fn on_taken(&self) {
         self.delivery.is_taken.store(true, Ordering::Release);
+    }
+
+    /// The handler has returned, and has begun a `ctx.wait`.
+    pub(super) fn on_wait(&self) {
+        let _ = self.alive.send(());
     }
 
     pub(super) fn delivery(&self) -> &Arc<Delivery> {

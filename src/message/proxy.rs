@@ -10,7 +10,10 @@ use std::{
     any::{type_name, Any},
     collections::HashMap,
     marker::PhantomData,
-    sync::{mpsc::RecvTimeoutError, Arc, LazyLock},
+    sync::{
+        mpsc::{Receiver, RecvTimeoutError},
+        Arc, LazyLock,
+    },
     time::Duration,
 };
 
@@ -20,6 +23,7 @@ use actinic_actors::{
     runtime::{blocking, context, shutdown::wait_until, task::TaskKind},
 };
 use actix::prelude::*;
+use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use super::{
@@ -28,7 +32,7 @@ use super::{
     lives::Lives,
     AskError, Guarded,
 };
-use crate::{opaque::Opaque, remote, services::Services, Local, Reply};
+use crate::{opaque::Opaque, remote, services::Services, Handle, Local, Reply};
 
 /// The longest wait for the hooks `stopping` and `stopped` of a plain actor, when its proxy ends.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -205,6 +209,10 @@ pub struct ActixActor {
     own: Option<(String, Box<dyn Any + Send + Sync>)>,
     /// The messages that were passed on, from the first that the plain actor may not have taken.
     passed: Backlog,
+    /// Disconnects at the end of the `ctx.wait` that the latest handler has begun.
+    in_wait: Mutex<Option<Receiver<()>>>,
+    /// Whether a call of `__follow_up` is in the mailbox.
+    has_follow_up: bool,
 }
 
 #[remote]
@@ -227,7 +235,7 @@ impl ActixActor {
         for (delivery, (_, address)) in passed.iter().zip(own.iter().cycle()) {
             (delivery.codec.deliver)(&**address, Handled::of(delivery).0);
         }
-        Ok(Self { lives, own, passed })
+        Ok(Self { lives, own, passed, in_wait: Mutex::default(), has_follow_up: false })
     }
 
     /// Internal: the type of the plain actor, and its link if it is from a factory.
@@ -240,29 +248,67 @@ impl ActixActor {
     /// Internal: passes an encoded message on.
     #[doc(hidden)]
     fn __deliver(&mut self, type_name: String, message: Opaque, reply: Reply<Answer>) {
+        self.finish_wait();
         let Some((codec, address)) =
             self.own.as_ref().and_then(|(actor, address)| Some((codec_of(actor, &type_name)?, address)))
         else {
             return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
         };
+        if context::is_cancelled() {
+            return reply.send(Err(Unanswered::Gone));
+        }
         let delivery = Delivery::new(codec, message, reply);
         let (handled, is_handled) = Handled::of(&delivery);
         self.passed.push_back(delivery);
         (codec.deliver)(&**address, handled);
         // The other messages stay in the mailbox of the proxy, which a crash of the plain actor does not affect.
-        crate::block_in_place(|| {
-            while is_handled.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                // A kill or a restart does not wait for a `ctx.wait`.
-                if self.lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) {
-                    self.lives.end();
-                }
+        while wait_for_handler(&self.lives, &is_handled) {
+            // The answer leaves only when this method returns.
+            self.has_follow_up = self.has_follow_up || submit_follow_up();
+            if self.has_follow_up {
+                *self.in_wait.get_mut() = Some(is_handled);
+                break;
             }
-        });
+        }
         while self.passed.front().is_some_and(|delivery| delivery.is_taken()) {
             self.passed.pop_front();
         }
         self.lives.report_crash();
     }
+
+    /// Internal: keeps the proxy busy during a `ctx.wait`, so that a stop or a drain waits for it.
+    #[doc(hidden)]
+    fn __follow_up(&mut self) {
+        self.has_follow_up = false;
+        self.finish_wait();
+        self.lives.report_crash();
+    }
+}
+
+impl ActixActor {
+    fn finish_wait(&mut self) {
+        if let Some(is_handled) = self.in_wait.get_mut().take() {
+            wait_for_handler(&self.lives, &is_handled);
+        }
+    }
+}
+
+/// Returns whether the current proxy has accepted the call. It does not after a stop.
+fn submit_follow_up() -> bool {
+    let call = ActixActorHandle::current().map(|proxy| context::with_essential_calls(|| proxy.__follow_up()));
+    call.is_some_and(|call| !call.has_come())
+}
+
+/// Returns `true` when the handler has begun a `ctx.wait`, and `false` when both have ended.
+fn wait_for_handler(lives: &Lives, is_handled: &Receiver<()>) -> bool {
+    crate::block_in_place(|| loop {
+        match is_handled.recv_timeout(CHECK_EVERY) {
+            // A kill or a restart does not wait for a `ctx.wait`.
+            Err(RecvTimeoutError::Timeout) if lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) => lives.end(),
+            Err(RecvTimeoutError::Timeout) => {}
+            received => return received.is_ok(),
+        }
+    })
 }
 
 impl Drop for ActixActor {

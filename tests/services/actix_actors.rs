@@ -307,6 +307,21 @@ both! {
         assert_eq!(value.recv_timeout(PATIENCE).unwrap(), 5);
     }
 
+    fn an_answer_leaves_before_the_wait_of_its_handler_ends(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        block_on(sum.send(Later::Never)).unwrap();
+        sum.handle().kill();
+    }
+
+    fn a_stop_keeps_the_message_behind_a_wait_that_panics(rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        block_on(sum.send(Later::InWait(1))).unwrap();
+        sum.do_send(Later::InWait(13));
+        let (behind, exit) = (sum.send(Add(5)), sum.stop());
+        assert_eq!(block_on(behind).unwrap(), 5);
+        rt.get(exit).unwrap();
+    }
+
     fn a_crash_between_messages_loses_none(rt: Runtime) {
         for crash in [Later::InWait(13), Later::InTimer(13)] {
             let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
