@@ -225,7 +225,9 @@ impl Model {
                     };
                 }
                 Step::RemoveGroup { of } => {
-                    let Some(Known::Group(group)) = env.get_mut(of) else { continue };
+                    let Some(Known::Group(group @ (Group::Placed | Group::Pending))) = env.get_mut(of) else {
+                        continue;
+                    };
                     let was_placed = *group == Group::Placed;
                     // A cluster of several nodes has room for more groups.
                     *group = Group::Removed { was_placed: was_placed || self.not_placed() == Expect::Any };
