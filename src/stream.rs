@@ -178,12 +178,18 @@ impl<T: Data> Streaming<T> {
     async fn pass_on(&self, node: &Arc<Engine>, mut values: BoxStream<'static, T>) -> Result<(), TaskError> {
         self.connected().await;
         let (mut repeated, is_remote) = (self.repeated(), self.inner.lock().producer_end.is_some());
+        let check_cancel = || match context::current_task().filter(|_| context::is_cancelled()) {
+            Some(task) => Err(task.head().cancelled_error()),
+            None => Ok(()),
+        };
         while !self.is_over() {
             // The values may always be ready, so that the task is never suspended.
-            if let Some(task) = context::current_task().filter(|_| context::is_cancelled()) {
-                return Err(task.head().cancelled_error());
-            }
-            let Some(value) = values.next().await else { break };
+            check_cancel()?;
+            let Some(value) = values.next().await else {
+                // An iterator that ends because of the cancel is not complete.
+                check_cancel()?;
+                break;
+            };
             match repeated.is_next() {
                 true => {}
                 false if is_remote => self.send(self.seal_next(node, value)?).await?,
@@ -359,7 +365,7 @@ impl<T: Data> ObjectRefStream<T> {
     /// Cancels the task of the stream with its children, as [`Runtime::cancel`](crate::Runtime::cancel) does. Returns `false` if the task
     /// has ended.
     ///
-    /// The items so far remain, and the error `Cancelled` follows them.
+    /// The items so far remain, with one that is being computed. The error `Cancelled` follows them.
     pub fn cancel(&self) -> bool {
         self.task.as_ref().is_some_and(cancel::cancel)
     }

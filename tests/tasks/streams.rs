@@ -426,6 +426,31 @@ fn read_always_ready(gate: Gate) -> Option<TaskError> {
     always_ready.remote(gate).find_map(|item| actinic::get(&item).err())
 }
 
+#[remote]
+fn ends_at_its_cancel(gate: Gate) -> impl Iterator<Item = u64> {
+    std::iter::from_fn(move || {
+        gate.arrive();
+        eventually("it is cancelled", actinic::is_cancelled);
+        None
+    })
+}
+
+#[remote]
+fn read_until_cancel(gate: Gate) -> Option<TaskError> {
+    ends_at_its_cancel.remote(gate).find_map(|item| actinic::get(&item).err())
+}
+
+#[test]
+fn a_stream_that_ends_at_its_cancel_is_not_complete() {
+    test(|| {
+        let (rt, gate) = (runtime(2), Gate::new());
+        let parent = read_until_cancel.remote(gate);
+        wait_for_start(&rt, &parent, gate, 1);
+        assert!(rt.cancel(&parent));
+        assert!(rt.get_timeout(&parent, PATIENCE).unwrap().unwrap().is_cancelled());
+    });
+}
+
 #[test]
 fn a_stream_that_is_always_ready_can_be_cancelled() {
     test(|| {
