@@ -16,6 +16,7 @@
 pub(crate) mod delivery;
 mod host;
 pub(crate) mod lives;
+pub(crate) mod own_mailbox;
 pub(crate) mod proxy;
 pub(crate) mod reference;
 mod spawn;

@@ -31,7 +31,7 @@ use crate::{
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
     group::GroupsOfTasks,
-    message::{delivery::Backlogs, lives::LocalActors, reference::Forwarders},
+    message::{delivery::Backlogs, lives::LocalActors, own_mailbox::OwnMailboxes, reference::Forwarders},
     object_ref::ObjectRef,
 };
 
@@ -79,6 +79,7 @@ pub(crate) struct Services {
     node: Weak<Engine>,
     pub(crate) entities: EntitySystem,
     pub(crate) timers: NamedTimers,
+    pub(crate) own_mailboxes: OwnMailboxes,
     /// The watches of living actors.
     pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
     pub(crate) forwarders: Forwarders,
@@ -107,6 +108,7 @@ impl Services {
                 node: Arc::downgrade(node),
                 entities: EntitySystem::default(),
                 timers: NamedTimers::default(),
+                own_mailboxes: OwnMailboxes::default(),
                 watches: Mutex::default(),
                 forwarders: Forwarders::default(),
                 groups: GroupsOfTasks::default(),

@@ -32,10 +32,12 @@ use actix::{
     dev::{channel, AsyncContextParts, ContextFut, ContextParts, Envelope, EnvelopeProxy, Mailbox},
     prelude::*,
 };
-use futures::StreamExt;
 use parking_lot::Mutex;
 
-use super::lives::{Lives, Wanted};
+use super::{
+    lives::{Lives, Wanted},
+    own_mailbox::{receive, MailboxSlot, OwnMailbox},
+};
 use crate::{error::Result, runtime::running};
 
 /// The default capacity of a mailbox in Actix.
@@ -143,13 +145,14 @@ pub(super) struct Place {
     pub(super) mailbox: usize,
     /// Whether the host ends with the first crash.
     pub(super) has_one_life: bool,
+    pub(super) own_mailbox: Option<MailboxSlot>,
 }
 
 impl Place {
     pub(super) fn new(node: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
         let running = running(node).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
         let (arbiter, mailbox) = (running.message_arbiter(own)?, mailbox.unwrap_or(MAILBOX_DEFAULT));
-        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, has_one_life: false })
+        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, has_one_life: false, own_mailbox: None })
     }
 }
 
@@ -172,9 +175,10 @@ where
     });
     let (sender, receiver) = channel::channel(place.mailbox);
     let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
+    let own = place.own_mailbox.and_then(|slot| OwnMailbox::of(&slot, place.mailbox));
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
-        let mailbox = Rc::new(RefCell::new(Inbox { receiver, accepted: None, budget: 0 }));
+        let mailbox = Rc::new(RefCell::new(Inbox { receiver, own, delivery: None, accepted: None, budget: 0 }));
         actix::spawn(Host {
             hosting: ours,
             mailbox,
@@ -226,7 +230,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Creates the state and its context.
     fn begin(&self) -> Result<Life<A>, Panic> {
         let mut context = Context::new();
-        *context.parts() = ContextParts::new(self.mailbox.borrow().receiver.sender_producer());
+        *context.parts() = ContextParts::new(match &*self.mailbox.borrow() {
+            Inbox { own: Some(own), .. } => own.lock().receiver.sender_producer(),
+            Inbox { receiver, .. } => receiver.sender_producer(),
+        });
         let state = panics::catch(|| {
             let mut state = (self.hosting.factory)();
             if self.hosting.restarts() > 0 {
@@ -405,6 +412,9 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
 /// The messages of all lives of an actor.
 struct Inbox<A: Actor> {
     receiver: channel::AddressReceiver<A>,
+    own: Option<Arc<Mutex<OwnMailbox<A>>>>,
+    /// A message of the proxy that waits for earlier ones in `own`.
+    delivery: Option<Envelope<A>>,
     /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
     accepted: Option<VecDeque<Envelope<A>>>,
     /// The number of messages that the current poll of the context may still take.
@@ -413,10 +423,11 @@ struct Inbox<A: Actor> {
 
 impl<A: Actor> Inbox<A> {
     fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
-        match self.receiver.poll_next_unpin(cx) {
-            Poll::Ready(message) => message,
-            Poll::Pending => None,
+        let Some(mut own) = self.own.as_ref().map(|own| own.lock()) else { return receive(&mut self.receiver, cx) };
+        if self.delivery.is_none() {
+            self.delivery = receive(&mut self.receiver, cx).inspect(|_| own.on_delivery(cx));
         }
+        own.earlier.pop_front().or_else(|| self.delivery.take()).or_else(|| receive(&mut own.receiver, cx))
     }
 
     fn next(&mut self, is_closing: bool, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
@@ -432,7 +443,9 @@ impl<A: Actor> Inbox<A> {
     }
 
     fn is_empty(&self) -> bool {
-        self.accepted.as_ref().map_or_else(|| self.receiver.is_empty(), VecDeque::is_empty)
+        let has_none =
+            || self.receiver.is_empty() && self.delivery.is_none() && self.own.iter().all(|own| own.lock().is_empty());
+        self.accepted.as_ref().map_or_else(has_none, VecDeque::is_empty)
     }
 }
 

@@ -30,6 +30,7 @@ use super::{
     delivery::{Backlog, Backlogs, Delivery, Handled},
     host::{self, Hosting, Place},
     lives::Lives,
+    own_mailbox::OwnMailboxes,
     AskError, Guarded,
 };
 use crate::{opaque::Opaque, remote, services::Services, Handle, Local, Reply};
@@ -225,8 +226,9 @@ impl ActixActor {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
                 let start = actor_codec(&actor)?;
+                let own_mailbox = cell.as_ref().map(|cell| OwnMailboxes::slot(&node, &**cell));
                 let (address, lives) =
-                    start.0(&state, Place { has_one_life: true, ..Place::new(&node, own_thread, None)? })?;
+                    start.0(&state, Place { has_one_life: true, own_mailbox, ..Place::new(&node, own_thread, None)? })?;
                 (lives, Some((actor, address)))
             }
         };

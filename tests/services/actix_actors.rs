@@ -90,6 +90,8 @@ enum Later {
     Never,
     /// The addition follows as a notification.
     Notified(u64),
+    /// The additions follow as messages to its own address.
+    Sent(Vec<u64>),
 }
 
 fn add_later(sum: &mut Sum, number: u64) -> impl ActorFuture<Sum, Output = ()> {
@@ -108,6 +110,7 @@ impl Handler<Later> for Sum {
                 ctx.run_later(Duration::ZERO, move |sum, ctx| ctx.wait(add_later(sum, number)));
             }
             Later::Notified(number) => ctx.notify(Add(number)),
+            Later::Sent(numbers) => numbers.into_iter().for_each(|number| ctx.address().do_send(Add(number))),
             Later::Never => ctx.wait(std::future::pending().into_actor(self)),
         }
     }
@@ -320,6 +323,12 @@ both! {
         let (behind, exit) = (sum.send(Add(5)), sum.stop());
         assert_eq!(block_on(behind).unwrap(), 5);
         rt.get(exit).unwrap();
+    }
+
+    fn a_remote_actor_keeps_its_own_messages_through_a_crash(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        sum.do_send(Later::Sent(vec![1, 13, 2, 3]));
+        assert_eq!(add(&sum, 0), 5);
     }
 
     fn a_crash_between_messages_loses_none(rt: Runtime) {
