@@ -288,12 +288,6 @@ fn tasks_that_poll_let_their_children_run() {
 #[test]
 fn tasks_that_only_poll_let_the_producer_run() {
     #[remote]
-    async fn late() -> u64 {
-        tokio::time::sleep(Duration::from_millis(30)).await;
-        1
-    }
-
-    #[remote]
     fn produces(value: u64) -> u64 {
         value
     }
@@ -308,9 +302,11 @@ fn tasks_that_only_poll_let_the_producer_run() {
         std::iter::once(value)
     }
 
+    /// It holds the only CPU before its producer exists. The sleep between its polls is the behaviour under test.
     #[remote]
-    fn polls(object: ObjectRef<u64>, way: u64) -> u64 {
+    fn polls(way: u64) -> u64 {
         use futures::{FutureExt, StreamExt};
+        let object = produces.remote(1);
         let (queue, mut stream) = (actinic::util::Queue::new(0), streams.remote(&object));
         fills.remote(&queue, &object);
         let mut is_ready = || match way % 6 {
@@ -329,8 +325,8 @@ fn tasks_that_only_poll_let_the_producer_run() {
 
     test(|| {
         let rt = runtime(1);
-        let object = produces.remote(late.remote());
-        let pollers: Vec<_> = (0..9_u64).map(|way| polls.remote(object.clone(), way)).collect();
-        assert_eq!(rt.get_timeout(&pollers, PATIENCE).unwrap(), [1; 9]);
+        // One at a time, so that no poller profits from the loan of another one.
+        let answers: Vec<_> = (0..9_u64).map(|way| rt.get_timeout(polls.remote(way), PATIENCE).unwrap()).collect();
+        assert_eq!(answers, [1; 9]);
     });
 }
