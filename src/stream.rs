@@ -365,7 +365,7 @@ impl<T: Data> ObjectRefStream<T> {
     /// Cancels the task of the stream with its children, as [`Runtime::cancel`](crate::Runtime::cancel) does. Returns `false` if the task
     /// has ended.
     ///
-    /// The items so far remain, with one that is being computed. The error `Cancelled` follows them.
+    /// The items so far remain, and the one in progress may still arrive. The error `Cancelled` follows them.
     pub fn cancel(&self) -> bool {
         self.task.as_ref().is_some_and(cancel::cancel)
     }

@@ -258,7 +258,7 @@ impl RemoteActor {
         self.owner.node
     }
 
-    /// This process has created the actor, so its first status is true.
+    /// This process has created the actor, so it need not wait for a status.
     pub(crate) fn on_declared(&self) {
         self.has_status.store(true, Ordering::Release);
     }

@@ -96,7 +96,7 @@ thread_local! {
     static CPU: Cell<Cpu> = const { Cell::new(Cpu::None) };
     /// Set while `CPU` is [`Cpu::Lent`].
     static LOAN: RefCell<Option<OwnLoan>> = const { RefCell::new(None) };
-    /// The data of the waker with which the runtime polls the task of this thread. That of a waker without effect is null.
+    /// The data of the waker with which the runtime polls the task of this thread. Null cannot mean "none": a no-op waker has it.
     static POLLED_WITH: Cell<Option<*const ()>> = const { Cell::new(None) };
 }
 

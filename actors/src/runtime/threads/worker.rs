@@ -33,8 +33,9 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The searches of a worker before it sleeps.
 const SPIN_SEARCHES: usize = 32;
-/// If they take longer, another thread has used the processor. Then the worker skips them before so many sleeps.
+/// If they take longer, another thread has used the processor.
 const SPIN_ALONE_MAX: Duration = Duration::from_micros(100);
+/// The number of sleeps without these searches that follow.
 const SPINS_SKIPPED: u32 = 256;
 
 /// The size of a worker's stack, that of a program's main thread. Only what is used takes memory.
