@@ -20,7 +20,7 @@ pub fn decode_all<T: DeserializeOwned + 'static>(elements: &[Parts]) -> Result<T
 
 struct Elements<'a>(std::slice::Iter<'a, Parts>);
 
-impl<'de> Deserializer<'de> for Elements<'_> {
+impl<'de> Deserializer<'de> for Elements<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -33,7 +33,7 @@ impl<'de> Deserializer<'de> for Elements<'_> {
     }
 }
 
-impl<'de> SeqAccess<'de> for Elements<'_> {
+impl<'de> SeqAccess<'de> for Elements<'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
@@ -42,7 +42,7 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
             return seed.deserialize(RawElement(parts)).map(Some);
         }
         let _decoding = context::Decoding::begin(parts);
-        let mut deserializer = rmp_serde::Deserializer::new(std::io::Cursor::new(&*parts.meta)).with_human_readable();
+        let mut deserializer = rmp_serde::Deserializer::from_read_ref(&*parts.meta).with_human_readable();
         seed.deserialize(&mut deserializer).map(Some)
     }
 
