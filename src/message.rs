@@ -35,7 +35,10 @@ use actix::{
 };
 use tokio::sync::oneshot;
 
-use self::{delivery::Handled, host::Hosting};
+use self::{
+    delivery::{Delivery, Handled},
+    host::Hosting,
+};
 pub use self::{
     proxy::{ActixActor, ActixActorHandle},
     reference::ActorRef,
@@ -192,9 +195,25 @@ pub struct GuardedReply<A: Actor, M: Message> {
 
 type AnswerSender<M> = OneshotSender<std::result::Result<<M as Message>::Result, AskError>>;
 
+/// The receiver of an answer.
+enum Asker<M: Message> {
+    Actix(AnswerSender<M>),
+    /// It gets the answer within the same poll, since the actor's own thread may end after that.
+    Proxy(Arc<Delivery>),
+}
+
+impl<M: Message> Asker<M> {
+    fn send(self, answer: Result<M::Result, AskError>) {
+        match self {
+            Self::Actix(sender) => drop(sender.send(answer)),
+            Self::Proxy(delivery) => delivery.answer(answer),
+        }
+    }
+}
+
 /// Sends the answer to one message. If it is dropped, the caller learns that the message may have run.
 struct Answer<A, M: Message> {
-    sender: Option<AnswerSender<M>>,
+    asker: Option<Asker<M>>,
     hosting: Arc<Hosting<A>>,
     life: u32,
 }
@@ -202,17 +221,17 @@ struct Answer<A, M: Message> {
 impl<A, M: Message> Answer<A, M> {
     fn give(mut self, answer: M::Result) {
         self.hosting.on_answered(self.life);
-        if let Some(sender) = self.sender.take() {
-            let _ = sender.send(Ok(answer));
+        if let Some(asker) = self.asker.take() {
+            asker.send(Ok(answer));
         }
     }
 
     /// Reports a panic to the caller, and ends the life of the actor that handled the message.
     fn panicked(mut self, panic: panics::Panic) {
-        if let Some(sender) = self.sender.take() {
+        if let Some(asker) = self.asker.take() {
             let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
             let (text, location) = (panic.message.clone(), panic.location.clone());
-            let _ = sender.send(Err(AskError::Panicked { actor, message, text, location }));
+            asker.send(Err(AskError::Panicked { actor, message, text, location }));
         }
         self.hosting.crash(self.life, panic);
     }
@@ -221,11 +240,11 @@ impl<A, M: Message> Answer<A, M> {
 impl<A, M: Message> Drop for Answer<A, M> {
     fn drop(&mut self) {
         self.hosting.on_answer_ended();
-        if let Some(sender) = self.sender.take() {
+        if let Some(asker) = self.asker.take() {
             let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
             let crash = self.hosting.crash_of(self.life);
             let reason = crash.unwrap_or_else(|| "the answer was dropped".to_owned());
-            let _ = sender.send(Err(AskError::Lost { actor, message, reason }));
+            asker.send(Err(AskError::Lost { actor, message, reason }));
         }
     }
 }
@@ -240,7 +259,8 @@ where
         let Self { reply, hosting, life, completion } = self;
         hosting.on_answer_begun();
         let thread = hosting.keep_thread();
-        let answer = Answer::<A, M> { sender, hosting, life };
+        let proxy = || completion.as_ref().map(|handled| Asker::Proxy(handled.delivery().clone()));
+        let answer = Answer::<A, M> { asker: sender.map(Asker::Actix).or_else(proxy), hosting, life };
         match reply {
             Reply::Panicked(panic) => {
                 answer.panicked(panic);

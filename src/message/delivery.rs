@@ -4,13 +4,15 @@
 //!
 //! Invariants:
 //! - A message is passed on again only if no life has taken it.
+//! - A stop waits for such a message, unless the actor fails to start.
 //! - The sender of a message that no life takes learns that it did not run.
 
 use std::{
+    any::Any,
     collections::{BTreeMap, VecDeque},
     sync::{
         atomic::{AtomicBool, Ordering},
-        mpsc, Arc,
+        mpsc, Arc, Weak,
     },
 };
 
@@ -18,7 +20,10 @@ use actinic_actors::runtime::{actor::AnyActor, engine::Engine};
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
 
-use super::proxy::{Answer, MessageCodec, Unanswered};
+use super::{
+    proxy::{Answer, MessageCodec, Unanswered},
+    AskError,
+};
 use crate::{opaque::Opaque, services::Services, Reply};
 
 /// An encoded message with its reply.
@@ -28,17 +33,51 @@ pub(super) struct Delivery {
     /// `None` after the answer.
     reply: Mutex<Option<Reply<Answer>>>,
     is_taken: AtomicBool,
+    /// The proxy that counts this message in its backlog.
+    delayed: Mutex<Option<Weak<dyn AnyActor>>>,
 }
 
 impl Delivery {
     pub(super) fn new(codec: MessageCodec, message: Opaque, reply: Reply<Answer>) -> Arc<Self> {
-        Arc::new(Self { codec, message, reply: Mutex::new(Some(reply)), is_taken: AtomicBool::new(false) })
+        Arc::new(Self {
+            codec,
+            message,
+            reply: Mutex::new(Some(reply)),
+            is_taken: AtomicBool::new(false),
+            delayed: Mutex::default(),
+        })
     }
 
     /// Returns the reply once. The message is not passed on again.
     pub(super) fn take_reply(&self) -> Option<Reply<Answer>> {
-        self.is_taken.store(true, Ordering::Release);
+        self.on_taken();
         self.reply.lock().take()
+    }
+
+    fn on_taken(&self) {
+        self.is_taken.store(true, Ordering::Release);
+        let proxy = self.delayed.lock().take().and_then(|proxy| proxy.upgrade());
+        proxy.into_iter().for_each(|proxy| proxy.change_backlog(-1));
+    }
+
+    /// Makes a stop of `proxy` wait until a life has taken the message.
+    pub(super) fn delay_stop(&self, proxy: Arc<dyn AnyActor>) {
+        let mut delayed = self.delayed.lock();
+        if !self.is_taken() && delayed.replace(Arc::downgrade(&proxy)).is_none() {
+            proxy.change_backlog(1);
+        }
+    }
+
+    /// Encodes the result of the handler, which runs user code, and answers with it.
+    pub(super) fn answer(&self, answer: Result<impl Any, AskError>) {
+        let Some(reply) = self.take_reply() else { return };
+        match answer.map(|result| (self.codec.encode_result)(&result)) {
+            Ok(Ok(result)) => reply.send(Ok(result)),
+            Ok(Err(error)) => reply.fail(error),
+            Err(AskError::Panicked { text, location, .. }) => reply.send(Err(Unanswered::Panicked { text, location })),
+            Err(AskError::Lost { reason, .. }) => reply.send(Err(Unanswered::Lost(reason))),
+            Err(_) => reply.send(Err(Unanswered::Gone)),
+        }
     }
 
     pub(super) fn is_taken(&self) -> bool {
@@ -71,7 +110,7 @@ impl Handled {
 
     /// The handler is about to run.
     pub(super) fn on_taken(&self) {
-        self.delivery.is_taken.store(true, Ordering::Release);
+        self.delivery.on_taken();
     }
 
     /// The handler has returned, and has begun a `ctx.wait`.

@@ -170,7 +170,7 @@ where
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         unanswered: AtomicUsize::new(0),
-        lives: Lives::new(std::any::type_name::<A>(), place.arbiter.clone(), place.node),
+        lives: Lives::new(std::any::type_name::<A>(), place.node),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let (sender, receiver) = channel::channel(place.mailbox);
@@ -312,9 +312,9 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         }
         tracing::warn!(actor, reason = self.hosting.crash_of(self.hosting.restarts()), "an actor has crashed");
         self.end.has_crashed = self.has_one_life;
-        // Without an address, messages may still be waiting. Each life that handles one makes progress.
-        !self.has_one_life
-            && (self.mailbox.borrow().receiver.connected() || self.hosting.handled.load(Ordering::Relaxed) > 0)
+        // If no further message can arrive, some may still be waiting. Each life that handles one makes progress.
+        let is_open = self.mailbox.borrow().receiver.connected() && !self.hosting.lives.is_closing();
+        !self.has_one_life && (is_open || self.hosting.handled.load(Ordering::Relaxed) > 0)
     }
 
     /// Ends the current life, which has not crashed, with its hooks `stopping` and `stopped`.

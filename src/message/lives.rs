@@ -17,7 +17,6 @@ use actinic_actors::runtime::{
     shutdown::{let_all_end, wait_until},
 };
 use actinic_gcs::ActorId;
-use actix::ArbiterHandle;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
@@ -46,6 +45,8 @@ struct State {
     is_permitted: bool,
     must_end: bool,
     has_ended: bool,
+    /// Whether the host has ended by a crash.
+    has_crashed: bool,
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
     handle: Option<ActixActorHandle>,
@@ -66,7 +67,6 @@ const NO_LIFE: u32 = u32::MAX;
 
 pub struct Lives {
     pub(super) type_name: &'static str,
-    pub(super) arbiter: ArbiterHandle,
     pub(super) node: Weak<Engine>,
     state: Mutex<State>,
     /// Locked while the crash is reported.
@@ -87,11 +87,10 @@ pub struct Lives {
 }
 
 impl Lives {
-    pub(super) fn new(type_name: &'static str, arbiter: ArbiterHandle, node: Weak<Engine>) -> Arc<Self> {
+    pub(super) fn new(type_name: &'static str, node: Weak<Engine>) -> Arc<Self> {
         let (is_closing, host, reference) = (AtomicBool::new(false), AtomicWaker::new(), OnceLock::new());
         Arc::new(Self {
             type_name,
-            arbiter,
             node,
             state: Mutex::default(),
             crash: Mutex::default(),
@@ -177,14 +176,22 @@ impl Lives {
         self.state.lock().has_ended
     }
 
+    /// Whether the host has ended by a crash before its first message.
+    pub(super) fn has_failed_to_start(&self) -> bool {
+        self.state.lock().has_crashed && self.taken.load(Ordering::Acquire) == 0
+    }
+
     /// The host has ended. Unless it has crashed, so does the proxy.
     pub(super) fn on_ended(&self, has_crashed: bool) {
         let mut state = self.state.lock();
         let proxy = state.proxy.as_ref().and_then(Weak::upgrade).filter(|_| !state.must_end && !has_crashed);
-        state.has_ended = true;
+        (state.has_ended, state.has_crashed) = (true, has_crashed);
         let handle = state.handle.take();
         drop(state);
-        proxy.into_iter().for_each(AnyActor::stop);
+        if let Some(proxy) = proxy {
+            proxy.clone().abandon_backlog();
+            proxy.stop();
+        }
         drop(handle);
     }
 

@@ -31,7 +31,7 @@ use super::{
     host::{self, Hosting, Place},
     lives::Lives,
     own_mailbox::OwnMailboxes,
-    AskError, Guarded,
+    Guarded,
 };
 use crate::{opaque::Opaque, remote, services::Services, Handle, Local, Reply};
 
@@ -90,6 +90,7 @@ pub struct ActorCodec(fn(&Opaque, Place) -> Result<Started, TaskError>);
 #[derive(Clone, Copy)]
 pub struct MessageCodec {
     pub(super) encode: fn(&dyn Any) -> Result<Opaque, TaskError>,
+    pub(super) encode_result: fn(&dyn Any) -> Result<Opaque, TaskError>,
     pub(super) decode_result: fn(&Opaque) -> Result<Box<dyn Any + Send>, TaskError>,
     deliver: fn(&dyn Any, Handled),
 }
@@ -162,6 +163,11 @@ where
     fn codec(&self) -> Option<MessageCodec> {
         Some(MessageCodec {
             encode: |message| Opaque::of(message.downcast_ref::<M>().expect("invariant: a codec is found by its type")),
+            encode_result: |result| {
+                let result: &M::Result = result.downcast_ref().expect("invariant: a codec is found by its type");
+                panics::catch(|| Opaque::of(result))
+                    .unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name::<M::Result>(), panic.message)))
+            },
             decode_result: |result| Ok(Box::new(result.decode::<M::Result>()?)),
             deliver: deliver::<A, M>,
         })
@@ -171,35 +177,16 @@ where
 fn deliver<A, M>(actor: &dyn Any, handled: Handled)
 where
     A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
-    M: Message<Result: Serialize + Send> + DeserializeOwned + Send + 'static,
+    M: Message<Result: Send> + DeserializeOwned + Send + 'static,
 {
     let (address, hosting): &(Addr<A>, Arc<Hosting<A>>) =
         actor.downcast_ref().expect("invariant: a codec is found by its type");
-    let delivery = handled.delivery().clone();
+    let delivery = handled.delivery();
     let message = match delivery.message.decode::<M>() {
         Ok(message) => message,
         Err(error) => return delivery.take_reply().map_or((), |reply| reply.fail(error)),
     };
-    let answer = address.send(Guarded { message, hosting: hosting.clone(), completion: Some(handled) });
-    hosting.lives.arbiter.spawn(async move {
-        let encode = |result| {
-            panics::catch(|| Opaque::of(&result))
-                .unwrap_or_else(|panic| Err(TaskErrorKind::codec(type_name::<M::Result>(), panic.message)))
-        };
-        // Without an answer, this life has not taken the message.
-        let Some((answer, reply)) = answer.await.ok().and_then(|answer| Some((answer, delivery.take_reply()?))) else {
-            return;
-        };
-        match answer {
-            Ok(result) => match encode(result) {
-                Ok(result) => reply.send(Ok(result)),
-                Err(error) => reply.fail(error),
-            },
-            Err(AskError::Panicked { text, location, .. }) => reply.send(Err(Unanswered::Panicked { text, location })),
-            Err(AskError::Lost { reason, .. }) => reply.send(Err(Unanswered::Lost(reason))),
-            Err(_) => reply.send(Err(Unanswered::Gone)),
-        }
-    });
+    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled) });
 }
 
 /// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).
@@ -275,6 +262,9 @@ impl ActixActor {
         while self.passed.front().is_some_and(|delivery| delivery.is_taken()) {
             self.passed.pop_front();
         }
+        if let Some((delivery, proxy)) = self.passed.back().and_then(|last| Some((last, self.lives.proxy()?))) {
+            delivery.delay_stop(proxy);
+        }
         self.lives.report_crash();
     }
 
@@ -328,6 +318,11 @@ impl Drop for ActixActor {
         lives.end();
         wait(STOP_WAIT_MAX);
         self.passed.retain(|delivery| !delivery.is_taken());
+        let is_stopped = proxy.as_ref().is_some_and(|proxy| proxy.is_ending() && !proxy.ends_in_order());
+        // Further attempts could delay the stop for ever.
+        if is_stopped && lives.has_failed_to_start() {
+            proxy.iter().for_each(|proxy| proxy.kill("it was stopped, and cannot start"));
+        }
         if let Some((node, proxy)) = lives.node.upgrade().zip(proxy).filter(|_| !self.passed.is_empty()) {
             Backlogs::keep(&node, &*proxy, std::mem::take(&mut self.passed));
         }

@@ -214,8 +214,13 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         }
         let (node, id) = (context::with_thread(|thread| thread.node.clone())?, self.proxy.id()?);
         let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
-        let forwarder =
-            Forwarder { actor: self.clone(), key, node: Arc::downgrade(&node), message: PhantomData::<fn(M)> };
+        let forwarder = Forwarder {
+            actor: self.clone(),
+            key,
+            node: Arc::downgrade(&node),
+            last_flush: None,
+            message: PhantomData::<fn(M)>,
+        };
         let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
         // Unlike a weak address, it reaches a mailbox that has only messages left.
         let weak = address.clone().recipient::<Flush<M>>().downgrade();
@@ -306,6 +311,8 @@ struct Forwarder<A: Actor<Context = Context<A>>, M> {
     actor: ActorRef<A>,
     key: (ActorId, TaskId),
     node: Weak<Engine>,
+    /// The content of the [`Flush`] that follows the messages of the last recipient.
+    last_flush: Option<Weak<()>>,
 }
 
 impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
@@ -316,6 +323,19 @@ impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
 
 impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
     type Context = Context<Self>;
+
+    /// Actix stops an actor without addresses even if messages are waiting.
+    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
+        let last_flush = self.last_flush.get_or_insert_with(|| {
+            let guard = Arc::new(());
+            ctx.address().do_send(Flush(guard.clone(), PhantomData));
+            Arc::downgrade(&guard)
+        });
+        match ctx.state() == ActorState::Running && last_flush.strong_count() > 0 {
+            true => Running::Continue,
+            false => Running::Stop,
+        }
+    }
 }
 
 impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder<A, M> {

@@ -408,3 +408,45 @@ both! {
         assert!((0..100_000).any(|_| sum.clone().try_send(Add(1)).is_err()));
     }
 }
+
+#[derive(Serialize, Deserialize)]
+struct NeverStarts;
+
+impl Actor for NeverStarts {
+    type Context = Context<Self>;
+
+    fn started(&mut self, _ctx: &mut Context<Self>) {
+        panic!("no database");
+    }
+}
+
+impl Supervised for NeverStarts {}
+
+#[remote_message]
+impl Handler<Add> for NeverStarts {
+    type Result = u64;
+
+    fn handle(&mut self, Add(number): Add, _ctx: &mut Context<Self>) -> u64 {
+        number
+    }
+}
+
+both! {
+    fn a_stop_ends_a_plain_actor_that_never_starts(rt: Runtime) {
+        for actor in [spawn_actor(|| NeverStarts), spawn_remote_actor(SpawnOptions::new(), NeverStarts)] {
+            let actor = actor.unwrap();
+            let answers: Vec<_> = (0..100).map(|number| actor.send(Add(number))).collect();
+            rt.get_timeout(actor.stop(), PATIENCE).unwrap();
+            assert!(answers.into_iter().all(|answer| block_on(answer).unwrap_err().is_safe_to_retry()));
+        }
+    }
+
+    fn a_dropped_recipient_delivers_a_long_backlog(_rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap();
+        let recipient = sum.recipient().unwrap();
+        (0..3_000).for_each(|_| recipient.do_send(Add(1)));
+        let last = recipient.clone().send(Add(1));
+        drop(recipient);
+        assert_eq!(block_on(last), Ok(3_001));
+    }
+}

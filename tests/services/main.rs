@@ -6,6 +6,7 @@ use std::path::Path;
 use actinic::{cluster::Cluster, prelude::*};
 
 mod actix_actors;
+mod actix_model;
 mod actors;
 mod durable;
 mod ends;

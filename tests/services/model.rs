@@ -167,10 +167,16 @@ impl Model {
     }
 }
 
-fn run(builder: &RuntimeBuilder, rounds: u64) {
+/// The seeds from the environment, or else `rounds` of them.
+pub(crate) fn seeds(rounds: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let (first, mut model) = (number("ACTINIC_MODEL_SEED").unwrap_or(1), Model::default());
-    for seed in first..first + number("ACTINIC_MODEL_ROUNDS").unwrap_or(rounds) {
+    let first = number("ACTINIC_MODEL_SEED").unwrap_or(1);
+    first..first + number("ACTINIC_MODEL_ROUNDS").unwrap_or(rounds)
+}
+
+fn run(builder: &RuntimeBuilder, rounds: u64) {
+    let mut model = Model::default();
+    for seed in seeds(rounds) {
         let (rt, mut random) = (builder.clone().init().unwrap(), fastrand::Rng::with_seed(seed));
         for batch in 0..20 {
             let calls: Vec<_> = (0..random.usize(1..40)).map(|_| model.step(&mut random)).collect();

@@ -12,6 +12,8 @@
 //! - A life ends once: only the first crash is reported.
 //! - A dead actor starts no call.
 
+mod holders;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::RangeInclusive,
@@ -19,6 +21,7 @@ use std::{
 
 use actinic_gcs::TaskId;
 
+use self::holders::Holders;
 use crate::options::OverflowPolicy;
 
 /// The phase of an actor's life.
@@ -171,37 +174,6 @@ impl TurnState {
     }
 }
 
-/// The holders of an actor. It ends some time after the last one.
-struct Holders {
-    count: usize,
-    /// Whether the actor will end, whatever its holders do.
-    ending: bool,
-    /// Whether the actor was killed. Its supervisor ends it soon.
-    killed: bool,
-    /// Whether the actor accepts no more calls, and ends after the waiting ones.
-    stopped: bool,
-}
-
-impl Holders {
-    /// Adds a holder, unless the actor is ending. Without a present holder, `revived` must be set.
-    fn add(&mut self, revived: bool) -> bool {
-        let can_be_held = !self.ending && (revived || self.count > 0);
-        self.count += usize::from(can_be_held);
-        can_be_held
-    }
-
-    fn remove(&mut self) {
-        self.count = self.count.saturating_sub(1);
-    }
-
-    /// Ends the actor if it has no holder. Returns `true` once.
-    fn end_if_none(&mut self) -> bool {
-        let ends = !self.ending && (self.count == 0 || self.stopped);
-        self.ending |= ends;
-        ends
-    }
-}
-
 #[derive(Default)]
 struct Life {
     has_state: bool,
@@ -262,7 +234,7 @@ impl<C> MailboxCore<C> {
             overflow,
             sequence: 0,
             turn: TurnState::default(),
-            holders: Holders { count: 1, ending: false, killed: false, stopped: false },
+            holders: Holders { count: 1, ..Holders::default() },
         }
     }
 
@@ -701,6 +673,16 @@ impl<C> MailboxCore<C> {
     /// Removes a holder. After the last one the actor ends, once it has answered all waiting calls.
     pub fn release_holder(&mut self) {
         self.holders.remove();
+    }
+
+    /// Changes the number of pieces of accepted work that wait outside of the mailbox.
+    pub fn change_backlog(&mut self, change: i32) {
+        self.holders.backlog = self.holders.backlog.saturating_add_signed(change);
+    }
+
+    /// The backlog never delays the end again.
+    pub fn abandon_backlog(&mut self) {
+        self.holders.is_backlog_abandoned = true;
     }
 
     /// Whether there is a holder.

@@ -595,6 +595,16 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.end_if_drained();
     }
 
+    fn change_backlog(self: Arc<Self>, change: i32) {
+        self.inner.lock().core.change_backlog(change);
+        self.end_if_drained();
+    }
+
+    fn abandon_backlog(self: Arc<Self>) {
+        self.inner.lock().core.abandon_backlog();
+        self.end_if_drained();
+    }
+
     fn child_watcher(self: Arc<Self>) -> Option<OnChildDeath> {
         let watcher = self.extras.as_ref()?.hooks.on_child_death?;
         Some(watcher(self))
