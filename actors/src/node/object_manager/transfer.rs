@@ -83,8 +83,10 @@ pub struct Job {
     pub then: Box<dyn FnOnce(Chunk, bool) + Send>,
 }
 
-/// Threads that send and receive objects.
-const STREAM_THREADS: usize = 2;
+/// The number of threads that send and receive objects. One encrypts about 9 Gbit/s, so a link of 25 Gbit/s needs three.
+fn stream_threads() -> usize {
+    std::thread::available_parallelism().map_or(0, usize::from).clamp(2, STREAMS)
+}
 
 /// The connections over which nodes transfer objects, and their threads.
 #[derive(Default)]
@@ -96,7 +98,7 @@ pub struct TransferConnections {
 impl TransferConnections {
     /// Starts the threads.
     pub fn start(&mut self) {
-        self.threads = (0..STREAM_THREADS).map(|_| Arbiter::new()).collect();
+        self.threads = (0..stream_threads()).map(|_| Arbiter::new()).collect();
     }
 
     pub fn stop(&self) {
