@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{serialize::NO_REFS, CoreWorker};
+use super::CoreWorker;
 use crate::{
     data::codec::Parts,
     protocol::{ProcessId, WireArg, WireValue},
@@ -40,7 +40,7 @@ impl From<Parts> for EncodedArg {
 impl From<EncodedArg> for Parts {
     fn from(encoded: EncodedArg) -> Self {
         match encoded {
-            EncodedArg::Plain(meta) => Self { meta: meta.into(), buffers: Vec::new(), refs: NO_REFS.clone() },
+            EncodedArg::Plain(meta) => Self { meta: meta.into(), buffers: Vec::new(), refs: Arc::default() },
             EncodedArg::Parts(parts) => Arc::unwrap_or_clone(parts),
         }
     }
@@ -73,7 +73,7 @@ impl Iterator for ReceivedArgs<'_> {
     fn next(&mut self) -> Option<ReceivedArg> {
         let receive = |value: WireValue| match self.ends {
             Some((core, from)) => core.import(from, value),
-            None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: NO_REFS.clone() }),
+            None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: Arc::default() }),
         };
         Some(match self.args.next()? {
             WireArg::Value(value) => ReceivedArg::Value(receive(value)),

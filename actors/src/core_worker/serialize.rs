@@ -3,12 +3,7 @@
 //! Each reference is registered with the [`ReferenceCounter`](super::reference_counter::ReferenceCounter) before it is sent and
 //! after it is received. A value that cannot leave its process gives an error that names it.
 
-use std::{
-    any::Any,
-    cell::RefCell,
-    cmp::Reverse,
-    sync::{Arc, LazyLock},
-};
+use std::{any::Any, cell::RefCell, cmp::Reverse, sync::Arc};
 
 use actinic_gcs::{ObjectId, TaskId};
 
@@ -42,9 +37,6 @@ pub struct ReceivedTask {
     /// Its results, in order.
     pub objects: Vec<Arc<dyn Object>>,
 }
-
-/// Shared by all values without references.
-pub(super) static NO_REFS: LazyLock<Arc<[AnyRef]>> = LazyLock::new(|| Arc::from([]));
 
 /// References, and the descriptions of those that are handles to actors, by index.
 type References = (Vec<WireRef>, Vec<(u32, WireActor)>);
@@ -242,7 +234,7 @@ impl CoreWorker {
             }
         };
         let refs: Arc<[AnyRef]> = match refs.is_empty() {
-            true => NO_REFS.clone(),
+            true => Arc::default(),
             false => refs.into_iter().enumerate().map(receive).collect(),
         };
         match remote {

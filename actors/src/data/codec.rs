@@ -67,7 +67,8 @@ impl std::fmt::Debug for Encoded {
 
 impl From<Encoded> for Parts {
     fn from(encoded: Encoded) -> Self {
-        Self { meta: encoded.meta.into(), buffers: encoded.buffers, refs: encoded.refs.into() }
+        let refs = if encoded.refs.is_empty() { Arc::default() } else { encoded.refs.into() };
+        Self { meta: encoded.meta.into(), buffers: encoded.buffers, refs }
     }
 }
 
@@ -223,7 +224,8 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
     if let [raw::RAW_MARKER, kind, ..] = *parts.meta {
         return Err(CodecError::Kind { expected: 0, found: Some(kind) });
     }
-    let _decoding = context::Decoding::begin(parts);
+    // A number has no buffers and no references.
+    let _decoding = raw::scalar_bytes_max::<T>().is_none().then(|| context::Decoding::begin(parts));
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(&*parts.meta).with_human_readable();
     let value = T::deserialize(&mut deserializer)?;
     match IgnoredAny::deserialize(&mut deserializer) {
@@ -245,6 +247,9 @@ pub fn encode_ref(object: AnyRef) -> Option<u32> {
 pub fn decode_ref(index: u32) -> Option<AnyRef> {
     context::find_ref(index)
 }
+
+/// The first capacity for the structure of a value. A smaller allocation takes as much memory.
+const META_BYTES_MIN: usize = 24;
 
 /// The maximum size of the buffer that a thread keeps for its next value.
 const SCRATCH_BYTES_MAX: usize = 256 << 10;
@@ -281,8 +286,12 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable())?)
 }
 
-fn structured<T: Serialize>(value: &T) -> Result<Encoded, CodecError> {
-    let mut meta = Vec::new();
+fn structured<T: Serialize + 'static>(value: &T) -> Result<Encoded, CodecError> {
+    let mut meta = Vec::with_capacity(META_BYTES_MIN);
+    if raw::scalar_bytes_max::<T>().is_some() {
+        write(value, &mut meta)?;
+        return Ok(Encoded { meta, ..Encoded::default() });
+    }
     let encoding = context::Encoding::begin();
     write(value, &mut meta)?;
     let context::Collected { buffers, refs } = encoding.finish();

@@ -138,7 +138,10 @@ fn encode_inline(kind: u8, bytes: &[u8]) -> Encoded {
 
 /// Decodes the result of [`view`] or [`take`]. `None` if `T` is not one of these types.
 pub(super) fn decode<T: 'static>(parts: &Parts) -> Option<Result<T, CodecError>> {
-    let mut slot: Option<T> = None;
+    macro_rules! is_vector {
+        ($($number:ty => $kind:literal),* $(,)?) => { $(TypeId::of::<T>() == TypeId::of::<Vec<$number>>())||* };
+    }
+    let (mut slot, is_numbers): (Option<T>, bool) = (None, vectors!(is_vector));
     let any: &mut dyn Any = &mut slot;
     let done = if let Some(slot) = any.downcast_mut::<Option<String>>() {
         contents(parts, TEXT).and_then(|bytes| {
@@ -151,8 +154,10 @@ pub(super) fn decode<T: 'static>(parts: &Parts) -> Option<Result<T, CodecError>>
             *slot = Some(truths.to_vec());
             Ok(())
         })
-    } else {
+    } else if is_numbers {
         decode_numbers(parts, any)?
+    } else {
+        return None;
     };
     Some(done.map(|()| slot.expect("invariant: decoding without an error fills the slot")))
 }
