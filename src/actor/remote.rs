@@ -95,8 +95,12 @@ impl ClassMethods {
 }
 
 /// The name of a method without that of its class.
-pub(crate) fn own_name(method: &MethodInfo) -> &'static str {
-    method.name.rsplit('.').next().unwrap_or(method.name)
+pub(crate) const fn own_name(method: &MethodInfo) -> &'static str {
+    let mut start = method.name.len();
+    while start > 0 && method.name.as_bytes()[start - 1] != b'.' {
+        start -= 1;
+    }
+    method.name.split_at(start).1
 }
 
 /// A method of [`RegisteredMethods`].

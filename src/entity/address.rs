@@ -88,7 +88,12 @@ impl Address {
     }
 
     pub(crate) fn partition(&self) -> u16 {
-        (xxh3_64(&self.0) % u64::from(PARTITIONS)) as u16
+        Self::partition_of(&self.0)
+    }
+
+    /// The partition of the address with these [bytes](Address::as_bytes).
+    pub(super) fn partition_of(bytes: &[u8]) -> u16 {
+        (xxh3_64(bytes) % u64::from(PARTITIONS)) as u16
     }
 
     /// An id that all activations of the entity share.
@@ -106,6 +111,12 @@ impl Address {
     pub(crate) fn unavailable(&self, method: &str, reason: impl fmt::Display) -> TaskError {
         let (actor, method, reason) = (self.to_string(), method.to_owned(), reason.to_string());
         TaskErrorKind::ActorUnavailable { actor, method, reason }.into()
+    }
+}
+
+impl std::borrow::Borrow<[u8]> for Address {
+    fn borrow(&self) -> &[u8] {
+        &self.0
     }
 }
 

@@ -129,7 +129,7 @@ pub(super) fn deliver<M: Method>(
 pub(super) fn deliver_direct<M: Method>(
     thread: &ThreadState,
     activation: &Arc<Activation>,
-    args: Opaque,
+    args: EncodedArg,
     run: RunTask,
 ) -> ReceivedTask {
     let (caller, name_and_kind) = (run.parent, (M::INFO.name, TaskKind::Method(activation.cell.id())));
@@ -137,7 +137,7 @@ pub(super) fn deliver_direct<M: Method>(
         activation: activation.clone(),
         caller,
         received: None,
-        direct_args: Mutex::new(Some(args.0.into())),
+        direct_args: Mutex::new(Some(args)),
         method: PhantomData,
     });
     cell.head.keep_here();

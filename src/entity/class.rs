@@ -8,7 +8,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::ReceivedTask,
+    core_worker::{EncodedArg, ReceivedTask},
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
     protocol::RunTask,
@@ -41,7 +41,6 @@ use crate::{
     data::Data,
     error::Error,
     method::Method,
-    opaque::Opaque,
     task_cell::Given,
 };
 
@@ -378,7 +377,7 @@ pub(crate) struct EntityMethod {
 /// The functions that accept a [direct call](super::direct) of a method.
 #[derive(Clone, Copy)]
 pub(super) struct DirectMethod {
-    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, Opaque, RunTask) -> ReceivedTask,
+    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, EncodedArg, RunTask) -> ReceivedTask,
     pub(super) park: Park,
 }
 

@@ -149,7 +149,7 @@ impl Client {
         call: EncodedCall,
         trace: Option<Box<TraceParent>>,
     ) -> Result<Arc<DirectCall>, EncodedCall> {
-        let mut core = self.lanes[usize::from(call.to.partition())].core.lock();
+        let mut core = self.lanes[usize::from(call.partition)].core.lock();
         let route = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct()).flatten();
         let Some((number, (host, generation))) = route else { return Err(call) };
         let Ok(Place::There(host)) = host.raw().place() else {
@@ -170,7 +170,7 @@ impl Client {
     /// Continues a direct call as a request, the first attempt of which has ended with `error`.
     pub(super) fn on_direct_failure(&self, direct: &DirectCall, error: TaskError) {
         let Some(node) = self.node.upgrade() else { return };
-        let (partition, request) = (direct.call.to.partition(), Arc::new(direct.call.clone().into_request(node)));
+        let (partition, request) = (direct.call.partition, Arc::new(direct.call.clone().into_request(node)));
         let mut core = self.lanes[usize::from(partition)].core.lock();
         // Read under the lock: a later cancel or close finds the request.
         let is_over = direct.call.task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);

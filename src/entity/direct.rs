@@ -11,7 +11,8 @@
 use std::{marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
-    core_worker::{CoreWorker, ReceivedArg, ReceivedArgs, ReceivedTask},
+    core_worker::{CoreWorker, EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
+    data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     protocol::{RunTask, TraceParent, WireArg, WireValue},
     runtime::{
@@ -34,7 +35,6 @@ use super::{
 };
 use crate::{
     method::Method,
-    opaque::Opaque,
     output::Output,
     services::Services,
     task_cell::{Invoke, TaskCell},
@@ -56,7 +56,8 @@ fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
 }
 
-/// The first argument of a direct call: the generation, the length of the method's name, that name, and the address.
+/// The start of the only argument of a direct call: the generation, two lengths, the method's name, and the address. The encoded
+/// parameters follow.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DirectHeader<'a> {
     pub(super) generation: u64,
@@ -65,19 +66,24 @@ pub(super) struct DirectHeader<'a> {
 }
 
 impl<'a> DirectHeader<'a> {
-    fn encode(&self) -> Bytes {
-        let mut bytes = Vec::with_capacity(10 + self.method.len() + self.to.len());
+    fn encode(&self, params: &[u8]) -> Bytes {
+        let mut bytes = Vec::with_capacity(12 + self.method.len() + self.to.len() + params.len());
         bytes.put_u64(self.generation);
         bytes.put_u16(self.method.len() as u16);
+        bytes.put_u16(self.to.len() as u16);
         bytes.put_slice(self.method.as_bytes());
         bytes.put_slice(self.to);
+        bytes.put_slice(params);
         bytes.into()
     }
 
-    fn decode(mut bytes: &'a [u8]) -> Option<Self> {
-        let (generation, len) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?);
-        let (method, to) = bytes.split_at_checked(len.into())?;
-        Some(Self { generation, method: std::str::from_utf8(method).ok()?, to })
+    /// Returns the header and the parameters.
+    fn decode(mut bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let generation = bytes.try_get_u64().ok()?;
+        let (method_len, to_len) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
+        let (method, rest) = bytes.split_at_checked(method_len.into())?;
+        let (to, params) = rest.split_at_checked(to_len.into())?;
+        Some((Self { generation, method: std::str::from_utf8(method).ok()?, to }, params))
     }
 }
 
@@ -123,9 +129,13 @@ impl Task for DirectCall {
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let EncodedCall { task, to, method, args } = &self.call;
+        let EncodedCall { task, to, method, args, .. } = &self.call;
         let header = DirectHeader { generation: self.generation, method, to: to.as_bytes() };
-        let header = WireValue { meta: header.encode(), ..WireValue::default() };
+        let (meta, buffers) = (header.encode(&args.meta), args.buffers.clone());
+        let args = match args.refs.is_empty() {
+            true => Ok(WireValue { meta, buffers, ..WireValue::default() }),
+            false => exporter.value(WireForm::Inline(Parts { meta, buffers, refs: args.refs.clone().into() })),
+        };
         let run = |args| RunTask {
             id: self.head.id,
             parent: self.head.parent,
@@ -133,7 +143,7 @@ impl Task for DirectCall {
             attempt: 0,
             function: function(),
             num_returns: 1,
-            args: vec![WireArg::Value(header), WireArg::Value(args)],
+            args: vec![WireArg::Value(args)],
             gpus: Vec::new(),
             has_cpu: true,
             is_additional: task.head().is_essential(),
@@ -141,14 +151,14 @@ impl Task for DirectCall {
             inputs: Vec::new(),
             trace: self.trace.clone(),
         };
-        Some(exporter.value(WireForm::Inline(args.0.clone())).map(|args| Box::new(run(args))))
+        Some(args.map(|args| Box::new(run(args))))
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         match outcomes.first() {
             Some(Err(error)) if is_rejection(error) => self.fail(error.clone()),
             _ if self.head.finish() => {
-                self.client.on_direct_answer(self.call.to.partition());
+                self.client.on_direct_answer(self.call.partition);
                 self.call.task.clone().settle(node, outcomes);
             }
             _ => {}
@@ -178,12 +188,14 @@ pub(crate) fn import(
     run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
     let invalid = || TaskErrorKind::codec("a call to an entity", "its header is invalid".to_owned());
-    let mut next = || match args.next() {
-        Some(ReceivedArg::Value(WireForm::Inline(parts))) => Ok(parts),
-        _ => Err(invalid()),
+    let Some(ReceivedArg::Value(WireForm::Inline(Parts { meta, buffers, refs }))) = args.next() else {
+        return Err(invalid());
     };
-    let (header, args) = (next()?.meta, Opaque(next()?));
-    let header = DirectHeader::decode(&header).ok_or_else(invalid)?;
+    let (header, params) = DirectHeader::decode(&meta).ok_or_else(invalid)?;
+    let args = match buffers.is_empty() && refs.is_empty() {
+        true => EncodedArg::Plain(params.into()),
+        false => Parts { meta: meta.slice_ref(params), buffers, refs }.into(),
+    };
     context::with_thread(|thread| {
         let member = Services::of(&thread.node).entities.member.lock().upgrade();
         member
@@ -251,8 +263,8 @@ mod tests {
     #[test]
     fn a_header_is_decoded_and_a_truncated_one_is_refused() {
         let header = DirectHeader { generation: 7, method: "add", to: b"key" };
-        let bytes = header.encode();
-        assert_eq!(DirectHeader::decode(&bytes), Some(header));
+        let bytes = header.encode(b"one");
+        assert_eq!(DirectHeader::decode(&bytes), Some((header, &b"one"[..])));
         assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));
     }
 }

@@ -65,6 +65,11 @@ impl Partition {
         self.activations.read().values().cloned().collect()
     }
 
+    /// The latest activation of the entity with this address.
+    pub(super) fn find(&self, address: &[u8]) -> Option<Arc<Activation>> {
+        self.activations.read().get(address).cloned()
+    }
+
     /// While the result exists, no activation is created or closed.
     pub(super) fn lock(&self) -> impl Sized + '_ {
         self.activations.write()
@@ -213,7 +218,7 @@ impl Host {
     // --- activations -----------------------------------------------------------------------------------------------
 
     pub(super) fn find(&self, address: &Address) -> Option<Arc<Activation>> {
-        self.partitions[usize::from(address.partition())].activations.read().get(address).cloned()
+        self.partitions[usize::from(address.partition())].find(address.as_bytes())
     }
 
     /// Whether `actor` is an activation of this entity that is not gone.

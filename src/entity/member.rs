@@ -20,7 +20,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::ReceivedTask,
+    core_worker::{EncodedArg, ReceivedTask},
     error::TaskError,
     protocol::RunTask,
     recent::Recent,
@@ -263,19 +263,27 @@ impl Member {
         self: &Arc<Self>,
         thread: &ThreadState,
         header: &DirectHeader<'_>,
-        args: Opaque,
+        args: EncodedArg,
         run: RunTask,
     ) -> Result<ReceivedTask, TaskError> {
-        let (to, generation) = (Address::from_bytes(header.to), header.generation);
+        let (partition, generation) = (Address::partition_of(header.to), header.generation);
+        let gate = &mut *self.gate(partition);
+        let is_served = gate.parked.is_none() && self.serves(gate, generation);
+        let live = is_served.then(|| self.host.partitions[usize::from(partition)].find(header.to)).flatten();
+        if let Some((live, _entered)) = live.as_ref().and_then(|live| Some((live, live.enter()?))) {
+            let method = live.class.direct_method(header.method).ok_or_else(rejection)?;
+            return Ok((method.deliver)(thread, live, args, run));
+        }
+        let to = Address::from_bytes(header.to);
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
         let method = class.direct_method(header.method).ok_or_else(rejection)?;
-        let gate = &mut *self.gate(to.partition());
         if let Some(parked) = &mut gate.parked {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), run);
-            parked.push(Arrival { generation, message: Message::of_call(to, header.method, args), delivery });
+            let message = Message::of_call(to, header.method, Opaque(args.into()));
+            parked.push(Arrival { generation, message, delivery });
             return Ok(received);
         }
-        if !self.serves(gate, generation) {
+        if !is_served {
             return Err(rejection());
         }
         let deliver = |activation: &_| (method.deliver)(thread, activation, args, run);

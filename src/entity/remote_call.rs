@@ -13,6 +13,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::actor_timers,
+    data::codec::{self, Encoded},
     error::TaskError,
     panics,
     runtime::{
@@ -35,7 +36,9 @@ use super::{
 };
 use crate::{
     actor::remote::own_name,
+    arg::ArgSet,
     method::{arm, Method},
+    object_ref::codec_error,
     opaque::Opaque,
     output::Output,
     task_cell::{Invoke, TaskCell},
@@ -85,14 +88,16 @@ pub(super) struct EncodedCall {
     /// Gets the results.
     pub(super) task: Arc<dyn Task>,
     pub(super) to: Address,
+    pub(super) partition: u16,
     pub(super) method: &'static str,
-    pub(super) args: Opaque,
+    pub(super) args: Encoded,
 }
 
 impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
-        let Self { task, to, method, args } = self;
-        let (message, is_essential) = (Message::of_call(to.clone(), method, args), task.head().is_essential());
+        let Self { task, to, method, args, .. } = self;
+        let (message, is_essential) =
+            (Message::of_call(to.clone(), method, Opaque(args.into())), task.head().is_essential());
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
@@ -127,9 +132,8 @@ pub(super) fn call<M: Method>(
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
         _ => None,
     };
-    let kind = TaskKind::Method(
-        own.filter(|own| own.address == entity.address).map_or_else(|| entity.id(), |own| own.cell.id()),
-    );
+    let id = entity.id();
+    let kind = TaskKind::Method(own.filter(|own| own.address == entity.address).map_or(id, |own| own.cell.id()));
     let cell = TaskCell::<ToHost<M>>::with(thread, M::INFO.name, kind, Some(args), None, |parent| ToHost {
         client: client.clone(),
         to: entity.address.clone(),
@@ -143,7 +147,7 @@ pub(super) fn call<M: Method>(
     let refs = M::Out::refs(&cell);
     let task: Arc<dyn Task> = cell.clone();
     thread.node.register(&task, thread);
-    actor_timers::on_call(entity.id(), cell.kind.caller, &task);
+    actor_timers::on_call(id, cell.kind.caller, &task);
     thread.counters.add(Count::ActorCalls, 1);
     if thread.is_refused_by_drain(cell.head.parent) {
         cell.fail(refused_by_drain());
@@ -201,7 +205,9 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
         }
         let Some(params) = self.params() else { return };
         let encoded = params.and_then(|params| {
-            panics::catch(move || Opaque::of(&params)).unwrap_or_else(|panic| Err(self.panicked(panic)))
+            let not_encoded = |error| codec_error::<<M::Args as ArgSet>::Params>(&error);
+            panics::catch(move || codec::encode(&params).map_err(not_encoded))
+                .unwrap_or_else(|panic| Err(self.panicked(panic)))
         });
         let args = match encoded {
             Ok(args) => args,
@@ -210,7 +216,8 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
         self.head.set_run_mark(RunMark::Elsewhere);
         let ToHost { client, to, is_durable, .. } = &self.kind;
         let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
-        let call = EncodedCall { task: self.clone(), to: to.clone(), method: own_name(M::INFO), args };
+        let (partition, method) = (to.partition(), const { own_name(M::INFO) });
+        let call = EncodedCall { task: self.clone(), to: to.clone(), partition, method, args };
         let number = match if may_be_direct { client.submit_direct(call, self.trace_parent()) } else { Err(call) } {
             Ok(direct) => {
                 *self.kind.direct.lock() = Arc::downgrade(&direct);
