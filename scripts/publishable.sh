@@ -44,9 +44,9 @@ semver() {
     "$cargo" semver-checks --workspace --baseline-rev "$release" --only-explicit-features
 }
 
-# The same build as that of `cargo install --profile dist`.
+# The build of docs/CLUSTER.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.
 command_size() {
-    "$cargo" build --profile dist --locked --bin actinic
+    "$cargo" build --profile dist --locked --bin actinic --no-default-features --features cli,rocksdb
     local bytes
     bytes=$(wc -c <"$target/dist/actinic")
     echo "the command has $bytes bytes"

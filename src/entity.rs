@@ -238,6 +238,7 @@ fn post(message: Message) -> ObjectRef<()> {
 }
 
 /// Whether a method of a durable entity runs on this thread, or is replayed.
+#[cfg(feature = "topics")]
 pub(crate) fn is_in_transaction() -> bool {
     crate::is_replaying() || Activation::current().is_some_and(|(activation, _)| activation.class.is_durable())
 }

@@ -79,6 +79,7 @@ pub enum Error {
     #[error(transparent)]
     Storage(#[from] crate::storage::StorageError),
     /// A subscription to a topic has no next message.
+    #[cfg(feature = "topics")]
     #[error(transparent)]
     Topic(#[from] crate::topic::TopicError),
     /// A request of the state API failed.

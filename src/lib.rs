@@ -124,6 +124,7 @@ mod supervisor;
 pub mod task_cell;
 #[cfg(feature = "opentelemetry")]
 pub mod telemetry;
+#[cfg(feature = "topics")]
 pub mod topic;
 pub mod util;
 #[cfg(feature = "web")]

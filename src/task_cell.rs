@@ -43,7 +43,6 @@ use crate::{
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     output::{Output, Single},
     reply::{Deferred, DeferredCall},
-    topic::TopicError,
     util::QueueError,
 };
 
@@ -539,10 +538,12 @@ impl<K: Invoke> TaskCell<K> {
 
 /// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
 fn unwrapped(error: Box<dyn std::error::Error + Send + Sync>) -> Box<dyn std::error::Error + Send + Sync> {
-    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
-        (Some(Error::Task(inner)), ..)
-        | (_, Some(QueueError::Task(inner)), _)
-        | (.., Some(TopicError::Failed(inner))) => inner.clone().into(),
+    #[cfg(feature = "topics")]
+    if let Some(crate::topic::TopicError::Failed(inner)) = error.downcast_ref() {
+        return inner.clone().into();
+    }
+    match (error.downcast_ref(), error.downcast_ref()) {
+        (Some(Error::Task(inner)), _) | (_, Some(QueueError::Task(inner))) => inner.clone().into(),
         _ => error,
     }
 }

@@ -34,7 +34,7 @@ use super::{
     class::{Durability, EntityType},
     host::Host,
     ledger::core::{Receipt, Seen},
-    rows::{self, Change, LOG, STATE},
+    rows::{self, Change, STATE},
     tenure::{Tenure, Transaction},
     wire::Message,
 };
@@ -301,16 +301,18 @@ impl Activation {
     }
 
     /// The key of a row of the entity's log.
+    #[cfg(feature = "topics")]
     pub(crate) fn log_key(&self, offset: u64) -> Vec<u8> {
-        rows::numbered(LOG, self.address.as_bytes(), offset)
+        rows::numbered(rows::LOG, self.address.as_bytes(), offset)
     }
 
     /// The first rows of the entity's log from `offset` on, after its queued changes.
+    #[cfg(feature = "topics")]
     pub(crate) fn read_log(&self, offset: u64, limit: usize) -> Result<Vec<Row>, StorageError> {
         let ticket = self.saved.lock().ticket;
         self.host.journal.wait_for(ticket);
         let tenure = self.host.tenure(self.address.partition())?;
-        let keys = rows::range(LOG, self.address.as_bytes(), offset..u64::MAX);
+        let keys = rows::range(rows::LOG, self.address.as_bytes(), offset..u64::MAX);
         Ok(tenure.storage()?.scan(tenure.partition, &keys.start[..]..&keys.end[..], limit)?.rows)
     }
 

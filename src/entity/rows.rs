@@ -18,6 +18,7 @@ use crate::storage::{successor, Batch};
 /// The number of partitions. It decides where rows are stored.
 pub(crate) const PARTITIONS: u16 = 128;
 
+#[cfg(feature = "topics")]
 pub(crate) const LOG: &[u8] = &[0];
 pub(crate) const STATE: &[u8] = &[1];
 pub(crate) const RECEIPT: &[u8] = &[2, 1];

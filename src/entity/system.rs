@@ -65,6 +65,7 @@ pub(super) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
 }
 
 /// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
+#[cfg(feature = "topics")]
 pub(crate) fn prepare() {
     let _ = context::with_thread(|thread| thread.node.config.cluster.is_some().then(|| access(&thread.node).is_ok()));
 }

@@ -1,8 +1,8 @@
-//! The checksum of spilled objects: CRC-64/NVME (NVM Express NVM Command Set Specification 1.0, section 5.2.1.3.4).
+//! The checksum of spilled objects: CRC-64/XZ (the .xz File Format 1.0.4, section 6).
 //!
-//! It uses carry-less multiplication if the processor has it, and is then three times as fast as a portable build of xxh3.
+//! It uses carry-less multiplication if the processor has it.
 
-use crc_fast::{CrcAlgorithm, Digest};
+use crc64fast::Digest;
 
 /// The size of a step for reading and writing, so that the data is still in the processor's cache for the checksum.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
@@ -14,15 +14,15 @@ pub(crate) struct Checksum(Digest);
 
 impl Checksum {
     pub(crate) fn new() -> Self {
-        Self(Digest::new(CrcAlgorithm::Crc64Nvme))
+        Self(Digest::new())
     }
 
     pub(crate) fn add(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        self.0.write(bytes);
     }
 
     pub(crate) fn sum(&self) -> [u8; SUM_BYTES] {
-        self.0.finalize().to_le_bytes()
+        self.0.sum64().to_le_bytes()
     }
 }
 
@@ -33,7 +33,7 @@ mod tests {
     /// The check value in the catalogue of CRCs (reveng.sourceforge.io/crc-catalogue).
     #[test]
     fn the_checksum_matches_the_specification_in_any_steps() {
-        let check = 0xae8b_1486_0a79_9888_u64.to_le_bytes();
+        let check = 0x995d_c9bb_df19_39fa_u64.to_le_bytes();
         let mut whole = Checksum::new();
         whole.add(b"123456789");
         assert_eq!(whole.sum(), check);
