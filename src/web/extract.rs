@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors::runtime::context;
 use actix_web::{dev::Payload, error::ErrorInternalServerError, web::Path, FromRequest, HttpRequest};
 use futures::future::{Either, LocalBoxFuture};
 
@@ -97,17 +98,17 @@ impl<H: Handle> FromRequest for Named<H> {
 
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
         let name = request.match_info().get("name").unwrap_or_default();
-        let rt = match Runtime::current() {
-            Ok(rt) => rt,
+        let class = match context::with_thread(|thread| thread.node.tag) {
+            Ok(engine) => (TypeId::of::<H>(), engine),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
-        let class = (TypeId::of::<H>(), rt.node.tag);
         let kept = FOUND.with_borrow(|found| found.get(&class)?.get(name)?.downcast_ref::<H>().cloned());
         if let Some(handle) = kept.filter(|handle| !handle.raw().is_dead()) {
             return Either::Left(future::ready(Ok(Self(handle))));
         }
         let name = name.to_owned();
         Either::Right(Box::pin(async move {
+            let rt = Runtime::current()?;
             let handle: H = match rt.node.config.cluster {
                 None => rt.get_actor(&name)?,
                 Some(_) => {

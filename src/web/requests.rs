@@ -2,12 +2,12 @@
 
 use std::{
     future::{self, poll_fn, Future, Ready},
-    pin::pin,
+    pin::Pin,
     sync::{
         atomic::{AtomicUsize, Ordering},
         Arc,
     },
-    task::{Context, Poll},
+    task::{ready, Context, Poll},
     time::Duration,
 };
 
@@ -21,7 +21,7 @@ use actix_web::{
     dev::{Service, ServiceRequest, Transform},
     http::header::HeaderName,
 };
-use futures::future::LocalBoxFuture;
+use tokio::time::{sleep, Sleep};
 
 use super::Error;
 use crate::{services::Services, Runtime, TaskErrorKind};
@@ -109,7 +109,8 @@ pub struct RequestsService<S> {
 
 /// An accepted request.
 struct Accepted {
-    open: Arc<AtomicUsize>,
+    /// `None` after its end.
+    open: Option<Arc<AtomicUsize>>,
     /// `None` while it is on the stack of the thread.
     frame: Option<Frame>,
 }
@@ -126,11 +127,15 @@ impl Accepted {
         let _pop = self.frame.take().map(context::push_frame).map(|()| Pop(&mut self.frame));
         handler()
     }
+
+    fn end(&mut self) {
+        self.open.take().map(|open| open.fetch_sub(1, Ordering::SeqCst));
+    }
 }
 
 impl Drop for Accepted {
     fn drop(&mut self) {
-        self.open.fetch_sub(1, Ordering::SeqCst);
+        self.end();
     }
 }
 
@@ -144,7 +149,7 @@ where
 {
     type Response = S::Response;
     type Error = actix_web::Error;
-    type Future = LocalBoxFuture<'static, Result<S::Response, actix_web::Error>>;
+    type Future = RequestFuture<S::Future>;
 
     fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.service.poll_ready(cx)
@@ -155,24 +160,49 @@ where
         // Counted first: either the drain sees the request, or the request sees the drain.
         self.open.fetch_add(1, Ordering::SeqCst);
         let frame = Frame::of_callback(context::next_child(node).1, "request");
-        let mut accepted = Accepted { open: self.open.clone(), frame: Some(frame) };
+        let mut accepted = Accepted { open: Some(self.open.clone()), frame: Some(frame) };
         if node.actors.port.is_draining() || node.is_down() {
-            return Box::pin(async { Err(Error::from(refused_by_drain()).into()) });
+            return RequestFuture { handler: None, accepted, timeout: None, timer: None };
         }
         let timeout = self.settings.timeout.into_iter().chain(requested_timeout(&request)).min();
-        let handler = accepted.run(|| self.service.call(request));
-        Box::pin(async move {
-            let mut handler = pin!(handler);
-            let mut handled = poll_fn(|cx| accepted.run(|| handler.as_mut().poll(cx)));
-            // Most requests end at their first poll, and need no timer.
-            match (futures::poll!(&mut handled), timeout) {
-                (Poll::Ready(response), _) => response,
-                (Poll::Pending, None) => handled.await,
-                (Poll::Pending, Some(waited)) => {
-                    let timed_out = |_| Err(Error::from(TaskErrorKind::TimedOut { waited }).into());
-                    tokio::time::timeout(waited, handled).await.unwrap_or_else(timed_out)
-                }
+        let handler = Some(accepted.run(|| self.service.call(request)));
+        RequestFuture { handler, accepted, timeout, timer: None }
+    }
+}
+
+pin_project_lite::pin_project! {
+    /// The response to one request.
+    pub struct RequestFuture<F> {
+        // `None` if the request is refused.
+        #[pin]
+        handler: Option<F>,
+        accepted: Accepted,
+        timeout: Option<Duration>,
+        // Most requests end at their first poll, and need no timer.
+        timer: Option<Pin<Box<Sleep>>>,
+    }
+}
+
+impl<R, F: Future<Output = Result<R, actix_web::Error>>> Future for RequestFuture<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let mut this = self.project();
+        let polled = match this.handler.as_mut().as_pin_mut() {
+            Some(handler) => this.accepted.run(|| handler.poll(cx)),
+            None => Poll::Ready(Err(Error::from(refused_by_drain()).into())),
+        };
+        let response = match (polled, *this.timeout) {
+            (Poll::Ready(response), _) => response,
+            (Poll::Pending, None) => return Poll::Pending,
+            (Poll::Pending, Some(waited)) => {
+                ready!(this.timer.get_or_insert_with(|| Box::pin(sleep(waited))).as_mut().poll(cx));
+                Err(Error::from(TaskErrorKind::TimedOut { waited }).into())
             }
-        })
+        };
+        // The server may keep this future while it sends the body.
+        this.handler.set(None);
+        this.accepted.end();
+        Poll::Ready(response)
     }
 }

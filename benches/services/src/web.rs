@@ -7,8 +7,8 @@ use actinic::{
     web::{self, Actor, Named, Requests},
 };
 use actix_web::{
-    web::{get, scope, Data, Json},
-    App, HttpServer,
+    web::{get, Data, Json},
+    App, HttpServer, Route,
 };
 
 use crate::{compare, Outcome, Scale};
@@ -50,40 +50,44 @@ fn wrk(url: &str) -> Outcome<f64> {
     Ok(rate.ok_or(text.clone())?.trim().parse()?)
 }
 
+/// Starts a server with one worker, and returns its address. Each row has its own, since a later route costs more than the first.
+macro_rules! serve {
+    ($app:expr) => {
+        TcpListener::bind("127.0.0.1:0").and_then(|listener| {
+            let address = listener.local_addr();
+            std::thread::spawn(move || {
+                let server = async { HttpServer::new(move || $app).workers(1).listen(listener)?.run().await };
+                actix_web::rt::System::new().block_on(server)
+            });
+            address
+        })
+    };
+}
+
 pub(crate) fn handlers(scale: Scale) -> Outcome {
     if Command::new("wrk").arg("--version").output().is_err() {
         println!("web handlers are skipped: wrk is not installed");
         return Ok(());
     }
     let rt = Runtime::builder().storage("control-store").init()?;
-    let (hits, requests, mutex) =
-        (Hits::options().name("hits").remote(), Requests::new(&rt), Data::new(Mutex::new(0_u64)));
-    // The floors have no middleware. A path parameter costs Actix-web a regular expression, so that row has a floor of its own.
-    let app = move || {
-        let actors = scope("/actor")
-            .wrap(requests.clone().timeout(Duration::from_secs(10)))
-            .route("/inline", get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))
-            .route("/queued", get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))
-            .route("/named/{name}", get().to(|hits: Named<HitsHandle>| web::json(hits.inline())));
-        let floor = scope("/floor").route("/mutex", get().to(locked)).route("/named/{name}", get().to(locked));
-        App::new().app_data(hits.clone()).app_data(mutex.clone()).service(floor).service(actors)
+    let (hits, requests) = (Hits::options().name("hits").remote(), Requests::new(&rt).timeout(Duration::from_secs(10)));
+    let with_actor = |path: &'static str, route: fn() -> Route| {
+        let (hits, requests) = (hits.clone(), requests.clone());
+        serve!(App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
     };
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr()?;
-    std::thread::spawn(|| {
-        actix_web::rt::System::new().block_on(async { HttpServer::new(app).workers(1).listen(listener)?.run().await })
-    });
-    let of = |path: &str| wrk(&format!("http://{address}/{path}"));
-    let [inline, floor, queued, named, named_floor] = scale.in_rounds(
-        ROUNDS,
-        [
-            &mut || of("actor/inline"),
-            &mut || of("floor/mutex"),
-            &mut || of("actor/queued"),
-            &mut || of("actor/named/hits"),
-            &mut || of("floor/named/hits"),
-        ],
-    )?;
+    // The floors have no middleware. A path parameter costs Actix-web a regular expression, so that row has a floor of its own.
+    let with_mutex =
+        |path: &'static str| serve!(App::new().app_data(Data::new(Mutex::new(0_u64))).route(path, get().to(locked)));
+    let mut loads = [
+        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?,
+        with_mutex("/hits")?,
+        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?,
+        with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?,
+        with_mutex("/{name}")?,
+    ]
+    .map(|address| move || wrk(&format!("http://{address}/hits")));
+    let [inline, floor, queued, named, named_floor] =
+        scale.in_rounds(ROUNDS, loads.each_mut().map(|load| load as _))?;
     compare("requests to an actor, inline method", inline, "a Mutex", floor);
     compare("requests to an actor by name, inline method", named, "a Mutex", named_floor);
     compare("requests to an actor, ordinary method", queued, "a Mutex", floor);
