@@ -286,7 +286,7 @@ pub fn wait<'a, T: Data>(
 }
 
 /// The blocks of the guide, as tests.
-#[cfg(all(doctest, feature = "sqlite"))]
+#[cfg(all(doctest, feature = "sqlite", feature = "topics"))]
 #[doc = include_str!("../docs/SERVICES.md")]
 struct ServicesGuide;
 
