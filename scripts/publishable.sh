@@ -29,7 +29,7 @@ oldest_rust() {
     "${oldest[@]}" --version | grep -F " $version."
     "${oldest[@]}" check --locked --target-dir "$target/oldest" --no-default-features \
         -p actinic -p actinic-data -p actinic-rl -p actinic-serve -p actinic-tune \
-        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite
+        --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/topics
 }
 
 licences() {

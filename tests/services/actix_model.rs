@@ -109,6 +109,7 @@ fn delayed(step: Step) -> impl ActorFuture<Scripted, Output = u32> {
     fut::wrap_future(pause(step.delay)).map(|(), actor: &mut Scripted, ctx| actor.run(step, ctx))
 }
 
+/// The delay is part of the generated handler. No check waits for it.
 async fn pause(delay: Duration) {
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;

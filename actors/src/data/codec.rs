@@ -248,7 +248,7 @@ pub fn decode_ref(index: u32) -> Option<AnyRef> {
     context::find_ref(index)
 }
 
-/// The first capacity for the structure of a value. A smaller allocation takes as much memory.
+/// The initial capacity of [`Encoded::meta`]: the smallest block that glibc allocates.
 const META_BYTES_MIN: usize = 24;
 
 /// The maximum size of the buffer that a thread keeps for its next value.

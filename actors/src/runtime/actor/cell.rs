@@ -184,7 +184,7 @@ pub trait AnyActor: Timed {
     fn handle_gone(self: Arc<Self>);
     /// Refuses further calls. The actor ends once it has answered the waiting ones, whatever its handles and its restart policy.
     fn stop(self: Arc<Self>);
-    /// Changes the number of pieces of accepted work that the class keeps outside of the mailbox. A stop waits for them.
+    /// Adds `change` to the backlog: the accepted messages that wait outside of the mailbox. A stop waits for them.
     fn change_backlog(self: Arc<Self>, change: i32);
     /// A stop no longer waits for the backlog, since no life will run it.
     fn abandon_backlog(self: Arc<Self>);

@@ -675,7 +675,7 @@ impl<C> MailboxCore<C> {
         self.holders.remove();
     }
 
-    /// Changes the number of pieces of accepted work that wait outside of the mailbox.
+    /// Adds `change` to the number of accepted messages that wait outside of the mailbox.
     pub fn change_backlog(&mut self, change: i32) {
         self.holders.backlog = self.holders.backlog.saturating_add_signed(change);
     }

@@ -4,7 +4,7 @@
 #[derive(Default)]
 pub(super) struct Holders {
     pub(super) count: usize,
-    /// The pieces of accepted work that the class keeps outside of the mailbox. Unlike holders, they also delay a stop.
+    /// The number of accepted messages that wait outside of the mailbox. Unlike holders, they also delay a stop.
     pub(super) backlog: u32,
     pub(super) is_backlog_abandoned: bool,
     /// Whether the actor will end, whatever its holders do.
