@@ -77,6 +77,23 @@ fn ordinary_nodes_are_connected_only_for_traffic() {
 }
 
 #[test]
+fn the_end_of_a_worker_connects_only_nodes_with_shared_work() {
+    let (cluster, rt) = start(1, 1);
+    let [_, a, b, c] = cluster.pids()[..] else { unreachable!() };
+    pid_on("b");
+    let resident = Resident::options().resource("a", 1).remote();
+    resident.pid().get().unwrap();
+    let group = rt.placement_group(vec![ResourceSet::new().with("b", 1.0)], PlacementStrategy::Pack).unwrap();
+    rt.remove_placement_group(&group);
+    wait_until("the broadcast has arrived", || are_connected(a, c));
+    wait_until("the idle connections are closed", || !are_connected(a, b) && !are_connected(a, c));
+    resident.exit().get().unwrap_err();
+    wait_until("the end is reported", || are_connected(a, b));
+    pid_on("b");
+    assert!(!are_connected(a, c));
+}
+
+#[test]
 fn loads_and_ends_reach_nodes_without_a_connection() {
     let (mut cluster, rt) = start(1, 1);
     let [on_b, on_c] = ["b", "c"].map(|node| Resident::options().resource(node, 1).remote());

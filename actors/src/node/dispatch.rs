@@ -158,7 +158,7 @@ impl RemoteNodeHandler {
     /// Sends and handles the messages of a session on the current arbiter.
     pub(super) fn start(self, session: (Reading, Writing)) {
         let Self { shared, spec, sender } = &self;
-        shared.router.use_node(spec.id);
+        shared.router.on_session_started(spec.id);
         shared.processes.first_messages().iter().for_each(|message| shared.router.to_node(spec.id, message));
         Connection::start_on(session, sender.clone(), self);
     }
@@ -167,6 +167,7 @@ impl RemoteNodeHandler {
         let shared = &self.shared;
         match frame {
             NodeToNode::Hello(_) => {}
+            NodeToNode::Uses => drop(shared.router.use_node(self.spec.id)),
             NodeToNode::Load(load) => shared.global(GlobalSchedulerEvent::Load(self.spec.id, load)),
             NodeToNode::LoadsAfter(after) => {
                 shared.global(GlobalSchedulerEvent::LoadsAfter { from: self.spec.id, after })

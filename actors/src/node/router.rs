@@ -9,7 +9,8 @@
 //! - All other undeliverable messages are dropped, because the loss of the receiver is reported anyway.
 //! - If a receiver reads too slowly, tasks and calls return to their senders, and the output of workers is dropped. All other
 //!   messages wait, because their receiver would wait for them for ever.
-//! - The end of a process is not reported over a session that was never used. Its first use reports the latest ends.
+//! - The end of a process is not reported over a session that was never used. Its first use reports the latest ends. A
+//!   [broadcast](NodeToNode::is_broadcast) does not count as a use.
 
 pub mod core;
 
@@ -37,11 +38,11 @@ use crate::{
 /// The number of ended processes that the first use of a session reports.
 const ENDS_MAX: usize = 1_024;
 
-/// The sessions that have never had a connection.
+/// The sessions that have carried at most broadcasts.
 #[derive(Default)]
 struct UnusedSessions {
-    /// The drop of a sender signals the first use.
-    nodes: BTreeMap<NodeId, oneshot::Sender<()>>,
+    /// The drop of a sender signals the first message.
+    nodes: BTreeMap<NodeId, Option<oneshot::Sender<()>>>,
     ends: VecDeque<NodeToNode>,
 }
 
@@ -94,10 +95,10 @@ impl Router {
         self.nodes.write().insert(node, sender);
     }
 
-    /// The session that is added next for this node has no connection. The result ends at its first use.
+    /// The session that is added next for this node has no connection. The result ends at its first message.
     pub(super) fn mark_unused(&self, node: NodeId) -> oneshot::Receiver<()> {
         let (signal, first_use) = oneshot::channel();
-        self.unused.lock().nodes.insert(node, signal);
+        self.unused.lock().nodes.insert(node, Some(signal));
         first_use
     }
 
@@ -106,14 +107,31 @@ impl Router {
         let sender = self.nodes.read().get(&node).cloned()?;
         let mut unused = self.unused.lock();
         if unused.nodes.remove(&node).is_some() {
-            unused.ends.iter().for_each(|end| _ = sender.send(end));
+            [&NodeToNode::Uses].into_iter().chain(&unused.ends).for_each(|message| _ = sender.send(message));
         }
+        Some(sender)
+    }
+
+    /// A session gets its first connection. The other node may have opened its end as unused.
+    pub(super) fn on_session_started(&self, node: NodeId) {
+        if !self.unused.lock().nodes.contains_key(&node) {
+            self.to_node(node, &NodeToNode::Uses);
+        }
+    }
+
+    fn sender_to(&self, node: NodeId, is_broadcast: bool) -> Option<FrameSender> {
+        if !is_broadcast {
+            return self.use_node(node);
+        }
+        let sender = self.nodes.read().get(&node).cloned()?;
+        drop(self.unused.lock().nodes.get_mut(&node).and_then(Option::take));
         Some(sender)
     }
 
     pub fn remove_node(&self, node: NodeId) {
         self.processes().into_iter().for_each(|process| self.losses.write().on_notice(process, node));
         self.nodes.write().remove(&node);
+        self.unused.lock().nodes.remove(&node);
     }
 
     /// A process has handled the notice that `node` is lost.
@@ -163,7 +181,7 @@ impl Router {
             }
             return;
         }
-        let mut sender = self.use_node(to.node);
+        let mut sender = self.sender_to(to.node, matches!(frame, NodeToWorker::LogsFlushed { .. }));
         if let NodeToWorker::Relay { from, is_refusable: true, .. } = &frame {
             if sender.is_none() || self.losses.read().blocks(from.worker, to.node) {
                 self.losses.write().on_notice(from.worker, to.node);
@@ -211,7 +229,7 @@ impl Router {
 
     /// Sends a message to another node, if it is connected.
     pub fn to_node(&self, to: NodeId, frame: &NodeToNode) {
-        match self.use_node(to).map(|sender| sender.send(frame)) {
+        match self.sender_to(to, frame.is_broadcast()).map(|sender| sender.send(frame)) {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::warn!(%to, %error, "cannot send a message"),
             None => tracing::debug!(%to, "dropped a message for a node that is not connected"),
@@ -227,9 +245,7 @@ impl Router {
 
     /// Sends a message to every other node.
     pub fn to_all_nodes(&self, frame: &NodeToNode) {
-        for sender in self.nodes().into_iter().filter_map(|node| self.use_node(node)) {
-            let _ = sender.send(frame);
-        }
+        self.nodes().into_iter().for_each(|node| self.to_node(node, frame));
     }
 
     /// Reports the end of a process to the nodes that may depend on it.
@@ -273,11 +289,17 @@ mod tests {
         router.add_node(NodeId(2), sender.clone());
         router.report_end(process(1, 1), String::new());
         assert_eq!((sender.waiting_bytes(), first_use.try_recv()), (0, Err(oneshot::error::TryRecvError::Empty)));
-        router.use_node(NodeId(2));
+        router.to_all_nodes(&NodeToNode::DetachedActorsChanged);
         assert_eq!(first_use.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        let one = sender.waiting_bytes();
-        router.report_end(process(1, 2), String::new());
-        assert!(one > 0 && sender.waiting_bytes() == 2 * one);
+        let bytes_of = |action: &dyn Fn()| {
+            let before = sender.waiting_bytes();
+            action();
+            sender.waiting_bytes() - before
+        };
+        assert_eq!(bytes_of(&|| router.report_end(process(1, 2), String::new())), 0, "a broadcast is no use");
+        let earlier = bytes_of(&|| drop(router.use_node(NodeId(2))));
+        let one = bytes_of(&|| router.report_end(process(1, 3), String::new()));
+        assert!(one > 0 && earlier > 2 * one);
     }
 
     #[test]

@@ -115,6 +115,24 @@ pub enum NodeToNode {
         from: NodeId,
         to: NodeId,
     },
+    /// The sender may depend on processes of the receiver, which reports their ends from now on.
+    Uses,
+}
+
+impl NodeToNode {
+    /// Whether it goes to all nodes, or answers such a message. It makes no node depend on a process of the other.
+    #[must_use]
+    pub fn is_broadcast(&self) -> bool {
+        matches!(
+            self,
+            Self::JobEnded(_)
+                | Self::FlushLogs(_)
+                | Self::DetachedActorsChanged
+                | Self::State(_)
+                | Self::Drain(DrainMessage::IsDraining(_))
+                | Self::Group(PlacementGroupMessage::Where(_) | PlacementGroupMessage::Gone(_))
+        )
+    }
 }
 
 /// Between two nodes, about the drain of one of them.
