@@ -66,6 +66,8 @@ pub(crate) struct Settings {
     pub(crate) model: Model,
     /// Whether to check the invariants of the affected cores after each event.
     pub(crate) check: bool,
+    /// Whether the first nodes are hubs.
+    pub(crate) has_hubs: bool,
     /// The number of nodes with an active global scheduler. The others would have the same data.
     pub(crate) globals: u32,
     /// The number of nodes with an actor manager.
@@ -90,6 +92,7 @@ impl Settings {
             seed,
             model,
             check: false,
+            has_hubs: nodes > MESH_NODES_MAX,
             globals: if nodes > MESH_NODES_MAX { HUBS } else { 1 },
             actor_managers: 0,
             one_machine: false,
@@ -139,7 +142,7 @@ impl World {
         let model = settings.model.clone();
         let hubs = (1..=HUBS).map(|number| NodeId(number.into())).collect();
         let mut world = Self {
-            topology: if settings.nodes > MESH_NODES_MAX { Topology::Hubs(hubs) } else { Topology::Mesh },
+            topology: if settings.has_hubs { Topology::Hubs(hubs) } else { Topology::Mesh },
             now: 0,
             meter: Meter::default(),
             settings,

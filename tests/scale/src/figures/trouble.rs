@@ -1,5 +1,5 @@
 //! Random faults: programs with dependent and nested tasks on a cluster with random delays, lost processes and nodes,
-//! and broken connections. Each run follows from one seed.
+//! and broken connections. Each run follows from one seed. Half of the clusters with four or more nodes have hubs.
 //!
 //! After each event the invariants of the affected cores are checked. In every second seed, programs pass references in
 //! arguments, results and objects: no object may be freed early, and none may remain ([`crate::world`] defines this for
@@ -60,7 +60,7 @@ pub(crate) struct Outcome {
 pub(crate) fn one(seed: u64) -> Result<Outcome, String> {
     let mut rng = Rng::new(seed);
     let nodes = 1 + rng.below(6) as u32;
-    let mut settings = Settings::nodes(nodes, rng.number());
+    let mut settings = Settings { has_hubs: nodes > 3 && seed % 8 < 4, ..Settings::nodes(nodes, rng.number()) };
     settings.cpus = 1.0 + rng.below(4) as f64;
     settings.model.jitter = [0, 1, 5, 50, 200][rng.below(5) as usize];
     (settings.check, settings.globals) = (true, nodes);

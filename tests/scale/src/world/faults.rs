@@ -2,6 +2,8 @@
 //!
 //! Ends processes, connections and nodes, and replaces the periodic check of `node/members.rs`.
 
+use actinic_actors::node::topology::MESH_NODES_MAX;
+
 use super::{
     events::{Between, Channel, Event, Fault, Up},
     node::{id_of, REPORT_NS},
@@ -36,8 +38,9 @@ impl World {
         }
     }
 
+    /// In a small cluster with hubs, a dormant session counts as connected, as it does for the real components.
     pub(super) fn keeps_connected(&self, one: u32, other: u32) -> bool {
-        self.topology.keeps_connected(id_of(one), id_of(other))
+        self.settings.nodes <= MESH_NODES_MAX || self.topology.keeps_connected(id_of(one), id_of(other))
     }
 
     /// Connects two nodes for their first message. Real nodes know each other before that; here that would take N² entries in one
