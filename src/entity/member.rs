@@ -228,10 +228,9 @@ impl Member {
         let on_outcome = Box::new(move |outcome| {
             let delivery = member.open[partition].lock().remove(&id);
             let call = delivery.and_then(|delivery| delivery.upgrade()?.task.get()?.upgrade());
-            if let Some(head) =
-                call.as_ref().map(|call| call.head()).filter(|head| !head.children().is_empty() && !head.is_cancelled())
-            {
-                member.ended.lock().insert((partition, id), (head.id, head.children().take()));
+            let head = call.as_ref().map(|call| call.head()).filter(|head| !head.is_cancelled());
+            if let Some((parent, children)) = head.and_then(|head| Some((head.id, head.children()?))) {
+                member.ended.lock().insert((partition, id), (parent, children.take()));
             }
             // The calls that the end of the host fails go to the next owner.
             reply(if member.host.is_closed() && matches!(outcome, Outcome::Failed(_)) {

@@ -61,8 +61,8 @@ impl EndedParents {
 impl CoreWorker {
     /// A task of `owner` is done here: call this before the owner is told.
     pub(super) fn remember_children(self: &Arc<Self>, task: &Weak<dyn Task>, owner: ProcessId) {
-        let Some(task) = task.upgrade().filter(|task| !task.head().children().is_empty()) else { return };
-        let (id, children) = (task.head().id, task.head().children());
+        let Some(task) = task.upgrade() else { return };
+        let (id, Some(children)) = (task.head().id, task.head().children()) else { return };
         if children.of(id).iter().all(|child| child.head().state() == TaskState::Done) {
             return;
         }

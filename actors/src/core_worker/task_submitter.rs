@@ -213,7 +213,7 @@ impl TaskSubmitter {
         // Locked throughout: two threads must not both take a task because of the same former one.
         let mut helped = self.helped.lock();
         let former = helped.as_ref().and_then(Weak::upgrade);
-        let children = former.as_ref().map(|former| former.head().children().latest()).unwrap_or_default();
+        let children = former.as_ref().and_then(|former| Some(former.head().children()?.latest())).unwrap_or_default();
         let state_of_former = Self::state_of(former.as_ref(), &children);
         let mut state = self.state.lock();
         let plain = state.plain;

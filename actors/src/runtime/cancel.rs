@@ -26,7 +26,7 @@ pub fn cancel(task: &Arc<dyn Task>) -> bool {
 fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
     while let Some(parent) = parents.pop() {
         let head = parent.head();
-        cancel_children(head.children(), head.id, head.state() != TaskState::Done, &mut parents);
+        cancel_children(head.children_or_default(), head.id, head.state() != TaskState::Done, &mut parents);
     }
 }
 

@@ -431,7 +431,7 @@ pub fn add_child(child: &TaskHead) {
         let parent = stack.last().and_then(|frame| frame.task.as_ref());
         if let Some(parent) = parent.filter(|parent| child.kind == TaskKind::Function || !parent.head().is_cancelled())
         {
-            parent.head().children().add(child.live());
+            parent.head().children_or_default().add(child.live());
         }
     });
 }

@@ -202,9 +202,15 @@ pub struct TaskHead {
     begun_at: AtomicU32,
     missing: AtomicU32,
     live: LiveKey,
+    /// Boxed, so that an ordinary task takes no lock and stays small.
+    rare: OnceLock<Box<RareFields>>,
+}
+
+#[derive(Default)]
+struct RareFields {
     children: Children,
-    /// Boxed, so that an ordinary task takes no lock and stays small. A retry gets a new grant.
-    grant: OnceLock<Box<parking_lot::Mutex<Option<Arc<Grant>>>>>,
+    /// A retry gets a new grant.
+    grant: parking_lot::Mutex<Option<Arc<Grant>>>,
 }
 
 /// The resources that were granted to a task.
@@ -259,8 +265,7 @@ impl TaskHead {
             // The submission holds one count, so that an argument that is ready early does not start the task.
             missing: AtomicU32::new(1),
             live: LiveKey::default(),
-            children: Children::default(),
-            grant: OnceLock::new(),
+            rare: OnceLock::new(),
         }
     }
 
@@ -268,17 +273,17 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn grant(&self) -> Option<Arc<Grant>> {
-        self.grant.get()?.lock().clone()
+        self.rare.get()?.grant.lock().clone()
     }
 
     /// No effect if the task has a grant.
     pub fn set_grant(&self, grant: Arc<Grant>) {
-        self.grant.get_or_init(Box::default).lock().get_or_insert(grant);
+        self.rare.get_or_init(Box::default).grant.lock().get_or_insert(grant);
     }
 
     /// Removes the grant, if the scheduler of this process has made it.
     pub(super) fn take_own_grant(&self) -> Option<Arc<Grant>> {
-        self.grant.get()?.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
+        self.rare.get()?.grant.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
     }
 
     #[must_use]
@@ -587,8 +592,13 @@ impl TaskHead {
 
     /// The tasks that this one has submitted.
     #[must_use]
-    pub fn children(&self) -> &Children {
-        &self.children
+    pub fn children(&self) -> Option<&Children> {
+        self.rare.get().map(|rare| &rare.children).filter(|children| !children.is_empty())
+    }
+
+    /// Creates the list if there is none. Its lock orders a cancel and a new child.
+    pub(super) fn children_or_default(&self) -> &Children {
+        &self.rare.get_or_init(Box::default).children
     }
 
     /// The error of a cancelled task.

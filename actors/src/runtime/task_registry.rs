@@ -81,16 +81,12 @@ const LATEST_CHILDREN: usize = 64;
 
 /// The living children of a task: their keys in the registry.
 #[derive(Default)]
-pub struct Children(Mutex<Option<Box<Places>>>);
-
-/// Boxed, since most tasks have no children and each byte of a task counts.
-#[derive(Default)]
-struct Places(Vec<u64>);
+pub struct Children(Mutex<Vec<u64>>);
 
 impl Children {
     /// Adds a child that was just registered.
     pub fn add(&self, child: &LiveKey) {
-        push_pruned(&mut self.0.lock().get_or_insert_default().0, child.0.load(Ordering::Relaxed), |all| {
+        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed), |all| {
             // Several children may have had the same key, one after the other.
             all.sort_unstable();
             all.dedup();
@@ -101,34 +97,33 @@ impl Children {
     /// Whether no task was added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.lock().is_none()
+        self.0.lock().is_empty()
     }
 
     /// Moves them out.
     #[must_use]
     pub fn take(&self) -> Self {
-        Self(Mutex::new(self.0.lock().take()))
+        Self(Mutex::new(std::mem::take(&mut self.0.lock())))
     }
 
     /// Adds the children of an earlier attempt.
     pub fn append(&self, earlier: &Self) {
-        let earlier = earlier.0.lock().take();
-        earlier.into_iter().for_each(|earlier| self.0.lock().get_or_insert_default().0.extend(earlier.0));
+        let earlier = earlier.take().0.into_inner();
+        self.0.lock().extend(earlier);
     }
 
     /// The latest children, as far as they are alive. Tasks of other parents can be among them. Drop the tasks without a lock: this
     /// can run user code.
     #[must_use]
     pub fn latest(&self) -> Vec<Arc<dyn Task>> {
-        let latest: Vec<u64> =
-            self.0.lock().iter().flat_map(|all| &all.0).rev().take(LATEST_CHILDREN).copied().collect();
+        let latest: Vec<u64> = self.0.lock().iter().rev().take(LATEST_CHILDREN).copied().collect();
         latest.into_iter().filter_map(|place| task_at(place)?.upgrade()).collect()
     }
 
     /// The living children of the task `parent`.
     #[must_use]
     pub fn of(&self, parent: TaskId) -> Vec<Arc<dyn Task>> {
-        let mut places = self.0.lock().as_ref().map(|all| all.0.clone()).unwrap_or_default();
+        let mut places = self.0.lock().clone();
         places.sort_unstable();
         places.dedup();
         let alive = places.into_iter().filter_map(|place| task_at(place)?.upgrade());
@@ -173,7 +168,7 @@ pub(crate) fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
     let (mut family, mut parents) = (BTreeSet::new(), tasks.to_vec());
     while let Some(task) = parents.pop() {
         if family.insert(task.head().id) {
-            parents.extend(task.head().children().of(task.head().id));
+            parents.extend(task.head().children().into_iter().flat_map(|children| children.of(task.head().id)));
         }
     }
     all.iter().any(|task| task.head().state() != TaskState::Done && !family.contains(&task.head().id))

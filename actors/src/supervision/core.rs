@@ -283,7 +283,7 @@ impl SupervisionCore {
         let Some(member) = self.tree.members.get_mut(&actor) else { return };
         if member.phase == Phase::Starting {
             // The time of a constructor that fails does not count as a life.
-            member.record.streak.started(now);
+            member.record.get_or_insert_default().streak.started(now);
         }
         match member.phase {
             Phase::Running | Phase::Starting => self.fail(now, actor, exit, true, effects),
@@ -296,7 +296,7 @@ impl SupervisionCore {
     /// `actor` has completed a call since its last start: its next restart waits no longer than the first one.
     pub fn on_served(&mut self, actor: ActorId) {
         if let Some(member) = self.tree.members.get_mut(&actor) {
-            member.record.streak.end();
+            member.record.get_or_insert_default().streak.end();
         }
     }
 

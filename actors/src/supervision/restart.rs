@@ -41,7 +41,7 @@ impl SupervisionCore {
         if !spec.policy.restarts(&exit) {
             return self.bury(actor, Cause::Ended, exit, fire, effects);
         }
-        let within_limit = member.record.allow(now, &spec.limit);
+        let within_limit = member.record.get_or_insert_default().allow(now, &spec.limit);
         // If both limits are reached at once, that of the supervisor counts, so that the failure escalates.
         if !within_limit && (supervisor == SupervisorId::ROOT || self.has_room(now, supervisor)) {
             return self.bury(actor, Cause::OverLimit, exit, fire, effects);
@@ -61,7 +61,7 @@ impl SupervisionCore {
         let seed = self.seed;
         let member = self.tree.member_mut(actor);
         let (supervisor, order) = (member.supervisor, member.order);
-        let at = member.record.streak.due(now, &member.spec.backoff, seed, actor.0);
+        let at = member.record.get_or_insert_default().streak.due(now, &member.spec.backoff, seed, actor.0);
         member.phase = Phase::Waiting(at);
         let branch = self.tree.branch_mut(supervisor);
         if supervisor != SupervisorId::ROOT && !branch.record.allow(now, &branch.spec.limit) {
@@ -105,7 +105,7 @@ impl SupervisionCore {
                     Strategy::RestForOne => (parent, order),
                 };
                 for actor in self.tree.below(failed, 0).0 {
-                    self.tree.member_mut(actor).record.pardon_window();
+                    self.tree.member_mut(actor).record.get_or_insert_default().pardon_window();
                 }
                 return self.begin_round(now, of, from, at, effects);
             }
@@ -200,7 +200,7 @@ impl SupervisionCore {
         let member = self.tree.member_mut(actor);
         member.phase = Phase::Starting;
         member.restarts = member.restarts.saturating_add(1);
-        member.record.streak.started(at);
+        member.record.get_or_insert_default().streak.started(at);
         effects.push(Effect::Restart { actor, at });
     }
 

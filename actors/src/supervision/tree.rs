@@ -69,7 +69,8 @@ pub(super) struct Member {
     pub(super) spec: Arc<ActorSpec>,
     pub(super) phase: Phase,
     pub(super) restarts: u32,
-    pub(super) record: Record,
+    /// `None` until the first failure, so that an idle actor stays small.
+    pub(super) record: Option<Box<Record>>,
 }
 
 /// A child of a supervisor.
@@ -120,12 +121,15 @@ pub(super) struct Branch {
 pub(super) struct Tree {
     pub(super) members: BTreeMap<ActorId, Member>,
     pub(super) branches: BTreeMap<SupervisorId, Branch>,
+    /// Consecutive actors share equal specs.
+    latest_spec: Arc<ActorSpec>,
     next: u64,
 }
 
 impl Tree {
     pub(super) fn new(root: SupervisorSpec) -> Self {
-        let mut tree = Self { members: BTreeMap::new(), branches: BTreeMap::new(), next: 1 };
+        let mut tree =
+            Self { members: BTreeMap::new(), branches: BTreeMap::new(), latest_spec: Arc::default(), next: 1 };
         tree.branches.insert(SupervisorId::ROOT, Branch::new(None, 1, root));
         tree
     }
@@ -134,7 +138,11 @@ impl Tree {
     pub(super) fn add_actor(&mut self, actor: ActorId, supervisor: SupervisorId, spec: Arc<ActorSpec>) {
         let order = self.next_number();
         let phase = Phase::Running;
-        let member = Member { supervisor, order, spec, phase, restarts: 0, record: Record::default() };
+        if spec != self.latest_spec {
+            self.latest_spec = spec;
+        }
+        let spec = self.latest_spec.clone();
+        let member = Member { supervisor, order, spec, phase, restarts: 0, record: None };
         self.members.insert(actor, member);
         self.branch_mut(supervisor).children.insert(order, Child::Actor(actor));
     }

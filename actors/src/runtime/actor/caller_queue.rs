@@ -14,7 +14,8 @@ use self::core::{CallerQueueCore, Place};
 
 #[derive(Default)]
 pub struct CallerQueue {
-    core: Mutex<CallerQueueCore<Thread>>,
+    /// Boxed, since few actors ever have a full mailbox.
+    core: Mutex<Option<Box<CallerQueueCore<Thread>>>>,
     /// A copy of the core's decision, which each call to the actor reads.
     has_precedence: AtomicBool,
 }
@@ -28,14 +29,14 @@ impl CallerQueue {
 
     /// Lets this thread wait until `look` returns `true`, or until the deadline.
     pub fn wait(&self, deadline: Option<Instant>, mut look: impl FnMut() -> bool) {
-        let place = self.core.lock().enter(thread::current());
+        let place = self.core.lock().get_or_insert_default().enter(thread::current());
         let _waiting = Waiting { queue: self, place };
         loop {
             let left = deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             if left.is_zero() {
                 return;
             }
-            let interval = self.core.lock().interval(place);
+            let interval = self.core.lock().get_or_insert_default().interval(place);
             thread::park_timeout(interval.min(left));
             if look() {
                 return;
@@ -46,7 +47,8 @@ impl CallerQueue {
 
     fn change<R>(&self, change: impl FnOnce(&mut CallerQueueCore<Thread>) -> R) -> R {
         let mut core = self.core.lock();
-        let result = change(&mut core);
+        let core = core.get_or_insert_default();
+        let result = change(core);
         self.has_precedence.store(core.has_precedence(), Ordering::Relaxed);
         result
     }

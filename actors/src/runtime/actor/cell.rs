@@ -16,7 +16,7 @@ use std::{
     cell::Cell,
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc, OnceLock, Weak,
+        Arc, Weak,
     },
     time::Duration,
 };
@@ -304,7 +304,7 @@ impl<A> Constructor<A> {
 
 struct Inner<A> {
     core: MailboxCore<Arc<dyn Call<A>>>,
-    died_of: Option<String>,
+    died_of: Option<Box<str>>,
     /// How often the constructor has failed since the last success, and the last reason.
     constructor_failures: Option<Box<(u32, String)>>,
     /// Called when the state of the dead actor is dropped.
@@ -341,7 +341,7 @@ pub struct ActorCell<A> {
     checkpoints: Option<Box<Checkpoints<A>>>,
     timers: Arc<Timers>,
     extras: Option<Box<Extras<A>>>,
-    myself: OnceLock<Weak<Self>>,
+    myself: Weak<Self>,
 }
 
 /// The parts of a new actor.
@@ -380,7 +380,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async_readers, extras } =
             parts;
         let limits = options.concurrency_limits(has_async_readers);
-        let cell = Arc::new(Self {
+        Arc::new_cyclic(|myself| Self {
             id,
             label: options.name.as_ref().map_or_else(|| class.to_owned(), |name| format!("{class} '{name}'")),
             head,
@@ -405,11 +405,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
             timers: Arc::default(),
             extras,
-            myself: OnceLock::new(),
+            myself: myself.clone(),
             options: shared(options),
-        });
-        let _ = cell.myself.set(Arc::downgrade(&cell));
-        cell
+        })
     }
 
     /// The engine that the actor belongs to.
@@ -502,7 +500,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
             Offer::Full(call) => return Some(call),
             Offer::Dead(call) => {
-                let reason = inner.died_of.clone().unwrap_or_else(|| STOPPED.to_owned());
+                let reason = inner.died_of.as_deref().unwrap_or(STOPPED).to_owned();
                 drop(inner);
                 self.fail_dead(call.as_ref(), &reason);
             }

@@ -470,17 +470,30 @@ impl<C> MailboxCore<C> {
 
     fn next_call(&mut self) -> Option<Start<C>> {
         let index = self.startable()?;
-        let group = &mut self.groups[index];
-        let Queued { call, access, .. } = group.queue.pop_front()?;
-        group.running += 1;
-        group.runs_serial |= access == Access::Serial;
+        let Queued { call, access, .. } = self.groups[index].queue.pop_front()?;
         self.pending -= 1;
+        Some(Start::Call(call, self.count_running(index, access), index))
+    }
+
+    /// Starts a turn with a new call if the actor is idle. Returns the number and the access of the call.
+    pub fn start_inline(&mut self, group: usize, access: Access) -> Option<(u64, Access)> {
+        let is_idle = (self.pending, self.running(), self.phase) == (0, 0, ActorPhase::Alive);
+        (is_idle && !self.holders.stopped && !self.holders.killed && self.turn.begin()).then(|| {
+            self.sequence += 1;
+            (self.sequence, self.count_running(group, access))
+        })
+    }
+
+    #[inline]
+    fn count_running(&mut self, group: usize, access: Access) -> Access {
+        self.groups[group].running += 1;
+        self.groups[group].runs_serial |= access == Access::Serial;
         let access = if access == Access::Reader && self.shared == 0 { Access::Exclusive } else { access };
         match access {
             Access::Exclusive | Access::ExclusiveAsync => self.exclusive = true,
             Access::Reader | Access::Serial | Access::Shared => self.shared += 1,
         }
-        Some(Start::Call(call, access, index))
+        access
     }
 
     /// Removes up to `most` synchronous calls that would follow an exclusive call of `group` that has just started. So a turn does

@@ -2,7 +2,7 @@
 
 use std::{
     ops::RangeInclusive,
-    sync::{atomic::Ordering, Arc, LazyLock, Weak},
+    sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -311,7 +311,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// The reason why a new `async` call must end at once, if there is one.
     pub(super) fn abandons(&self) -> Option<String> {
-        self.signals.is_taken_down().then(|| self.inner.lock().died_of.clone().unwrap_or_else(|| RESTARTING.to_owned()))
+        self.signals.is_taken_down().then(|| self.inner.lock().died_of.as_deref().unwrap_or(RESTARTING).to_owned())
     }
 
     pub(super) fn end_if_drained(self: &Arc<Self>) {
@@ -361,7 +361,7 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
     }
 
     fn fail(&self, error: TaskError) {
-        if let Some(cell) = self.myself.get().and_then(Weak::upgrade) {
+        if let Some(cell) = self.myself.upgrade() {
             // The supervisor notifies the actor's watchers and releases its name.
             self.node.supervisor.kill(self.id, &error.to_string());
             cell.die(&error.to_string());
@@ -477,7 +477,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         if was_alive {
             self.report_crash(reason);
         }
-        if let Some(cell) = self.myself.get().and_then(Weak::upgrade).filter(|_| wake) {
+        if let Some(cell) = self.myself.upgrade().filter(|_| wake) {
             cell.queue_turn(None);
         }
     }
@@ -491,7 +491,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             let mut inner = self.inner.lock();
             self.signals.set_taken_down(true);
             if inner.died_of.is_none() {
-                inner.died_of = Some(reason.to_owned());
+                inner.died_of = Some(reason.into());
             }
             inner.core.die()
         };

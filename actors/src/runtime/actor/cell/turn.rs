@@ -21,7 +21,7 @@ use crate::{
     runtime::{
         actor::{
             inflight::{End, Inflight},
-            mailbox::{Access, ActorPhase, BlockedBy, Place, Start},
+            mailbox::{Access, BlockedBy, Place, Start},
         },
         blocking,
         context::{self, Cpu, Frame},
@@ -52,28 +52,57 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let start = self.start_next(&mut inner);
         drop(inner);
         // The other calls of the actor may take long, and may need this CPU.
-        let drive = || context::with_io(&self.node, || self.drive_from(start, Some(call)));
+        let drive = || context::with_io(&self.node, || self.drive_until(start, call));
         blocking::without_cpu(&self.node, || blocking::with_stack(drive));
         call.state() == TaskState::Done
     }
 
     /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs. The method must not block.
     pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call<A>>, thread: &context::ThreadState) {
+        let (head, method) = (call.head(), call.method());
+        let (group, access) = (self.rules.group_of(method), self.rules.access_of(method));
+        let may_run = context::depth() < 64 && !self.signals.callers.has_precedence();
         let mut inner = self.inner.lock();
-        let is_idle = (inner.core.pending(), inner.core.running(), inner.core.phase()) == (0, 0, ActorPhase::Alive);
-        let may_run = is_idle && !inner.core.refuses_calls() && context::depth() < 64;
-        if !may_run || self.signals.callers.has_precedence() || !inner.core.begin_help() {
+        let Some((sequence, access)) = may_run.then(|| inner.core.start_inline(group, access)).flatten() else {
             drop(inner);
             return self.offer(call, true, Some(thread));
+        };
+        head.mark_queued();
+        head.sequence.store(sequence, Ordering::Relaxed);
+        if access != Access::Exclusive {
+            self.running.add(head.id, access, group);
         }
-        call.head().mark_queued();
-        call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
-        let (group, access) = (self.rules.group_of(call.method()), self.rules.access_of(call.method()));
-        // An empty mailbox accepts the call. This turn is active, so none is queued, and the monitor can sleep.
-        let _ = inner.core.offer(call.clone(), call.caller(), group, access, true);
-        let start = self.start_next(&mut inner);
         drop(inner);
-        context::with_io(&self.node, || self.drive_from(start, Some(call.head())));
+        context::with_io(&self.node, || self.drive_until(Some(Start::Call(call.clone(), access, group)), head));
+    }
+
+    #[inline]
+    fn drive_until(self: &Arc<Self>, start: Option<Start<Arc<dyn Call<A>>>>, until: &TaskHead) {
+        match start {
+            Some(Start::Call(call, Access::Exclusive, group)) if call.head().id == until.id => {
+                self.drive_one(&call, group)
+            }
+            start => self.drive_from(start, Some(until)),
+        }
+    }
+
+    /// A turn with one exclusive call, which locks the mailbox once.
+    fn drive_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>, group: usize) {
+        let ran = self.run_one(call);
+        self.running.clear_only();
+        if let Ran::Crashed(panic) = &ran {
+            self.on_crash(call, panic, Access::Exclusive, group);
+        }
+        let mut inner = self.inner.lock();
+        if matches!(ran, Ran::Done) {
+            inner.core.done(Access::Exclusive, group);
+        }
+        let wake = inner.core.end_turn();
+        drop(inner);
+        if wake {
+            self.node.run_queue.push_turn(self.clone());
+        }
+        self.end_if_drained();
     }
 
     /// The running calls for which `call` waits.

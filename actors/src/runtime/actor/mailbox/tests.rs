@@ -389,3 +389,27 @@ fn a_cancelled_call_leaves_its_place_in_a_full_mailbox() {
     assert!(!core.is_full());
     assert_eq!([(); 3].map(|()| run_next(&mut core)), [Some(1), Some(3), None]);
 }
+
+#[test]
+fn only_an_idle_actor_starts_a_call_inline() {
+    let mut core = alive(&[1]);
+    assert_eq!(core.start_inline(0, Access::Reader), Some((1, Access::Exclusive)));
+    assert_eq!(core.start_inline(0, Access::Shared), None);
+    assert_eq!(offer(&mut core, 2, Access::Exclusive), Offer::Accepted { wake: false });
+    core.done(Access::Exclusive, 0);
+    assert!(core.end_turn());
+    assert_eq!(core.start_inline(0, Access::Exclusive), None, "it would overtake the waiting call");
+}
+
+#[test]
+fn a_backlog_keeps_an_actor_until_it_is_done_or_abandoned() {
+    let ends: [fn(&mut MailboxCore<u64>); 2] = [|core| core.change_backlog(-2), MailboxCore::abandon_backlog];
+    for end in ends {
+        let mut core = alive(&[1]);
+        core.change_backlog(2);
+        core.release_holder();
+        assert!(!core.end_if_drained());
+        end(&mut core);
+        assert!(core.end_if_drained());
+    }
+}
