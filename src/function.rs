@@ -3,6 +3,7 @@
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use actinic_actors::{
+    core_worker::CoreWorker,
     core_worker::{Importer, ReceivedArgs, ReceivedTask},
     error::TaskError,
     options::TaskOptions,
@@ -146,13 +147,16 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
             return false;
         }
-        // The tasks of an actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
-        let hosts_actors = || actinic_actors::core_worker::CoreWorker::of(node).is_some_and(|core| core.hosts_actors());
-        if node.config.cluster.is_some() && !context::cpu().is_held() && hosts_actors() {
-            return false;
-        }
         // An embedded runtime starts a task without a demand at once.
         let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
+        // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
+        let needs_lease = |core: Arc<CoreWorker>| match core.hosts_actors() {
+            true => !context::cpu().is_held(),
+            false => !core.has_cpu() && !cell.head.options.as_deref().is_some_and(needs_nothing),
+        };
+        if node.config.cluster.is_some() && CoreWorker::of(node).is_some_and(needs_lease) {
+            return false;
+        }
         match cell.head.options.as_ref().is_none_or(|options| options.is_plain() || needs_nothing(options)) {
             true => blocking::help_here(node, cell),
             false => !F::IS_ASYNC && blocking::help_with_grant(node, cell),

@@ -14,6 +14,7 @@
 //! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
 
 pub(crate) mod delivery;
+pub(crate) mod forwarder;
 mod host;
 pub(crate) mod lives;
 pub(crate) mod own_mailbox;

@@ -188,7 +188,11 @@ impl<T: Data> Cancel for &ObjectRef<T> {
     fn cancel(self) -> bool {
         let object = self.as_object();
         match object.clone().producer() {
-            Some(task) => cancel::cancel(&task),
+            Some(task) => {
+                // A result is visible just before its task counts as ended.
+                let had_result = self.has_come();
+                cancel::cancel(&task) && !had_result
+            }
             None => borrowed::cancel(&*object),
         }
     }

@@ -31,7 +31,7 @@ use crate::{
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
     group::GroupsOfTasks,
-    message::{delivery::Backlogs, lives::LocalActors, own_mailbox::OwnMailboxes, reference::Forwarders},
+    message::{delivery::Backlogs, forwarder::Forwarders, lives::LocalActors, own_mailbox::OwnMailboxes},
     object_ref::ObjectRef,
 };
 

@@ -57,10 +57,10 @@ impl TaskOptions {
         self.demand.clone().unwrap_or_else(default_demand)
     }
 
-    /// Whether the demand includes a whole CPU.
+    /// Whether the demand includes a CPU or a part of one.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
-        self.demand.as_ref().is_none_or(|demand| demand.of(CPU) >= Quantity::ONE)
+        self.demand.as_ref().is_none_or(|demand| !demand.of(CPU).is_zero())
     }
 
     /// Whether the demand includes a GPU or a part of one.

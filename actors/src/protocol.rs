@@ -497,7 +497,7 @@ pub struct RunTask {
     pub args: Vec<WireArg>,
     /// Indices of the GPUs assigned to the task.
     pub gpus: Vec<u32>,
-    /// Whether the task demands a whole CPU. While it waits, its worker can run other tasks there.
+    /// Whether the task demands a CPU or a part of one. While it waits, its worker can run other tasks there.
     pub has_cpu: bool,
     /// Whether it runs beside other tasks of its worker, which wait. It takes no CPU permit. For a call: whether it is essential.
     pub is_additional: bool,

@@ -162,6 +162,8 @@ where
     A: Actor<Context = Context<A>> + Supervised,
 {
     let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
+    let (sender, receiver) = channel::channel(place.mailbox);
+    let senders = receiver.sender_producer();
     let hosting = Arc::new(Hosting {
         factory,
         restarts: AtomicU32::new(0),
@@ -170,14 +172,14 @@ where
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         unanswered: AtomicUsize::new(0),
-        lives: Lives::new(std::any::type_name::<A>(), place.node),
+        lives: Lives::new(std::any::type_name::<A>(), place.node, move || senders.connected()),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
-    let (sender, receiver) = channel::channel(place.mailbox);
     let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
     let own = place.own_mailbox.and_then(|slot| OwnMailbox::of(&slot, place.mailbox));
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
+        ours.lives.thread.get_or_init(|| std::thread::current().id());
         let mailbox = Rc::new(RefCell::new(Inbox { receiver, own, delivery: None, accepted: None, budget: 0 }));
         actix::spawn(Host {
             hosting: ours,
@@ -272,6 +274,9 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             if self.hosting.crashed.load(Ordering::Relaxed) {
                 return Poll::Pending;
             }
+            if life.taking.strong_count() == 0 && !self.hosting.lives.confirm_no_address() {
+                self.take_messages(&mut life);
+            }
             life.taking.upgrade().inspect(|is_empty| is_empty.set(false));
             // An actor from a value handles its notifications before each message.
             let budgets: &[usize] = if self.has_one_life { &[0, 1] } else { &[MESSAGES_PER_POLL] };
@@ -291,7 +296,6 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             if life.taking.strong_count() > 0 || !self.mailbox.borrow().receiver.connected() {
                 return Poll::Pending;
             }
-            self.take_messages(&mut life);
         });
         self.life = Some(life);
         polled
@@ -401,11 +405,16 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = self.get_mut();
         this.hosting.lives.host.register(cx.waker());
-        let polled = this.run(cx);
-        if this.hosting.lives.is_probed.load(Ordering::SeqCst) && this.is_idle() {
+        // Read first, so that this poll sees all that has happened before the probe.
+        let is_probed = this.hosting.lives.is_probed.load(Ordering::SeqCst);
+        if this.run(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        this.hosting.lives.on_continued();
+        if is_probed && this.is_idle() {
             this.hosting.lives.is_probed.store(false, Ordering::SeqCst);
         }
-        polled
+        Poll::Pending
     }
 }
 
@@ -473,7 +482,10 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
                 return Poll::Pending;
             }
             // Read first, so that messages from before the last address was dropped are taken below.
-            let (is_connected, is_closing) = (mailbox.receiver.connected(), self.hosting.lives.is_closing());
+            let (is_connected, is_closing) = (
+                mailbox.receiver.connected() || !self.hosting.lives.confirm_no_address(),
+                self.hosting.lives.is_closing(),
+            );
             match mailbox.next(is_closing, cx) {
                 Some(mut message) => {
                     mailbox.budget -= 1;

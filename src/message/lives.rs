@@ -7,12 +7,13 @@ use std::{
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
         Arc, OnceLock, Weak,
     },
-    time::Instant,
+    thread::{self, ThreadId},
+    time::{Duration, Instant},
 };
 
 use actinic_actors::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
-    context,
+    blocking, context,
     engine::Engine,
     shutdown::{let_all_end, wait_until},
 };
@@ -20,7 +21,10 @@ use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use super::{proxy::ActixActorHandle, reference::Forwarders};
+use super::{forwarder::Forwarders, proxy::ActixActorHandle};
+
+/// The longest wait for an actor that may be ending, for its name.
+const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What the host must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,17 +81,27 @@ pub struct Lives {
     permitted: AtomicU32,
     /// Whether the runtime is being drained.
     is_draining: AtomicBool,
-    /// Set by a drain. The host clears it when it has no message, and has answered all.
+    /// The host clears it when it has no message, and has answered all.
     pub(super) is_probed: AtomicBool,
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,
     pub(super) host: AtomicWaker,
+    /// The thread of the host.
+    pub(super) thread: OnceLock<ThreadId>,
+    /// Whether an address of the mailbox exists.
+    has_address: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Set during a poll that has found no address, so that the actor may end.
+    may_end: AtomicBool,
     /// For a lookup by name: a function that returns the reference to the actor.
     pub(super) reference: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Lives {
-    pub(super) fn new(type_name: &'static str, node: Weak<Engine>) -> Arc<Self> {
+    pub(super) fn new(
+        type_name: &'static str,
+        node: Weak<Engine>,
+        has_address: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Arc<Self> {
         let (is_closing, host, reference) = (AtomicBool::new(false), AtomicWaker::new(), OnceLock::new());
         Arc::new(Self {
             type_name,
@@ -100,6 +114,9 @@ impl Lives {
             is_probed: AtomicBool::new(false),
             taken: AtomicU64::new(0),
             host,
+            thread: OnceLock::new(),
+            has_address: Box::new(has_address),
+            may_end: AtomicBool::new(false),
             reference,
         })
     }
@@ -113,11 +130,11 @@ impl Lives {
         self.host.wake();
     }
 
-    /// The proxy exists, so the first life can begin.
-    pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle) {
+    /// The proxy exists. The first life can begin, unless it `waits` for the constructor of the proxy.
+    pub(super) fn begin(&self, proxy: &Arc<dyn AnyActor>, handle: ActixActorHandle, waits: bool) {
         let mut state = self.state.lock();
         state.proxy = Some(Arc::downgrade(proxy));
-        state.is_permitted |= state.permits == 0;
+        state.is_permitted |= state.permits == 0 && !waits;
         if state.has_ended {
             drop(state);
             return proxy.clone().stop();
@@ -174,6 +191,46 @@ impl Lives {
 
     pub(super) fn has_ended(&self) -> bool {
         self.state.lock().has_ended
+    }
+
+    /// The host has found no address. Returns `false` if there is a new one. Otherwise a lookup waits for the end of this poll.
+    pub(super) fn confirm_no_address(&self) -> bool {
+        self.may_end.store(true, Ordering::SeqCst);
+        !(self.has_address)()
+    }
+
+    /// A poll of the host is over, and the actor continues.
+    pub(super) fn on_continued(&self) {
+        self.may_end.store(false, Ordering::Release);
+    }
+
+    /// A lookup has created an address. Returns whether that was in time to keep the actor.
+    pub(super) fn is_kept(&self) -> bool {
+        self.wait_for_end_or(|| !self.may_end.load(Ordering::SeqCst));
+        !self.has_ended()
+    }
+
+    /// Waits until the name is free, unless the actor has an address or stays alive without one.
+    pub(super) fn wait_if_unreferenced(&self) {
+        if !(self.has_address)() {
+            self.probe();
+            self.wait_for_end_or(|| !self.is_probed.load(Ordering::SeqCst));
+        }
+    }
+
+    fn probe(&self) {
+        self.is_probed.store(true, Ordering::SeqCst);
+        self.host.wake();
+    }
+
+    /// Returns at once on the thread of the host.
+    pub(super) fn wait_for_end_or(&self, continues: impl Fn() -> bool) {
+        let is_decided = || {
+            continues() || (self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending()))
+        };
+        if !is_decided() && self.thread.get() != Some(&thread::current().id()) {
+            crate::block_in_place(|| wait_until(blocking::deadline_after(END_WAIT_MAX), is_decided));
+        }
     }
 
     /// Whether the host has ended by a crash before its first message.
@@ -242,10 +299,7 @@ impl LocalActors {
     pub(crate) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
         let taken = |all: &[Arc<Lives>]| all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>();
         let probe = |all: &[Arc<Lives>]| {
-            for lives in all {
-                lives.is_probed.store(true, Ordering::SeqCst);
-                lives.host.wake();
-            }
+            all.iter().for_each(|lives| lives.probe());
             all.iter().all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
         };
         wait_until(until, || {

@@ -305,12 +305,18 @@ fn wait_for_handler(lives: &Lives, is_handled: &Receiver<()>) -> bool {
 
 impl Drop for ActixActor {
     fn drop(&mut self) {
-        if self.own.is_none() {
-            return self.lives.revoke();
-        }
         let (lives, proxy) = (&self.lives, self.lives.proxy());
         let wait =
             |longest| crate::block_in_place(|| wait_until(blocking::deadline_after(longest), || lives.has_ended()));
+        if self.own.is_none() {
+            lives.revoke();
+            // The next actor with this name waits for this drop.
+            if proxy.is_some_and(|proxy| proxy.options().name.is_some() && proxy.is_ending()) {
+                lives.end();
+                wait(STOP_WAIT_MAX);
+            }
+            return;
+        }
         if proxy.as_ref().is_some_and(|proxy| proxy.ends_in_order()) {
             lives.close();
             wait(ANSWERS_WAIT_MAX);

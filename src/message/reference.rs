@@ -2,32 +2,24 @@
 
 use std::{
     any::type_name,
-    collections::BTreeMap,
     fmt,
     future::{self, Future},
     hash::{Hash, Hasher},
-    marker::PhantomData,
     pin::Pin,
-    sync::{Arc, Weak},
-    time::Instant,
+    sync::Arc,
 };
 
 use actinic_actors::{
     options::OverflowPolicy,
-    runtime::{context, engine::Engine, shutdown::wait_until},
+    runtime::{actor::AnyActor, context},
     supervision::Exit,
 };
-use actinic_gcs::{ActorId, TaskId};
-use actix::{
-    dev::{MessageResponse, OneshotSender, SendError},
-    prelude::*,
-};
+use actix::{dev::SendError, prelude::*};
 use futures::future::Either;
-use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    host::{Hosting, Place},
+    host::Hosting,
     lives::Lives,
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
     AskError, Guarded,
@@ -172,8 +164,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(_) => Err((gone::<A, M>(), message)),
             None => match self.proxy.place() {
                 Ok(ActorPlace::There(remote)) if remote.wire().overflow == OverflowPolicy::Fail => {
-                    let (waiting, under_way) = remote.load();
-                    if waiting + under_way > remote.wire().max_pending_calls {
+                    if self.is_full() {
                         return Err((AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, message));
                     }
                     context::with_essential_calls(|| self.offer(message))
@@ -200,7 +191,10 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 
     /// The recipient of Actix for one type of message, as in `Subscribe(actor.recipient()?)`. If the message has no answer, its sender gets
-    /// `MailboxError::Closed`. For an actor from a value, a recipient is a sender of its own, so a later `send` can overtake its messages.
+    /// `MailboxError::Closed`.
+    ///
+    /// For an actor from a value, each call returns a new sender with a buffer of 16 messages. So a later `send` can overtake its messages, and it
+    /// equals only its clones. While the mailbox is full, ten messages a second leave the buffer.
     ///
     /// # Errors
     /// For an actor from a value: if no runtime is running.
@@ -209,24 +203,22 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         M: Message<Result: Send> + Send + 'static,
         A: Handler<M> + Handler<Guarded<A, M>>,
     {
-        if let Some(hosted) = &self.hosted {
-            return Ok(Addr::clone(&hosted.address).recipient());
+        match &self.hosted {
+            Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
+            None => super::forwarder::start(self),
         }
-        let (node, id) = (context::with_thread(|thread| thread.node.clone())?, self.proxy.id()?);
-        let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
-        let forwarder = Forwarder {
-            actor: self.clone(),
-            key,
-            node: Arc::downgrade(&node),
-            last_flush: None,
-            message: PhantomData::<fn(M)>,
-        };
-        let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
-        // Unlike a weak address, it reaches a mailbox that has only messages left.
-        let weak = address.clone().recipient::<Flush<M>>().downgrade();
-        let flush = move |guard| _ = weak.upgrade().map(|forwarder| forwarder.do_send(Flush(guard, PhantomData)));
-        Services::of(&node).forwarders.0.lock().insert(key, Arc::new(flush));
-        Ok(address.recipient())
+    }
+
+    /// Whether the mailbox of an actor from a value counts as full in this process.
+    pub(super) fn is_full(&self) -> bool {
+        match self.proxy.place() {
+            Ok(ActorPlace::Here(cell)) => cell.load().0 >= cell.options().max_pending_calls,
+            Ok(ActorPlace::There(remote)) => {
+                let (waiting, under_way) = remote.load();
+                waiting + under_way > remote.wire().max_pending_calls
+            }
+            _ => false,
+        }
     }
 
     /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
@@ -273,102 +265,6 @@ struct StopOnDrop(ActixActorHandle);
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stop();
-    }
-}
-
-/// Its content is dropped once a forwarder has passed on all earlier messages.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Flush<M>(#[allow(dead_code)] Guard, PhantomData<fn(M)>);
-
-type Guard = Arc<dyn Send + Sync>;
-type SendFlush = Arc<dyn Fn(Guard) + Send + Sync>;
-
-/// The forwarders of a runtime, by their actors.
-#[derive(Default)]
-pub(crate) struct Forwarders(Mutex<BTreeMap<(ActorId, TaskId), SendFlush>>);
-
-impl Forwarders {
-    /// Returns whether all forwarders have passed on their present messages by `until`.
-    pub(crate) fn wait_for_all(&self, until: Option<Instant>) -> bool {
-        let flushed = Arc::new(());
-        self.flush(None, flushed.clone());
-        wait_until(until, || Arc::strong_count(&flushed) == 1)
-    }
-
-    /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages.
-    fn flush(&self, actor: Option<ActorId>, guard: Guard) {
-        let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
-        let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
-        let chosen: Vec<_> = self.0.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
-        chosen.iter().for_each(|flush| flush(guard.clone()));
-    }
-}
-
-/// Passes the messages of a `Recipient` on to an actor from a value.
-struct Forwarder<A: Actor<Context = Context<A>>, M> {
-    message: PhantomData<fn(M)>,
-    actor: ActorRef<A>,
-    key: (ActorId, TaskId),
-    node: Weak<Engine>,
-    /// The content of the [`Flush`] that follows the messages of the last recipient.
-    last_flush: Option<Weak<()>>,
-}
-
-impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
-    fn drop(&mut self) {
-        self.node.upgrade().map(|node| Services::of(&node).forwarders.0.lock().remove(&self.key));
-    }
-}
-
-impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
-    type Context = Context<Self>;
-
-    /// Actix stops an actor without addresses even if messages are waiting.
-    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
-        let last_flush = self.last_flush.get_or_insert_with(|| {
-            let guard = Arc::new(());
-            ctx.address().do_send(Flush(guard.clone(), PhantomData));
-            Arc::downgrade(&guard)
-        });
-        match ctx.state() == ActorState::Running && last_flush.strong_count() > 0 {
-            true => Running::Continue,
-            false => Running::Stop,
-        }
-    }
-}
-
-impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder<A, M> {
-    type Result = ();
-
-    fn handle(&mut self, _flush: Flush<M>, _ctx: &mut Context<Self>) {}
-}
-
-struct Forwarded<M: Message>(Pin<Box<dyn Future<Output = Result<M::Result, AskError>>>>);
-
-impl<A, M> Handler<M> for Forwarder<A, M>
-where
-    M: Message<Result: Send> + Send + 'static,
-    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
-{
-    type Result = Forwarded<M>;
-
-    fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
-        if self.actor.proxy.is_dead() {
-            ctx.stop();
-        }
-        Forwarded(Box::pin(self.actor.send(message)))
-    }
-}
-
-impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
-    fn handle(self, _ctx: &mut A::Context, sender: Option<OneshotSender<M::Result>>) {
-        actix::spawn(async move {
-            match self.0.await {
-                Ok(result) => drop(sender.map(|sender| sender.send(result))),
-                Err(error) => tracing::warn!(%error, "a message of a recipient has no answer"),
-            }
-        });
     }
 }
 

@@ -2,14 +2,19 @@
 
 use std::{any::type_name, sync::Arc};
 
-use actinic_actors::{options::Lifetime, runtime::context};
+use actinic_actors::{
+    options::Lifetime,
+    runtime::{actor::AnyActor, context, engine::Engine},
+};
 use actix::prelude::*;
 use serde::{de::DeserializeOwned, Serialize};
 
 use super::{
     host::{self, Place},
+    lives::Lives,
     proxy::{ActixActor, ActixActorHandle, Source},
     reference::{ActorRef, Hosted},
+    AskError,
 };
 use crate::{
     actor::{try_create, Creation, Place as ActorPlace},
@@ -19,6 +24,9 @@ use crate::{
     services::Services,
     Runtime,
 };
+
+/// How often `get_if_exists` may find an actor that ends at this moment.
+const LOOKUPS_MAX: usize = 64;
 
 /// The options of a plain Actix actor: those of [class actors](crate::options::ClassOptions), a thread and a mailbox.
 ///
@@ -76,6 +84,11 @@ impl SpawnOptions {
         self.mailbox = Some(messages.max(1));
         self
     }
+
+    fn full_name<'a>(&'a self, node: &'a Engine) -> Option<(&'a str, &'a str)> {
+        let options = &self.creation.options;
+        Some((options.namespace.as_deref().unwrap_or(&node.config.namespace), options.name.as_deref()?))
+    }
 }
 
 crate::__actor_options!([] SpawnOptions, ActixActor, []);
@@ -88,7 +101,7 @@ type Lookup<A> = Box<dyn Fn() -> Option<Hosted<A>> + Send + Sync>;
 /// Any panic of the actor is a crash: in a handler, a response future, a timer, a stream or `started`. The state and everything in
 /// the actor's context are dropped. After a back-off of at most 30 s, `restarting` and `started` are called on a new state. There
 /// is no limit of restarts unless [`max_restarts`](SpawnOptions::max_restarts) is set. An actor that stops its context has ended,
-/// and does not restart. As in Actix, a timer or stream in its context keeps it alive after its last reference is dropped.
+/// and does not restart under any policy. As in Actix, a timer or stream in its context keeps it alive after its last reference is dropped.
 ///
 /// # Errors
 /// `NoRuntime` if no runtime is running, or if a thread cannot be started.
@@ -116,21 +129,17 @@ where
     let _ = lives.reference.set(Box::new(Box::new(move || {
         Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
     }) as Lookup<A>));
-    let (may_exist, is_detached) =
-        (options.creation.options.get_if_exists, options.creation.options.lifetime == Lifetime::Detached);
+    let is_detached = options.creation.options.lifetime == Lifetime::Detached;
     let is_supervised = options.creation.options.supervisor.is_some();
-    let creation = Creation { is_in_process: true, ..options.creation };
-    let proxy = try_create::<ActixActor>((Arg::Value(Source::Here(lives.clone().into())),), creation)
-        .inspect_err(|_| lives.end())?;
-    if may_exist {
-        let found = reference_to::<A>(proxy.clone()).inspect_err(|_| lives.end())?;
-        if found.address() != Some(&address) {
-            lives.end();
-            return Ok(found);
-        }
+    let found = find_or_create::<A>(&node, &options, &lives).inspect_err(|_| lives.end())?;
+    if options.creation.options.get_if_exists && found.address() != Some(&address) {
+        lives.end();
+        return Ok(found);
     }
+    let proxy = found.proxy;
     if let ActorPlace::Here(cell) = proxy.place()? {
-        lives.begin(&(cell.clone() as _), proxy.clone());
+        let waits = options.full_name(&node).is_some_and(|(namespace, name)| node.actors.is_dropping(namespace, name));
+        lives.begin(&(cell.clone() as _), proxy.clone(), waits);
     }
     let (weak, closed) = (proxy.downgrade(), lives.clone());
     let stopper = Arc::new(move || Some(super::reference::close(&closed, &weak.upgrade()?)));
@@ -144,6 +153,32 @@ where
         on_death(exit);
     });
     Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }) })
+}
+
+/// Creates the proxy of `lives`. With `get_if_exists`, the result has an address, and may refer to another actor.
+fn find_or_create<A: Actor<Context = Context<A>>>(
+    node: &Arc<Engine>,
+    options: &SpawnOptions,
+    lives: &Arc<Lives>,
+) -> Result<ActorRef<A>> {
+    let may_exist = options.creation.options.get_if_exists;
+    let attempt = || {
+        let holder = options.full_name(node).and_then(|(namespace, name)| node.actors.find(namespace, name));
+        match holder.and_then(|proxy| Services::of(node).local_actors.0.lock().get(&proxy.id()).cloned()) {
+            Some(former) if former.is_closing() => former.wait_for_end_or(|| false),
+            Some(former) if !may_exist => former.wait_if_unreferenced(),
+            _ => {}
+        }
+        let creation = Creation { is_in_process: true, ..options.clone().creation };
+        let proxy = try_create::<ActixActor>((Arg::Value(Source::Here(lives.clone().into())),), creation)?;
+        if may_exist {
+            reference_to(proxy)
+        } else {
+            Ok(ActorRef { proxy, hosted: None })
+        }
+    };
+    let has_ended = |found: &Result<_>| matches!(found, Err(Error::Ask(AskError::Gone { .. })));
+    (1..LOOKUPS_MAX).map(|_| attempt()).find(|found| !has_ended(found)).unwrap_or_else(attempt)
 }
 
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
@@ -219,12 +254,18 @@ where
 
 /// Asks a proxy for its plain actor.
 fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Result<ActorRef<A>> {
-    let (found, lives) = proxy.__describe().get()?;
+    let ended = || AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
+    let (found, lives) = match proxy.__describe().get() {
+        Err(_) if matches!(proxy.place(), Ok(ActorPlace::Here(cell)) if !cell.is_held()) => return Err(ended().into()),
+        described => described?,
+    };
     if found != type_name::<A>() {
         return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
     }
-    let look_up = |lives: crate::Local<super::lives::Lives>| lives.reference.get()?.downcast_ref::<Lookup<A>>()?();
-    let ended = || super::AskError::Gone { actor: type_name::<A>(), message: "the lookup" };
+    let look_up = |lives: crate::Local<Lives>| {
+        let hosted = lives.reference.get()?.downcast_ref::<Lookup<A>>()?();
+        lives.is_kept().then_some(hosted).flatten()
+    };
     Ok(ActorRef { hosted: lives.map(|lives| look_up(lives).ok_or_else(ended)).transpose()?, proxy })
 }
 
@@ -236,6 +277,9 @@ impl Runtime {
     pub fn get_actor_ref<A: Actor<Context = Context<A>>>(&self, name: &str) -> Result<ActorRef<A>> {
         reference_to(self.get_actor(name)?).map_err(|error| match error {
             Error::WrongClass { .. } => Error::WrongClass { name: name.to_owned(), class: type_name::<A>() },
+            Error::Ask(AskError::Gone { .. }) => {
+                Error::NoSuchActor { name: name.to_owned(), namespace: self.node.config.namespace.clone() }
+            }
             other => other,
         })
     }

@@ -450,3 +450,56 @@ both! {
         assert_eq!(block_on(last), Ok(3_001));
     }
 }
+
+/// The actor takes no message while this file exists.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct PauseFor(std::path::PathBuf);
+
+#[remote_message]
+impl Handler<PauseFor> for Sum {
+    type Result = ();
+
+    fn handle(&mut self, PauseFor(file): PauseFor, _ctx: &mut Context<Self>) {
+        wait_until("the file is removed", || !file.exists());
+    }
+}
+
+both! {
+    fn the_name_of_a_dropped_actix_actor_is_free_at_once(rt: Runtime) {
+        for round in 0..300 {
+            let options = SpawnOptions::new().name("sum").get_if_exists(round % 2 == 1);
+            add(&spawn_actor_with(options, Sum::default).unwrap(), 1);
+        }
+        drop(rt);
+    }
+
+    fn an_actix_actor_starts_after_the_former_one_of_its_name(rt: Runtime) {
+        let (stopped, values) = mpsc::channel();
+        for round in 0..50 {
+            let stopped = stopped.clone();
+            let factory = move || Sum { stopped: Some(stopped.clone()), ..Sum::default() };
+            let sum = spawn_actor_with(SpawnOptions::new().name("sum").own_thread(), factory).unwrap();
+            add(&sum, 1);
+            assert_eq!(values.try_iter().count(), round.min(1));
+            // Waits for the start of the proxy.
+            rt.get_actor_ref::<Sum>("sum").unwrap().handle().kill();
+        }
+    }
+
+    fn a_remote_recipient_has_a_bound_and_ends_with_its_actor(rt: Runtime) {
+        let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(4).own_thread(), Sum::default()).unwrap();
+        let (recipient, pause) = (sum.recipient::<Add>().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        sum.do_send(PauseFor(pause.path().to_owned()));
+        let (began, mut accepted) = (std::time::Instant::now(), 0);
+        while began.elapsed() < Duration::from_millis(300) {
+            accepted += u64::from(recipient.try_send(Add(1)).is_ok());
+        }
+        assert!(accepted < 32, "{accepted}");
+        drop(pause);
+        assert_eq!(block_on(recipient.send(Add(0))), Ok(accepted));
+        sum.handle().kill();
+        wait_until("the recipient is closed", || !recipient.connected());
+        drop(rt);
+    }
+}

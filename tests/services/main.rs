@@ -8,6 +8,7 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actix_model;
 mod actors;
+mod demands;
 mod durable;
 mod ends;
 mod entities;

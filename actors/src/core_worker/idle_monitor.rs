@@ -111,7 +111,7 @@ pub(super) struct BlockedDetector {
     serving: Option<LeaseId>,
     /// The owner of the lease's tasks. `None` for an actor.
     owner: Option<ProcessId>,
-    /// Whether the lease has a whole CPU, and is for tasks.
+    /// Whether the lease has a CPU or a part of one, and is for tasks.
     has_cpu: bool,
     progress: u64,
     looks: u32,
@@ -216,6 +216,12 @@ impl CoreWorker {
     #[must_use]
     pub fn hosts_actors(&self) -> bool {
         self.receiver.is_for_actor()
+    }
+
+    /// Whether the latest lease of this worker is for tasks with a CPU.
+    #[must_use]
+    pub fn has_cpu(&self) -> bool {
+        self.receiver.has_cpu()
     }
 
     /// A thread is about to sleep until an object is ready.

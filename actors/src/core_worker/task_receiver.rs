@@ -139,9 +139,13 @@ impl TaskReceiver {
         (tasks, calls)
     }
 
+    pub(super) fn has_cpu(&self) -> bool {
+        self.blocked_detector.lock().has_cpu()
+    }
+
     /// Whether all received tasks wait, and their lease has a CPU for other tasks.
     pub(super) fn has_free_cpu(&self, engine: &Engine) -> bool {
-        all_wait(engine) && self.blocked_detector.lock().has_cpu() && !self.inbound.lock().is_empty()
+        all_wait(engine) && self.has_cpu() && !self.inbound.lock().is_empty()
     }
 
     /// A task blocks while its children wait for other workers. `to_node` is called under a lock, so that changes keep their order.

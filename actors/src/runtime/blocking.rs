@@ -26,7 +26,7 @@ use crate::{
         engine::Engine,
         polling, recursion, shutdown,
         slot::{Latch, Waiter},
-        task::{Object, Task, TaskKind, TaskState},
+        task::{Object, Task, TaskHead, TaskKind, TaskState},
         thread_origin,
         wait_graph::Search,
     },
@@ -58,7 +58,7 @@ pub fn help_here(node: &Arc<Engine>, task: Arc<dyn Task>) -> bool {
     if context::depth() >= HELP_DEPTH_MAX || task.head().state() != TaskState::Queued || context::is_in_executor(node) {
         return false;
     }
-    let borrowed = !context::cpu().is_held();
+    let borrowed = needs_permit(node);
     if borrowed && !node.run_queue.take_permit() {
         return false;
     }
@@ -77,6 +77,22 @@ pub fn help_here(node: &Arc<Engine>, task: Arc<dyn Task>) -> bool {
         with_stack(|| context::with_io(node, || context::with_cpu(cpu, || task.execute(node))));
     }
     claimed
+}
+
+/// Whether this thread lacks a CPU for an ordinary task.
+#[inline]
+fn needs_permit(node: &Engine) -> bool {
+    let grant = match context::cpu() {
+        Cpu::Granted(grant) => grant,
+        cpu => return !cpu.is_held(),
+    };
+    let has_no_cpu = |head: &TaskHead| {
+        head.options.as_ref().is_some_and(|options| !options.has_cpu())
+            && head.grant().is_some_and(|own| own.id == grant)
+    };
+    // No resource limits the number of such tasks. If they all blocked, their children might get no thread.
+    let has_threads = node.threads.alive() < node.config.pool.threads_max / 2;
+    has_threads && context::current_task().is_some_and(|task| has_no_cpu(task.head()))
 }
 
 /// Runs a synchronous task with a demand on this thread, if its CPU suffices and the other resources are free. Only in an embedded

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 29] = [
+    pub(crate) const SITUATIONS: [Self; 31] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -58,6 +58,8 @@ impl Make {
         Self::CancelledWaitsForGroups,
         Self::PollersBeforeProducer,
         Self::PoolsWithDeadActors,
+        Self::WaitsInFullGroups,
+        Self::ReusedPlainNames,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -125,6 +127,8 @@ impl Make {
             }
             Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
             Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
+            Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
+            Self::ReusedPlainNames => ("reused_plain_names", &["block_on"], lib::handovers::reused_plain_names),
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)

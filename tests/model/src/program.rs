@@ -429,6 +429,10 @@ pub(crate) enum Make {
     PollersBeforeProducer,
     /// Tasks that make a pool of a living and a dead actor.
     PoolsWithDeadActors,
+    /// An actor that waits for ordinary tasks, while its group has all CPUs.
+    WaitsInFullGroups,
+    /// Plain Actix actors with the name of one that was just dropped, stopped or killed.
+    ReusedPlainNames,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

@@ -2,7 +2,13 @@
 
 use std::collections::BTreeSet;
 
-const LIBRARY: &str = concat!(include_str!("library.rs"), "\n", include_str!("library/situations.rs"));
+const LIBRARY: &str = concat!(
+    include_str!("library.rs"),
+    "\n",
+    include_str!("library/situations.rs"),
+    "\n",
+    include_str!("library/handovers.rs")
+);
 
 /// The items with these names, in the order of the library.
 pub(crate) fn items(names: &BTreeSet<&str>) -> String {

@@ -434,7 +434,9 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         let running = if self.flow.last_runs_alone { 1 } else { self.limits.running };
         let is_full = match self.limits.overflow {
             // The host never refuses a call, so this process also counts those that wait there.
-            OverflowPolicy::Block(_) => waiting + under_way >= self.limits.waiting.saturating_add(running),
+            OverflowPolicy::Block(_) => {
+                waiting + under_way >= self.limits.waiting.saturating_add(running.min(under_way))
+            }
             OverflowPolicy::Fail | OverflowPolicy::DropOldest => waiting >= self.limits.waiting,
         };
         is_full && !self.is_ended()

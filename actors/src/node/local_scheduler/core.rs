@@ -364,6 +364,10 @@ impl LocalSchedulerCore {
             self.recalls.add(lease.number);
         }
         granted.worker = Some(worker);
+        // Without a worker it could not be recalled, so its time begins now.
+        if granted.cpus.is_none() && !granted.cpu_demand.is_empty() && !granted.lends {
+            self.loans.wait_for_cpus(lease.number);
+        }
         let key = granted.key;
         let is_in_bundle = granted.bundle.is_some();
         let gpus = granted.rest.devices(GPU).iter().map(|share| share.index).collect();

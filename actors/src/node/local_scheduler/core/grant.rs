@@ -4,6 +4,7 @@
 //! - The CPUs of a lease are allocated separately from its other resources, on the same node or in the same bundle, so that the
 //!   lease can lend them.
 //! - Leases that wait to get their CPUs back come before new ones.
+//! - A lease on a spare CPU waits for a real one, like a lease after a loan. So it is recalled soon.
 
 use std::{
     cmp::Reverse,
@@ -32,6 +33,14 @@ const KINDS_MAX: usize = 16;
 
 /// Number of an owner's leases that are searched for missing resources.
 const HELD_LOOKS_MAX: usize = 256;
+
+/// Workers of a demand without CPUs that wait for one for their children, for each CPU of the node. Then it gets no further lease.
+const WAITING_PARENTS_MAX: u64 = 4;
+
+/// Whether the demand is one CPU outside of any group.
+fn is_ordinary(wanted: &ClassDemand) -> bool {
+    group_of(wanted).is_none() && wanted.spec.demand.iter().eq([(CPU, Quantity::ONE)])
+}
 
 impl LocalSchedulerCore {
     /// Blocked leases lend their CPUs, up to [`LENT_MAX`](super::LENT_MAX) at the same time.
@@ -113,7 +122,8 @@ impl LocalSchedulerCore {
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let (group, demand) = (group_of(wanted), &wanted.spec.demand);
             let is_reserved = group.is_none() && shares.is_reserved(job, demand, |both| self.lacking(both));
-            if is_reserved || too_large.iter().any(|(of, other)| *of == group && other == demand) {
+            let is_refused = is_reserved || too_large.iter().any(|(of, other)| *of == group && other == demand);
+            if (is_refused && !self.has_spare_cpu_for(key)) || self.has_enough_parents(key, wanted) {
                 continue;
             }
             let is_granted = self.grant(now, key, effects);
@@ -148,6 +158,40 @@ impl LocalSchedulerCore {
         self.placement.node(self.node).map_or(Quantity::ONE, |node| node.total().of(CPU))
     }
 
+    /// Whether further tasks without a CPU would probably only wait for their children, each in a process of its own.
+    fn has_enough_parents(&self, key: DemandKey, wanted: &ClassDemand) -> bool {
+        let limit = (WAITING_PARENTS_MAX * self.total_cpus().0.div_ceil(Quantity::UNIT).max(1)) as usize;
+        if key.owner.is_manager() || (wanted.held as usize) < limit || !wanted.spec.demand.of(CPU).is_zero() {
+            return false;
+        }
+        let is_its_worker = |process: ProcessId| {
+            let mut numbers = self.of_process.range((process, 0)..=(process, u64::MAX)).take(HELD_LOOKS_MAX);
+            numbers.any(|(_, number)| {
+                self.leases.get(number).is_some_and(|lease| lease.key == key && lease.worker == Some(process))
+            })
+        };
+        let waits = |child: &ClassDemand| child.want > 0 && child.held + child.elsewhere == 0 && is_ordinary(child);
+        let parents = self.wanted.active().filter(|(of, child)| !of.placed && waits(child) && is_its_worker(of.owner));
+        parents.take(limit).count() == limit
+    }
+
+    /// Whether ordinary tasks may run in place of a blocked lease of their job in a bundle, which may wait for them. They may if no
+    /// other tasks run outside of bundles. The embedded runtime has the same rule.
+    fn has_spare_cpu_for(&self, key: DemandKey) -> bool {
+        let may_need = self.loans.has_lenders() && self.groups.bundle_count() > 0 && !key.owner.is_manager();
+        let Some(wanted) = may_need.then(|| self.wanted.get(&key)).flatten().filter(|wanted| is_ordinary(wanted))
+        else {
+            return false;
+        };
+        let runs_tasks = |lease: &GrantedLease| {
+            lease.bundle.is_none() && !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager()
+        };
+        let is_of_job =
+            |lease: &GrantedLease| self.wanted.get(&lease.key).is_some_and(|of| of.code.job == wanted.code.job);
+        !self.leases.values().any(runs_tasks)
+            && self.leases.values().any(|lease| lease.lends && lease.bundle.is_some() && is_of_job(lease))
+    }
+
     pub(super) fn grant(&mut self, now: Millis, key: DemandKey, effects: &mut Vec<LocalSchedulerEffect>) -> bool {
         let Some(wanted) = self.wanted.get(&key) else { return false };
         let (demand, group, job) = (wanted.spec.demand.clone(), group_of(wanted), wanted.code.job);
@@ -155,7 +199,7 @@ impl LocalSchedulerCore {
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
         let is_paused = is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted));
-        if is_paused || (group.is_none() && self.is_held_back(key, &demand)) {
+        if is_paused || (group.is_none() && self.is_held_back(key, &demand) && !self.has_spare_cpu_for(key)) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
@@ -164,8 +208,12 @@ impl LocalSchedulerCore {
             None => self.placement.allocate_on(self.node, &demand).ok().map(|lease| (None, lease)),
             Some(group) => self.allocate_in_bundle(group, &demand).map(|(bundle, lease)| (Some(bundle), lease)),
         };
-        let Some((bundle, whole)) = whole else { return false };
-        self.placement.release(whole, &mut Vec::new());
+        let bundle = whole.as_ref().and_then(|(bundle, _)| *bundle);
+        match whole {
+            Some((_, whole)) => self.placement.release(whole, &mut Vec::new()),
+            None if self.has_spare_cpu_for(key) => {}
+            None => return false,
+        }
         let (mut cpu_demand, mut rest) = (ResourceSet::new(), demand.clone());
         cpu_demand.set(CPU, demand.of(CPU));
         rest.set(CPU, Quantity::default());

@@ -170,6 +170,10 @@ impl CpuLoans {
         self.is_machine_busy = is_busy;
     }
 
+    pub(super) fn has_lenders(&self) -> bool {
+        self.lent > 0
+    }
+
     /// All lent CPUs.
     pub(super) fn cpus(&self) -> Quantity {
         self.cpus

@@ -1,0 +1,188 @@
+//! `Forwarder`: the Actix actor behind a `Recipient` of a plain actor from a value. Only the mailbox of an Actix actor can be a `Recipient`.
+//!
+//! Invariants:
+//! - It passes on all accepted messages in their order, also after the drop of its last recipient.
+//! - It pauses while the mailbox of its actor is full, so that its own mailbox fills.
+//! - It ends with its actor.
+
+use std::{
+    collections::BTreeMap,
+    future::{Future, IntoFuture},
+    marker::PhantomData,
+    pin::{pin, Pin},
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::runtime::{context, engine::Engine, shutdown::wait_until};
+use actinic_gcs::{ActorId, TaskId};
+use actix::{
+    dev::{MessageResponse, OneshotSender},
+    prelude::*,
+};
+use futures::{
+    future::{self, AbortHandle, Either},
+    FutureExt,
+};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::timeout};
+
+use super::{host::Place, ActorRef, AskError, Guarded};
+use crate::services::Services;
+
+/// The interval of the checks for room. An answer causes one, too.
+const CHECK_EVERY: Duration = Duration::from_millis(5);
+/// After this pause one more message leaves, since those without an answer may wait for it.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Starts a forwarder to `actor`.
+pub(super) fn start<A, M>(actor: &ActorRef<A>) -> crate::Result<Recipient<M>>
+where
+    M: Message<Result: Send> + Send + 'static,
+    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
+{
+    let (node, id) = (context::with_thread(|thread| thread.node.clone())?, actor.proxy.id()?);
+    let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
+    let (exit, watch) = future::abortable(actor.proxy.watch().into_future());
+    let forwarder = Forwarder {
+        actor: actor.clone(),
+        key,
+        node: Arc::downgrade(&node),
+        last_flush: None,
+        answered: Arc::default(),
+        watch,
+        message: PhantomData::<fn(M)>,
+    };
+    let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
+    // Unlike a weak address, it reaches a mailbox that has only messages left.
+    let weak = address.clone().recipient::<Flush<M>>().downgrade();
+    let flush: SendFlush = Arc::new(move |_guard, closes| {
+        weak.upgrade().inspect(|forwarder| forwarder.do_send(Flush { _guard, closes, message: PhantomData }));
+    });
+    Services::of(&node).forwarders.0.lock().insert(key, flush.clone());
+    place.arbiter.spawn(exit.map(move |_| flush(Arc::new(()), true)));
+    Ok(address.recipient())
+}
+
+/// Its guard is dropped once a forwarder has passed on all earlier messages.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Flush<M> {
+    _guard: Guard,
+    /// Whether the forwarder ends then.
+    closes: bool,
+    message: PhantomData<fn(M)>,
+}
+
+type Guard = Arc<dyn Send + Sync>;
+type SendFlush = Arc<dyn Fn(Guard, bool) + Send + Sync>;
+
+/// The forwarders of a runtime, by their actors.
+#[derive(Default)]
+pub(crate) struct Forwarders(Mutex<BTreeMap<(ActorId, TaskId), SendFlush>>);
+
+impl Forwarders {
+    /// Returns whether all forwarders have passed on their present messages by `until`.
+    pub(crate) fn wait_for_all(&self, until: Option<Instant>) -> bool {
+        let flushed = Arc::new(());
+        self.flush(None, flushed.clone());
+        wait_until(until, || Arc::strong_count(&flushed) == 1)
+    }
+
+    /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages. Those of one actor end then.
+    pub(super) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
+        let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
+        let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
+        let chosen: Vec<_> = self.0.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
+        chosen.iter().for_each(|flush| flush(guard.clone(), actor.is_some()));
+    }
+}
+
+struct Forwarder<A: Actor<Context = Context<A>>, M> {
+    message: PhantomData<fn(M)>,
+    actor: ActorRef<A>,
+    key: (ActorId, TaskId),
+    node: Weak<Engine>,
+    /// The guard of the [`Flush`] that follows the messages of the last recipient.
+    last_flush: Option<Weak<()>>,
+    answered: Arc<Notify>,
+    /// The wait for the end of the actor. In the context it would keep the forwarder alive.
+    watch: AbortHandle,
+}
+
+impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
+    fn drop(&mut self) {
+        self.watch.abort();
+        self.node.upgrade().map(|node| Services::of(&node).forwarders.0.lock().remove(&self.key));
+    }
+}
+
+impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
+    type Context = Context<Self>;
+
+    /// Actix stops an actor without addresses even if messages are waiting.
+    fn stopping(&mut self, ctx: &mut Context<Self>) -> Running {
+        let last_flush = self.last_flush.get_or_insert_with(|| {
+            let guard = Arc::new(());
+            ctx.address().do_send(Flush { _guard: guard.clone(), closes: false, message: PhantomData });
+            Arc::downgrade(&guard)
+        });
+        match ctx.state() == ActorState::Running && last_flush.strong_count() > 0 {
+            true => Running::Continue,
+            false => Running::Stop,
+        }
+    }
+}
+
+impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder<A, M> {
+    type Result = ();
+
+    fn handle(&mut self, flush: Flush<M>, ctx: &mut Context<Self>) {
+        if flush.closes {
+            ctx.stop();
+        }
+    }
+}
+
+struct Forwarded<M: Message>(Pin<Box<dyn Future<Output = Result<M::Result, AskError>>>>);
+
+impl<A, M> Handler<M> for Forwarder<A, M>
+where
+    M: Message<Result: Send> + Send + 'static,
+    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
+{
+    type Result = Forwarded<M>;
+
+    fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
+        let (answer, answered) = (self.actor.send(message), self.answered.clone());
+        if self.actor.is_full() {
+            let (actor, answered) = (self.actor.clone(), answered.clone());
+            let room = timeout(PAUSE_MAX, async move {
+                while actor.is_full() {
+                    let _ = timeout(CHECK_EVERY, answered.notified()).await;
+                }
+            });
+            ctx.wait(fut::wrap_future(room.map(drop)));
+        }
+        Forwarded(Box::pin(answer.inspect(move |_| answered.notify_waiters())))
+    }
+}
+
+impl<A: Actor, M: Message + 'static> MessageResponse<A, M> for Forwarded<M> {
+    fn handle(self, _ctx: &mut A::Context, mut sender: Option<OneshotSender<M::Result>>) {
+        actix::spawn(async move {
+            let answer = match &mut sender {
+                // The drop of the future skips a message that has not begun.
+                Some(sender) => match future::select(self.0, pin!(sender.closed())).await {
+                    Either::Left((answer, _)) => answer,
+                    Either::Right(_) => return,
+                },
+                None => self.0.await,
+            };
+            match answer {
+                Ok(result) => drop(sender.map(|sender| sender.send(result))),
+                Err(error) => tracing::warn!(%error, "a message of a recipient has no answer"),
+            }
+        });
+    }
+}

@@ -1,0 +1,92 @@
+//! Demands and bounds that must hold in the same way embedded and on a cluster.
+
+use std::path::PathBuf;
+
+use actinic::{options::OverflowPolicy, prelude::*};
+
+use crate::{both, processes::PATIENCE, wait_until};
+
+/// Returns the number of such tasks that run at its end.
+#[remote]
+fn counts_running(folder: PathBuf) -> usize {
+    let _own = tempfile::NamedTempFile::new_in(&folder).unwrap();
+    std::thread::sleep(Duration::from_millis(100));
+    folder.read_dir().unwrap().count()
+}
+
+#[remote]
+fn coordinates(folder: PathBuf) -> usize {
+    counts_running.remote(folder).get().unwrap()
+}
+
+#[remote]
+fn one() -> u64 {
+    1
+}
+
+#[remote]
+fn process_after_child() -> u32 {
+    one.remote().get().unwrap();
+    std::process::id()
+}
+
+#[remote]
+struct Parent;
+
+#[remote]
+impl Parent {
+    /// Returns when there is no such file.
+    fn new(pause: PathBuf) -> Self {
+        wait_until("the file is removed", || !pause.exists());
+        Self
+    }
+
+    async fn awaits_child(&self) -> u64 {
+        one.remote().await.unwrap()
+    }
+}
+
+fn cpus_of(rt: &Runtime) -> usize {
+    rt.cluster_resources().of("CPU").units() as usize
+}
+
+both! {
+    fn children_of_tasks_without_a_cpu_wait_for_one(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let parent = |_| coordinates.options().num_cpus(0).remote(folder.path().to_owned());
+        let running = rt.get_timeout((0..cpus_of(&rt) + 8).map(parent).collect::<Vec<_>>(), PATIENCE).unwrap();
+        assert!(running.iter().all(|running| *running <= cpus_of(&rt)), "{running:?}");
+    }
+
+    fn many_parents_without_a_cpu_share_few_workers(rt: Runtime) {
+        let parents: Vec<_> = (0..1_000).map(|_| process_after_child.options().num_cpus(0).remote()).collect();
+        let processes = std::collections::BTreeSet::from_iter(rt.get_timeout(parents, PATIENCE).unwrap());
+        assert!(processes.len() < 200, "{}", processes.len());
+    }
+
+    fn an_actor_in_a_group_of_all_cpus_can_await_a_task(rt: Runtime) {
+        let bundles = vec![ResourceSet::new().with("CPU", 1.0); cpus_of(&rt)];
+        let group = rt.placement_group(bundles, PlacementStrategy::Pack).unwrap();
+        let parent = Parent::options().num_cpus(1).placement_group(&group, 0).remote(PathBuf::new());
+        assert_eq!(parent.awaits_child().get_timeout(PATIENCE), Ok(1));
+        rt.remove_placement_group(&group);
+        wait_until("all CPUs are free", || rt.available_resources() == rt.cluster_resources());
+    }
+
+    fn callers_block_at_the_bound_while_the_actor_starts(rt: Runtime) {
+        let pause = tempfile::NamedTempFile::new().unwrap();
+        let options = Parent::options().max_pending_calls(3).overflow(OverflowPolicy::Block(Duration::from_millis(1)));
+        let parent = options.remote(pause.path().to_owned());
+        let calls: Vec<_> = (0..10).map(|_| parent.awaits_child()).collect();
+        drop(pause);
+        assert_eq!(calls.iter().filter(|call| rt.get(*call).is_ok()).count(), 3);
+    }
+
+    fn a_task_with_a_result_cannot_be_cancelled(rt: Runtime) {
+        for _ in 0..200 {
+            let task = one.remote();
+            task.get_timeout(PATIENCE).unwrap();
+            assert!(!rt.cancel(&task));
+        }
+    }
+}
