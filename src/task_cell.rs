@@ -77,12 +77,13 @@ struct Unanswered<K: Invoke>(Arc<TaskCell<K>>, Arc<Engine>);
 impl<K: Invoke> DeferredCall<<K::Out as Output>::Value> for Unanswered<K> {
     fn answer(self: Arc<Self>, given: Option<Given<<K::Out as Output>::Value>>) {
         let Self(cell, node) = &*self;
+        // First, so that a caller with the answer can drop the last handle and reuse the actor's name.
+        K::on_deferred(cell, false);
         match given {
             _ if cell.head.state() == TaskState::Done => {}
             Some(given) => cell.finish(node, given),
             None => cell.end_without_retry(node, cell.dropped_reply()),
         }
-        K::on_deferred(cell, false);
     }
 
     fn is_cancelled(&self) -> bool {
@@ -359,8 +360,8 @@ impl<K: Invoke> TaskCell<K> {
     fn end_if_deferred_and_cancelled(&self) {
         let is_deferred = self.head.state() == TaskState::Suspended && self.inflight.lock().is_none();
         if is_deferred && matches!(self.head.kind, TaskKind::Method(_)) && self.head.is_cancelled() {
-            self.fail(self.head.cancelled_error());
             K::on_deferred(self, false);
+            self.fail(self.head.cancelled_error());
         }
     }
 
