@@ -72,6 +72,9 @@ pub(crate) fn foresee(program: &mut [Step], machine: Machine) {
     let mut loose = BTreeSet::new();
     let mut shaky = BTreeSet::new();
     let mut names = BTreeSet::new();
+    // Nested code, such as a `Drop`, can run several times. Its runs then share their named actors.
+    let of_main: BTreeSet<_> =
+        program.iter().filter_map(|step| if let Step::New { out, .. } = step { Some(*out) } else { None }).collect();
     visit(program, &mut |step| match step {
         Step::Cancel { of } | Step::Kill { of } | Step::Restart { of } => drop(loose.insert(*of)),
         // The calls of one caller are ordered, those of several callers are not.
@@ -90,7 +93,9 @@ pub(crate) fn foresee(program: &mut [Step], machine: Machine) {
         }
         // The callback crashes the actor at any time.
         Step::Timer { of, steps, .. } if panics(steps) => drop(loose.insert(*of)),
-        Step::New { out, new } if new.name.is_some_and(|name| !names.insert(name)) => drop(loose.insert(*out)),
+        Step::New { out, new } if new.name.is_some_and(|name| !names.insert(name) || !of_main.contains(out)) => {
+            loose.insert(*out);
+        }
         _ => {}
     });
     // The first actor with a shared name.
