@@ -322,6 +322,7 @@ pub mod __private {
         },
         function::{function_id, Function, RemoteFunction},
         message::{
+            open_responses::track as track_response,
             proxy::{MessageProbe, NotPortable as NotPortableMessage, Portable as PortableMessage, RegisteredMessage},
             Guarded, GuardedReply,
         },

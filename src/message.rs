@@ -17,6 +17,7 @@ pub(crate) mod delivery;
 pub(crate) mod forwarder;
 mod host;
 pub(crate) mod lives;
+pub(crate) mod open_responses;
 pub(crate) mod own_mailbox;
 pub(crate) mod proxy;
 pub(crate) mod reference;

@@ -31,7 +31,7 @@ use actinic_actors::{
         references::{BorrowedRef, OwnedRef},
         remote_object::Fetching,
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
-        task::{Object, Task},
+        task::{Object, SharedChildren, Task},
         RemoteObject, WireForm,
     },
 };
@@ -361,7 +361,15 @@ pub(crate) fn seal_if_large<T: Data>(thread: &ThreadState, value: &T) -> Option<
 pub(crate) struct ObjectCell<T> {
     id: ObjectId,
     slot: ResultSlot<T>,
-    producer: Mutex<Option<Arc<dyn Task>>>,
+    producer: Mutex<Option<Producer>>,
+}
+
+/// The task of one of several results.
+#[derive(Clone)]
+enum Producer {
+    Unfinished(Arc<dyn Task>),
+    /// The task refers to its objects, too. So they keep only its children.
+    Ended(Option<SharedChildren>),
 }
 
 impl<T: Data> ObjectCell<T> {
@@ -375,15 +383,22 @@ impl<T: Data> ObjectCell<T> {
 
     pub(crate) fn set_producer(&self, task: Arc<dyn Task>) {
         if self.slot.outcome().is_none() {
-            *self.producer.lock() = Some(task);
+            *self.producer.lock() = Some(Producer::Unfinished(task));
         }
     }
 
     pub(crate) fn fill(&self, outcome: Outcome<T>) {
         self.slot.fill(outcome);
-        // The task refers to its objects, too. This breaks the cycle once the task has run.
-        let producer = self.producer.lock().take();
-        drop(producer);
+        if let Some(task) = self.unfinished_producer() {
+            *self.producer.lock() = Some(Producer::Ended(task.head().shared_children()));
+        }
+    }
+
+    fn unfinished_producer(&self) -> Option<Arc<dyn Task>> {
+        match &*self.producer.lock() {
+            Some(Producer::Unfinished(task)) => Some(task.clone()),
+            _ => None,
+        }
     }
 
     pub(crate) fn id(&self) -> ObjectId {
@@ -413,7 +428,15 @@ impl<T: Data> Object for ObjectCell<T> {
     }
 
     fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
-        self.producer.lock().clone()
+        self.unfinished_producer()
+    }
+
+    fn cancel_children(&self) {
+        let Some(Producer::Ended(children)) = self.producer.lock().clone() else { return };
+        children.iter().for_each(|children| cancel::cancel_children_of_ended(children.as_ref(), self.id.task));
+        let _ = context::with_thread(|thread| {
+            CoreWorker::of(&thread.node).map(|core| core.cancel_children_of(self.id.task))
+        });
     }
 
     fn encoded(&self) -> Option<Result<WireForm, TaskError>> {

@@ -193,7 +193,10 @@ impl<T: Data> Cancel for &ObjectRef<T> {
                 let had_result = self.has_come();
                 cancel::cancel(&task) && !had_result
             }
-            None => borrowed::cancel(&*object),
+            None => {
+                object.cancel_children();
+                borrowed::cancel(&*object)
+            }
         }
     }
 }

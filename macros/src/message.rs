@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Error, GenericArgument, ItemImpl, PathArguments, Result, Type};
+use syn::{parse_quote, Error, GenericArgument, ImplItem, ItemImpl, PathArguments, Result, Type};
 
 pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     if !handler.generics.params.is_empty() {
@@ -11,6 +11,14 @@ pub(crate) fn expand(handler: &ItemImpl) -> Result<TokenStream> {
     }
     let actor = &handler.self_ty;
     let message = message_of(handler)?;
+    let mut handler = handler.clone();
+    for item in &mut handler.items {
+        if let ImplItem::Fn(handle) = item {
+            let (body, result) = (&handle.block, &handle.sig.output);
+            handle.block =
+                parse_quote!({ ::actinic::__private::track_response::<Self, #message, _>(|| #result #body) });
+        }
+    }
     let probes = quote! {
         #[allow(unused_imports)]
         use ::actinic::__private::{NotPortableMessage as _, PortableMessage as _};

@@ -36,6 +36,7 @@ use parking_lot::Mutex;
 
 use super::{
     lives::{Lives, Wanted},
+    open_responses::OpenResponses,
     own_mailbox::{receive, MailboxSlot, OwnMailbox},
 };
 use crate::{error::Result, runtime::running};
@@ -84,10 +85,8 @@ impl<A> Hosting<A> {
     }
 
     pub(super) fn on_answer_ended(&self) {
-        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1
-            && (self.lives.is_closing() || self.lives.is_probed.load(Ordering::SeqCst))
-        {
-            self.lives.host.wake();
+        if self.unanswered.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.lives.on_answered_all();
         }
     }
 
@@ -182,6 +181,7 @@ where
         ours.lives.thread.get_or_init(|| std::thread::current().id());
         let mailbox = Rc::new(RefCell::new(Inbox { receiver, own, delivery: None, accepted: None, budget: 0 }));
         actix::spawn(Host {
+            responses: OpenResponses::new(ours.lives.clone()),
             hosting: ours,
             mailbox,
             life: None,
@@ -189,7 +189,7 @@ where
             next_life: 0,
             has_one_life,
             end,
-            _thread: thread,
+            thread,
         });
     });
     (Addr::new(sender), hosting)
@@ -211,6 +211,7 @@ struct Host<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     mailbox: Rc<RefCell<Inbox<A>>>,
     life: Option<Life<A>>,
+    responses: Rc<OpenResponses>,
     /// The time limit of a life that was requested to stop.
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
     /// The lowest number of a life that has not begun.
@@ -218,7 +219,7 @@ struct Host<A: Actor<Context = Context<A>>> {
     has_one_life: bool,
     /// Dropped after the life and the mailbox.
     end: End,
-    _thread: Option<Arc<OwnThread>>,
+    thread: Option<Arc<OwnThread>>,
 }
 
 struct Life<A: Actor<Context = Context<A>>> {
@@ -258,8 +259,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             mailbox: self.mailbox.clone(),
             hosting: self.hosting.clone(),
             life: self.hosting.restarts(),
-            // The proxy of an actor from a value waits for the message that it has passed on.
-            proxy: self.hosting.lives.proxy().filter(|_| !self.has_one_life).as_ref().map(Arc::downgrade),
+            proxy: self.hosting.lives.proxy().as_ref().map(Arc::downgrade),
+            responses: (!self.has_one_life).then(|| self.responses.clone()),
             is_empty: taking,
         });
     }
@@ -340,7 +341,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     fn is_idle(&self) -> bool {
         let is_waiting =
             self.life.as_ref().and_then(|life| life.taking.upgrade()).is_some_and(|is_empty| !is_empty.get());
-        !is_waiting && self.mailbox.borrow().is_empty() && self.hosting.unanswered.load(Ordering::Relaxed) == 0
+        !is_waiting
+            && self.responses.are_over()
+            && self.mailbox.borrow().is_empty()
+            && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
     fn prepare_life(&mut self, number: u32) {
@@ -407,7 +411,12 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
         this.hosting.lives.host.register(cx.waker());
         // Read first, so that this poll sees all that has happened before the probe.
         let is_probed = this.hosting.lives.is_probed.load(Ordering::SeqCst);
-        if this.run(cx).is_ready() {
+        let has_ended = this.run(cx).is_ready();
+        let is_ending = has_ended || (this.hosting.lives.is_closing() && this.mailbox.borrow().is_empty());
+        if is_ending && this.hosting.lives.wanted() != Wanted::End {
+            this.responses.begin_wait(this.thread.clone());
+        }
+        if has_ended {
             return Poll::Ready(());
         }
         this.hosting.lives.on_continued();
@@ -464,6 +473,8 @@ struct TakeMessages<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     life: u32,
     proxy: Option<Weak<dyn AnyActor>>,
+    /// `None` for an actor from a value.
+    responses: Option<Rc<OpenResponses>>,
     is_empty: Rc<Cell<bool>>,
 }
 
@@ -472,6 +483,9 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
 
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
+        // An actor from a value is closed after the end of its proxy, and then handles its own messages.
+        let proxy = proxy.filter(|_| self.responses.is_some() || !self.hosting.lives.is_closing());
+        let _entered = self.responses.as_ref().map(OpenResponses::enter);
         self.is_empty.set(false);
         while mailbox.budget > 0 {
             // The proxy is taken down at once. The change of its permit follows, and wakes the host.

@@ -199,6 +199,13 @@ impl Lives {
         !(self.has_address)()
     }
 
+    /// The last response future has ended.
+    pub(super) fn on_answered_all(&self) {
+        if self.is_closing() || self.is_probed.load(Ordering::SeqCst) {
+            self.host.wake();
+        }
+    }
+
     /// A poll of the host is over, and the actor continues.
     pub(super) fn on_continued(&self) {
         self.may_end.store(false, Ordering::Release);

@@ -194,7 +194,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// `MailboxError::Closed`.
     ///
     /// For an actor from a value, each call returns a new sender with a buffer of 16 messages. So a later `send` can overtake its messages, and it
-    /// equals only its clones. While the mailbox is full, ten messages a second leave the buffer.
+    /// equals only its clones. Its `WeakRecipient` ends with them. While the mailbox is full, ten messages a second leave the buffer.
     ///
     /// # Errors
     /// For an actor from a value: if no runtime is running.
@@ -224,7 +224,8 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// Ends the actor in order: it refuses further messages, answers the accepted ones, and runs `stopping` and `stopped`.
     /// The result is ready after that. The messages of an `Addr` or a `Recipient` are refused once the running handler has returned.
     ///
-    /// An actor from a value waits at most ten seconds for the futures that its handlers have returned.
+    /// An actor from a value waits at most ten seconds for the futures that its handlers have returned. So does any actor for the
+    /// `ResponseFuture` or `ResponseActFuture` of a message from an `Addr` or a `Recipient`. It does not wait for their other asynchronous responses.
     pub fn stop(&self) -> ObjectRef<Exit> {
         if let Some(hosted) = &self.hosted {
             return close(&hosted.hosting.lives, &self.proxy);

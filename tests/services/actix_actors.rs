@@ -487,6 +487,24 @@ both! {
         }
     }
 
+    fn a_stop_and_a_drain_wait_for_the_responses_to_a_recipient(rt: Runtime) {
+        let sums = [(); 3].map(|()| spawn_actor_with(SpawnOptions::new().own_thread(), Sum::default).unwrap());
+        let [stopped, dropped, drained] = sums;
+        let answer = stopped.recipient().unwrap().send(ReadLater);
+        assert_eq!((stopped.stop().get(), block_on(answer)), (Ok(Exit::Normal), Ok(0)));
+
+        let (sender, receiver) = futures::channel::oneshot::channel();
+        let (answer, exit) = (dropped.recipient().unwrap().send(Await(receiver)), dropped.handle().watch());
+        drop(dropped);
+        exit.get().unwrap();
+        sender.send(7).unwrap();
+        assert_eq!(block_on(answer), Ok(7));
+
+        let answer = drained.recipient().unwrap().send(ReadLater);
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(block_on(answer), Ok(0));
+    }
+
     fn a_remote_recipient_has_a_bound_and_ends_with_its_actor(rt: Runtime) {
         let sum = spawn_remote_actor(SpawnOptions::new().max_pending_calls(4).own_thread(), Sum::default()).unwrap();
         let (recipient, pause) = (sum.recipient::<Add>().unwrap(), tempfile::NamedTempFile::new().unwrap());

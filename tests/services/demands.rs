@@ -1,8 +1,12 @@
-//! Demands and bounds that must hold in the same way embedded and on a cluster.
+//! Demands, bounds and ends that must work in the same way embedded and on a cluster.
 
 use std::path::PathBuf;
 
-use actinic::{options::OverflowPolicy, prelude::*};
+use actinic::{
+    options::OverflowPolicy,
+    prelude::*,
+    supervision::{Backoff, Exit},
+};
 
 use crate::{both, processes::PATIENCE, wait_until};
 
@@ -31,6 +35,16 @@ fn process_after_child() -> u32 {
 }
 
 #[remote]
+async fn never() {
+    std::future::pending().await
+}
+
+#[remote]
+fn leaves_child() -> (ObjectRef<()>, u64) {
+    (never.remote(), 1)
+}
+
+#[remote]
 struct Parent;
 
 #[remote]
@@ -39,6 +53,10 @@ impl Parent {
     fn new(pause: PathBuf) -> Self {
         wait_until("the file is removed", || !pause.exists());
         Self
+    }
+
+    fn crashes(&mut self) {
+        panic!("on purpose");
     }
 
     async fn awaits_child(&self) -> u64 {
@@ -80,6 +98,23 @@ both! {
         let calls: Vec<_> = (0..10).map(|_| parent.awaits_child()).collect();
         drop(pause);
         assert_eq!(calls.iter().filter(|call| rt.get(*call).is_ok()).count(), 3);
+    }
+
+    fn a_cancel_reaches_the_children_of_an_ended_pair(rt: Runtime) {
+        let (child, number) = leaves_child.remote();
+        number.get().unwrap();
+        rt.cancel(&child);
+        let error = child.get().unwrap().get_timeout(PATIENCE).unwrap_err();
+        assert!(matches!(error.kind(), actinic::TaskErrorKind::Cancelled { .. }), "{error}");
+    }
+
+    fn a_stop_after_a_crash_is_no_normal_end(rt: Runtime) {
+        let backoff = Backoff { first: PATIENCE, max: PATIENCE, ..Backoff::default() };
+        for _ in 0..10 {
+            let parent = Parent::options().max_restarts(3).backoff(backoff).remote(PathBuf::new());
+            parent.crashes().get().unwrap_err();
+            assert!(matches!(rt.get(parent.stop()), Ok(Exit::Failed(_))));
+        }
     }
 
     fn a_task_with_a_result_cannot_be_cancelled(rt: Runtime) {

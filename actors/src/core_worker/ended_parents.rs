@@ -76,7 +76,7 @@ impl CoreWorker {
     }
 
     /// Cancels the children of all attempts that have ended of a task of this process.
-    pub(super) fn cancel_children_of(self: &Arc<Self>, task: TaskId) {
+    pub fn cancel_children_of(self: &Arc<Self>, task: TaskId) {
         for worker in self.ended_parents.take_workers(task) {
             let _ = self.to_process(worker, &WorkerToWorker::Cancel(task));
         }

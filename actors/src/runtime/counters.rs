@@ -67,7 +67,7 @@ impl Counters {
 pub struct RuntimeStats {
     /// Tasks submitted.
     pub tasks_submitted: u64,
-    /// Tasks that have ended, successfully or not.
+    /// Tasks that have ended, successfully or not. One that never started may be missing; the state API counts all.
     pub tasks_finished: u64,
     /// Tasks that ended with an error.
     pub tasks_failed: u64,

@@ -203,7 +203,7 @@ pub struct TaskHead {
     missing: AtomicU32,
     live: LiveKey,
     /// Boxed, so that an ordinary task takes no lock and stays small.
-    rare: OnceLock<Box<RareFields>>,
+    rare: OnceLock<Arc<RareFields>>,
 }
 
 #[derive(Default)]
@@ -211,6 +211,16 @@ struct RareFields {
     children: Children,
     /// A retry gets a new grant.
     grant: parking_lot::Mutex<Option<Arc<Grant>>>,
+}
+
+/// The children of a task, which can be kept without the task.
+#[derive(Clone)]
+pub struct SharedChildren(Arc<RareFields>);
+
+impl AsRef<Children> for SharedChildren {
+    fn as_ref(&self) -> &Children {
+        &self.0.children
+    }
 }
 
 /// The resources that were granted to a task.
@@ -278,7 +288,7 @@ impl TaskHead {
 
     /// No effect if the task has a grant.
     pub fn set_grant(&self, grant: Arc<Grant>) {
-        self.rare.get_or_init(Box::default).grant.lock().get_or_insert(grant);
+        self.rare.get_or_init(Arc::default).grant.lock().get_or_insert(grant);
     }
 
     /// Removes the grant, if the scheduler of this process has made it.
@@ -596,9 +606,14 @@ impl TaskHead {
         self.rare.get().map(|rare| &rare.children).filter(|children| !children.is_empty())
     }
 
+    #[must_use]
+    pub fn shared_children(&self) -> Option<SharedChildren> {
+        self.children().and(self.rare.get()).cloned().map(SharedChildren)
+    }
+
     /// Creates the list if there is none. Its lock orders a cancel and a new child.
     pub(super) fn children_or_default(&self) -> &Children {
-        &self.rare.get_or_init(Box::default).children
+        &self.rare.get_or_init(Arc::default).children
     }
 
     /// The error of a cancelled task.
@@ -740,6 +755,8 @@ pub trait Object: Send + Sync {
     fn unregister(&self, key: WaiterKey);
     /// The task that computes the object. `None` for a `put`.
     fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>>;
+    /// Cancels the children of a producer that has ended, and that the object no longer keeps.
+    fn cancel_children(&self) {}
     /// The value in its wire form, or the error. `None` if the object is not ready, or cannot leave this process.
     fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
         None

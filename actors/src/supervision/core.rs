@@ -304,6 +304,7 @@ impl SupervisionCore {
     pub fn on_restarted(&mut self, actor: ActorId) {
         if let Some(member) = self.tree.members.get_mut(&actor).filter(|member| member.phase == Phase::Starting) {
             member.phase = Phase::Running;
+            member.take_failure();
         }
     }
 
@@ -347,12 +348,12 @@ impl SupervisionCore {
         }
     }
 
-    /// Stops `actor` for ever because it is no longer needed. This is a normal end, so its links do not fire. Returns whether it
+    /// Stops `actor` for ever because it is no longer needed. Its links do not fire. Returns whether it
     /// was alive.
     pub fn end(&mut self, actor: ActorId, effects: &mut Vec<Effect>) -> bool {
         match self.tree.members.get(&actor).map(|member| member.phase) {
             None => return false,
-            Some(Phase::Waiting(_) | Phase::Stopped) => self.bury(actor, Cause::Ended, Exit::Normal, false, effects),
+            Some(Phase::Waiting(_) | Phase::Stopped) => self.bury_unneeded(actor, effects),
             Some(Phase::Stopping(Fate::Kill | Fate::Close(_))) => {}
             Some(_) => self.request_stop(actor, Fate::End, effects),
         }

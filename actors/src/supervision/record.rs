@@ -4,7 +4,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::policy::{ActorSpec, Backoff, RestartLimit};
+use super::policy::{ActorSpec, Backoff, Exit, RestartLimit};
 
 /// The number of rapid restarts before each further one has to wait.
 const RAPID_MAX: u32 = 16;
@@ -60,6 +60,8 @@ pub(super) struct Record {
     /// Restarts that count towards the limit for the whole life.
     counted: u32,
     pub(super) streak: RestartStreak,
+    /// The failure of the last life, until the next one has started.
+    pub(super) failure: Option<Exit>,
     /// The times of the restarts within the window, the oldest first.
     recent: VecDeque<Duration>,
 }

@@ -31,6 +31,7 @@ impl SupervisionCore {
     pub(super) fn fail(&mut self, now: Duration, actor: ActorId, exit: Exit, fire: bool, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         let (spec, supervisor) = (Arc::clone(&member.spec), member.supervisor);
+        member.record.get_or_insert_default().failure = matches!(exit, Exit::Failed(_)).then(|| exit.clone());
         if spec.role != Role::Alone {
             effects.push(Effect::Report { actor, exit: exit.clone(), is_requested: !fire });
         }
@@ -225,7 +226,7 @@ impl SupervisionCore {
             Fate::Kill => self.bury(actor, Cause::Killed, Exit::Killed, true, effects),
             // Its last call failed.
             Fate::End if matches!(exit, Exit::Failed(_)) => self.bury(actor, Cause::Ended, exit, true, effects),
-            Fate::End => self.bury(actor, Cause::Ended, Exit::Normal, false, effects),
+            Fate::End => self.bury_unneeded(actor, effects),
             Fate::Close(cause) => {
                 let exit = if cause == Cause::SupervisorStopped { Exit::Normal } else { Exit::Killed };
                 self.bury(actor, cause, exit, false, effects);

@@ -97,6 +97,12 @@ impl SupervisionCore {
         self.reap(member.supervisor, effects);
     }
 
+    /// Ends an actor that is down and no longer needed. If its last life has failed, the links have fired before.
+    pub(super) fn bury_unneeded(&mut self, actor: ActorId, effects: &mut Vec<Effect>) {
+        let exit = self.tree.member_mut(actor).take_failure().unwrap_or(Exit::Normal);
+        self.bury(actor, Cause::Ended, exit, false, effects);
+    }
+
     /// Stops everything below `supervisor` for ever, the last started first.
     pub(super) fn close(&mut self, supervisor: SupervisorId, cause: Cause, effects: &mut Vec<Effect>) {
         let (actors, mut supervisors) = self.tree.below(supervisor, 0);

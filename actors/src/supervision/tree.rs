@@ -17,7 +17,7 @@ use actinic_gcs::ActorId;
 
 use super::{
     effect::{Cause, SupervisorId},
-    policy::{ActorSpec, SupervisorSpec},
+    policy::{ActorSpec, Exit, SupervisorSpec},
     record::Record,
 };
 
@@ -71,6 +71,13 @@ pub(super) struct Member {
     pub(super) restarts: u32,
     /// `None` until the first failure, so that an idle actor stays small.
     pub(super) record: Option<Box<Record>>,
+}
+
+impl Member {
+    /// Removes the failure after which the actor has not started again.
+    pub(super) fn take_failure(&mut self) -> Option<Exit> {
+        self.record.as_mut()?.failure.take()
+    }
 }
 
 /// A child of a supervisor.

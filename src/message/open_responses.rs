@@ -1,0 +1,116 @@
+//! Counts the response futures of a plain actor from a factory, so that a stop and a drain wait for them.
+//!
+//! The messages of an `Addr` or a `Recipient` have no [envelope](super::Guarded). So `#[remote_message]` passes the result of each handler
+//! through [`track`].
+
+use std::{
+    any::Any,
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use actix::prelude::*;
+use futures::FutureExt;
+use tokio::sync::Notify;
+
+use super::lives::Lives;
+
+/// The longest wait for them. An actor may have sent itself a message with a future that never ends.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+thread_local! {
+    /// Those of the actor that takes messages on this thread.
+    static CURRENT: RefCell<Option<Rc<OpenResponses>>> = const { RefCell::new(None) };
+}
+
+pub(super) struct OpenResponses {
+    count: Cell<usize>,
+    all_ended: Notify,
+    /// Whether the wait for them has begun, and whether its time is over.
+    is_awaited: Cell<bool>,
+    is_overdue: Cell<bool>,
+    lives: Arc<Lives>,
+}
+
+impl OpenResponses {
+    pub(super) fn new(lives: Arc<Lives>) -> Rc<Self> {
+        let (count, all_ended, is_awaited, is_overdue) = Default::default();
+        Rc::new(Self { count, all_ended, is_awaited, is_overdue, lives })
+    }
+
+    /// Counts the responses of this thread's handlers until the result is dropped.
+    pub(super) fn enter(self: &Rc<Self>) -> impl Sized {
+        struct Leave;
+        impl Drop for Leave {
+            fn drop(&mut self) {
+                CURRENT.set(None);
+            }
+        }
+        CURRENT.set(Some(self.clone()));
+        Leave
+    }
+
+    /// Whether they no longer delay the end of the actor.
+    pub(super) fn are_over(&self) -> bool {
+        self.count.get() == 0 || self.is_overdue.get()
+    }
+
+    /// The actor is about to end. Keeps its `thread` until the responses are over.
+    pub(super) fn begin_wait(self: &Rc<Self>, thread: impl Sized + 'static) {
+        if self.are_over() || self.is_awaited.replace(true) {
+            return;
+        }
+        let this = self.clone();
+        actix::spawn(async move {
+            let all_ended = async {
+                while !this.are_over() {
+                    this.all_ended.notified().await;
+                }
+            };
+            this.is_overdue.set(tokio::time::timeout(WAIT_MAX, all_ended).await.is_err());
+            this.is_awaited.set(false);
+            this.lives.host.wake();
+            drop(thread);
+        });
+    }
+}
+
+struct OpenResponse(Rc<OpenResponses>);
+
+impl OpenResponse {
+    fn of_current() -> Option<Self> {
+        let all = CURRENT.with_borrow(Clone::clone)?;
+        all.count.set(all.count.get() + 1);
+        Some(Self(all))
+    }
+}
+
+impl Drop for OpenResponse {
+    fn drop(&mut self) {
+        if self.0.count.replace(self.0.count.get() - 1) == 1 {
+            self.0.all_ended.notify_one();
+            self.0.lives.on_answered_all();
+        }
+    }
+}
+
+/// Runs a handler, and counts its response if that is a `ResponseFuture` or a `ResponseActFuture`.
+#[inline]
+pub fn track<A: Actor, M: Message, R: 'static>(handler: impl FnOnce() -> R) -> R {
+    let mut response = Some(handler());
+    let any: &mut dyn Any = &mut response;
+    if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
+        let open = OpenResponse::of_current();
+        *future = future.take().map(|future| Box::pin(future.inspect(|_| drop(open))) as _);
+    } else if let Some(future) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>() {
+        let open = OpenResponse::of_current();
+        let end = |value, _: &mut A, _: &mut A::Context| {
+            drop(open);
+            value
+        };
+        *future = future.take().map(|future| Box::pin(ActorFutureExt::map(future, end)) as _);
+    }
+    response.expect("invariant: a future is replaced by another one")
+}
