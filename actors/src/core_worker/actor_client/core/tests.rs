@@ -302,12 +302,13 @@ fn a_full_queue_drops_its_oldest_call_if_set() {
 #[test]
 fn callers_that_wait_for_room_count_calls_in_flight() {
     let (mut core, mut effects) = (with_overflow(2, OverflowPolicy::Block(Duration::MAX)), Vec::new());
-    for id in 1..=3 {
+    for id in 1..=2 {
         assert!(!core.is_full());
         core.on_call(call(id, 0), true, &mut effects);
     }
-    assert!(core.is_full());
+    assert!(core.is_full(), "no call runs before the start");
     core.on_place(at(1), &mut effects);
+    core.on_call(call(3, 0), true, &mut effects);
     assert_eq!((sent(&mut effects), core.is_full()), (vec![1, 2, 3], true));
     core.on_answer(TaskId(1));
     assert!(!core.is_full());
