@@ -169,3 +169,22 @@ fn other_results_of_a_task_may_differ_between_its_runs() {
     kill_owner(folder.path());
     assert_eq!(rt.get_timeout(&children, PATIENCE).unwrap(), [0, 1, 2]);
 }
+
+#[remote]
+fn submits_heads(chunks: Chunks) -> Vec<ObjectRef<u64>> {
+    chunks.iter().map(|chunk| head.remote(chunk)).collect()
+}
+
+#[test]
+fn two_stages_of_references_survive_two_losses() {
+    let (mut cluster, folder) = (Cluster::with_resources(&[&[("CPU", 0.0)]]).unwrap(), tempfile::tempdir().unwrap());
+    cluster.add_node_apart(&[("CPU", 2.0)]).unwrap();
+    let rt = connect(cluster.address());
+    // All stand for one object. The driver keeps the small values that it has read, so each loss needs another reference.
+    let chunks = vec![rt.get(split.remote(folder.path().to_owned(), LARGE)).unwrap().remove(1); 2];
+    for (lost, first) in (1..).zip(rt.get(submits_heads.remote(chunks.clone())).unwrap()) {
+        cluster.nodes()[lost].kill().unwrap();
+        cluster.add_node_apart(&[("CPU", 2.0)]).unwrap();
+        assert_eq!(rt.get_timeout(first, PATIENCE), Ok(1));
+    }
+}

@@ -33,6 +33,7 @@ use crate::{
     core_worker::{disconnected, MAX_RETRIES_DEFAULT},
     error::{TaskError, TaskErrorKind},
     protocol::{ProcessId, WireOutcome, WorkerToWorker},
+    recent::Recent,
     runtime::{
         recursion,
         references::{BorrowedRef, OnFetched},
@@ -47,6 +48,9 @@ const DEPTH_MAX: u32 = 32;
 /// Why an orphan without an origin cannot be recovered.
 const NO_ORIGIN: &str =
     "only references that a task with retries has returned are recovered, not those of a driver, an actor or a stream";
+
+const NOT_DETERMINISTIC: &str = "it is not deterministic, and has created other objects in its new run; \
+    if its result or an argument of a child has a `HashMap` or `HashSet`, use a `BTreeMap` or `BTreeSet`";
 
 /// Called with the values of a new run, or with the reason why there is none.
 pub(super) type OnRerun = Box<dyn FnOnce(Result<Vec<WireForm>, String>) + Send>;
@@ -91,6 +95,8 @@ pub(super) struct Orphans {
     origins: Mutex<FxHashMap<ObjectId, RefOrigin>>,
     /// Orphans that were requested from their lenders.
     requested: Mutex<BTreeMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
+    /// The lenders that have sent the latest large replacements. This process can pass these on, but has no reference to them.
+    senders: Mutex<Recent<ObjectId, ProcessId, 65_536>>,
 }
 
 /// The objects to which received values refer, and that this process has not known before.
@@ -196,6 +202,7 @@ impl CoreWorker {
     ) {
         self.run_user_code(move |core| {
             let lender = core.references.lender_of(object).or(sender);
+            let lender = lender.or_else(|| core.objects.lineage.orphans.senders.lock().get(&object).copied());
             let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != core.me()) else {
                 let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));
                 return core.recover_from_origin(object, &loss, error, then);
@@ -231,7 +238,7 @@ impl CoreWorker {
         then: impl FnOnce(Result<Arc<BorrowedRef>, String>) + Send + 'static,
     ) {
         let then: OnReplaced = Box::new(move |replacements| {
-            let missing = || "it is not deterministic, and has created other objects in its new run".to_owned();
+            let missing = || NOT_DETERMINISTIC.to_owned();
             then(replacements.and_then(|all| all.get(position).cloned().flatten().ok_or_else(missing)));
         });
         let mut rerun = origin.rerun.lock();
@@ -290,6 +297,9 @@ impl CoreWorker {
 
     /// A lender has answered.
     pub(in crate::core_worker) fn on_orphan(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
+        if let Some(replacement) = outcome.as_ref().ok().and_then(|value| value.remote.as_ref()) {
+            self.objects.lineage.orphans.senders.lock().insert(replacement.object, from);
+        }
         self.orphan_answered(from, object, &outcome.map(|value| self.import(from, value)));
     }
 

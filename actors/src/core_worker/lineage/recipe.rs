@@ -192,7 +192,9 @@ impl Recipe {
             let form = match value {
                 Value::Small { meta, buffers, refs } => {
                     let refs = refs.iter().map(WeakRef::upgrade).collect::<Option<Vec<AnyRef>>>();
-                    let refs = refs.ok_or_else(|| missing("an object to which its arguments refer was freed"))?;
+                    let refs = refs.ok_or_else(|| {
+                        missing("an object to which its arguments refer was freed; keep a reference to it")
+                    })?;
                     WireForm::Inline(Parts { meta: meta.clone(), buffers: buffers.clone(), refs: refs.into() })
                 }
                 Value::Computed(object) => {
