@@ -204,6 +204,10 @@ impl services::Services for Services {
         self.stop_order(&node).iter().all(|stop| stop.run(until)) && self.entities.drain(&node, until)
     }
 
+    fn flush_recipients(&self, until: Option<Instant>) {
+        self.forwarders.wait_for_all(until);
+    }
+
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {
         self.node.upgrade().iter().for_each(|node| system::each_entity(node, visit));
     }

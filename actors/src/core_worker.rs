@@ -311,7 +311,7 @@ impl ClusterPort for CoreWorker {
     }
 
     fn hosted_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit) {
-        Self::hosted_down(self, actor, lease, reason, exit);
+        self.report_down_after_calls(actor, lease, reason, exit);
     }
 }
 

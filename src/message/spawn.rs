@@ -246,7 +246,9 @@ where
             &node,
             proxy.id()?,
             is_supervised,
-            Arc::new(move || Some(weak.upgrade()?.stop())),
+            Arc::new(move || {
+                Some(ActorRef::<A> { proxy: crate::Handle::from_raw(weak.upgrade()?), hosted: None }.stop())
+            }),
         ));
     }
     Ok(ActorRef { proxy, hosted: None })

@@ -9,6 +9,7 @@ mod actix_actors;
 mod actix_model;
 mod actors;
 mod demands;
+mod drains;
 mod durable;
 mod ends;
 mod entities;

@@ -46,7 +46,7 @@ use crate::{
     },
     runtime::{
         actor::{is_dropping_here, AnyActor},
-        blocking, log_label,
+        blocking, log_label, shutdown,
         task::{Task, TaskEncoder, TaskHead},
         RemoteObject,
     },
@@ -713,6 +713,25 @@ impl CoreWorker {
             let answer = WorkerToWorker::Answer { actor, task: call.head().id, outcomes: vec![Err(error.into())] };
             let _: Result<(), SendError> = core.to_process(owner, &answer);
         }
+    }
+
+    /// A drain stops the next actor after this report. That stop must not overtake the calls of the hook `stopping`.
+    pub(super) fn report_down_after_calls(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit) {
+        /// After this time, calls without an answer have probably arrived.
+        const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
+        let Some(engine) = self.engine().filter(|engine| exit == Exit::Normal && engine.actors.port.is_draining())
+        else {
+            return self.hosted_down(actor, lease, reason, exit);
+        };
+        let reason = reason.to_owned();
+        engine.call_back("the end of an actor", move |engine| {
+            let (Some(core), until) = (Self::of(engine), blocking::deadline_after(ANSWERS_WAIT_MAX)) else { return };
+            blocking::blocked(engine, || {
+                engine.actors.port.services.get().inspect(|services| services.flush_recipients(until));
+                shutdown::wait_until(until, || !core.actors.has_calls());
+            });
+            core.hosted_down(actor, lease, &reason, exit);
+        });
     }
 
     /// The actor that this process has hosted under this lease is dead for good.

@@ -174,7 +174,9 @@ impl CoreWorker {
             || task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
             || node.actors.has_ending();
-        WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known: self.peers.processes() }
+        // There is no connection to the host of an actor that was never called.
+        let known = [self.peers.processes(), self.actors.hosts_of_owned()].concat();
+        WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known }
     }
 
     /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have
@@ -182,9 +184,11 @@ impl CoreWorker {
     pub(super) fn work_elsewhere(self: &Arc<Self>) -> Option<u64> {
         let engine = self.engine()?;
         let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.is_driver()));
+        // Read first, so that the host of an actor that starts meanwhile is known.
+        let has_starting = step.is_some() && self.actors.has_starting();
         let own = self.work_for(job, step);
         // A busy process does not end the round, since all others must get the step.
-        let mut is_busy = self.actors.has_ending();
+        let mut is_busy = self.actors.has_ending() || has_starting;
         let (mut asked, mut next) = (BTreeSet::from([self.me()]), own.known);
         let mut submitted = own.submitted;
         loop {

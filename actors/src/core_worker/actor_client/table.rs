@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
+    time::{Duration, Instant},
 };
 
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, PlacementGroupId, TaskId};
@@ -35,6 +36,7 @@ struct RemoteActors {
     owned: FxHashSet<ActorId>,
     /// Those of them that have not started. A constructor keeps its actor alive as a call does, since it may pass a handle on.
     starting: FxHashMap<ActorId, Arc<RemoteActor>>,
+    last_creation: Option<Instant>,
     dependants: FxHashMap<ActorId, Dependants>,
     /// Dead actors with calls in flight, by the host that must answer those.
     answering: FxHashMap<ProcessId, Vec<Weak<RemoteActor>>>,
@@ -55,6 +57,8 @@ pub(in crate::core_worker) struct Dependants {
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
+/// The time after the last creation in which a drain waits for constructors.
+const START_MAX: Duration = Duration::from_secs(5);
 
 impl ActorClient {
     /// The actor, if this process has a handle to it or waits for a call of it.
@@ -158,6 +162,7 @@ impl ActorClient {
     pub(in crate::core_worker) fn on_owned(&self, actor: &Arc<RemoteActor>) {
         let mut state = self.state.lock();
         state.owned.insert(actor.id());
+        state.last_creation = Some(Instant::now());
         state.starting.insert(actor.id(), actor.clone());
     }
 
@@ -214,6 +219,21 @@ impl ActorClient {
         let state = self.state.lock();
         state.owned.iter().any(|actor| state.known.get(actor).is_none_or(|known| known.strong_count() == 0))
             || state.starting.values().any(|actor| !actor.has_handles())
+    }
+
+    /// Whether an actor of this process is about to start. After [`START_MAX`] it may wait for resources that are never free.
+    pub(in crate::core_worker) fn has_starting(&self) -> bool {
+        let state = self.state.lock();
+        !state.starting.is_empty() && state.last_creation.is_some_and(|at| at.elapsed() < START_MAX)
+    }
+
+    /// The processes with living actors of this one.
+    pub(in crate::core_worker) fn hosts_of_owned(&self) -> Vec<ProcessId> {
+        let host = |actor: Arc<RemoteActor>| match actor.place() {
+            ActorStatus::Alive { process, .. } if self.owns(actor.id()) => Some(process),
+            _ => None,
+        };
+        self.all().into_iter().filter_map(host).collect()
     }
 
     /// Ends the actors of this process after their calls. Those without a handle are ending already.
