@@ -94,6 +94,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The longest time for a request, or for each item of a stream, with its wait in the queue. The default is a minute.
+    /// A stream also fails if its method waits this long for the reader.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self
@@ -169,6 +170,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             rt,
             began: Instant::now(),
             calls: Mutex::default(),
+            suspects: tokio::sync::Mutex::default(),
             streams: Arc::default(),
         });
         let own = router.clone();

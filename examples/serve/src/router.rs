@@ -33,6 +33,9 @@ use crate::{
 /// How often a request is sent again although it has not run, each time to another replica.
 const REFUSALS_MAX: u32 = 100;
 
+/// The longest wait for [`Router::suspects`].
+const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// The answers of a call. Each request takes its own.
 pub(crate) type Answers<R> = Result<Arc<Mutex<Vec<Option<R>>>>, TaskError>;
 
@@ -82,6 +85,8 @@ pub(crate) struct Router<Q, R> {
     pub(crate) streams: Arc<()>,
     /// An entry for each ongoing call. It is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
+    /// Requests that were lost twice take turns. So one that ends each replica does not use up the retries of the others.
+    pub(crate) suspects: tokio::sync::Mutex<()>,
 }
 
 /// A call at a replica. Its drop tells the core.
@@ -238,7 +243,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     /// Answers a request. It is sent again up to `retries` times if it may have run at a lost replica.
-    pub(crate) async fn request(self: &Arc<Self>, request: Q, mut retries: u32) -> Result<R, TaskError> {
+    pub(crate) async fn request(self: &Arc<Self>, request: Q, retries: u32) -> Result<R, TaskError> {
         let model = self.model_of.as_ref().map(|model_of| model_of(&request).into());
         let ticket = self.decide(|state, _, _| state.core.ticket(model).ok_or(state.core.is_closed()));
         let ticket = ticket.map_err(|is_closed| {
@@ -250,8 +255,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
             }
         })?;
         // The error of an attempt that may have had an effect. A later error must not deny that.
-        let (mut may_have_run, mut is_alone, mut refusals) = (None, false, 0);
+        let (mut may_have_run, mut is_alone, mut refusals, mut losses) = (None, false, 0, 0);
         loop {
+            let _turn = match losses {
+                0 | 1 => None,
+                _ => self.within(SUSPECT_WAIT_MAX, self.suspects.lock().boxed()).await,
+            };
             let Some(seat) = self.wait_for_seat(&ticket, request.clone(), is_alone).await else {
                 return Err(may_have_run.unwrap_or_else(|| self.ended()));
             };
@@ -262,8 +271,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
             match error.kind() {
                 TaskErrorKind::ActorDied { .. } if refusals < REFUSALS_MAX => refusals += 1,
                 _ if error.is_exception() && seat.is_shared => (may_have_run, is_alone) = (Some(error), true),
-                _ if is_loss(&error) && retries > 0 => {
-                    (may_have_run, is_alone, retries) = (Some(error), true, retries - 1)
+                _ if is_loss(&error) && losses < retries => {
+                    (may_have_run, is_alone, losses) = (Some(error), true, losses + 1)
                 }
                 _ => return Err(may_have_run.filter(|_| error.is_safe_to_retry()).unwrap_or(error)),
             }

@@ -68,12 +68,14 @@ impl Pipe {
 #[serde(bound = "")]
 pub struct Sink<T> {
     pipe: PipeHandle,
+    /// The longest wait for the reader.
+    timeout: Duration,
     item: PhantomData<fn(T)>,
 }
 
 impl<T> Clone for Sink<T> {
     fn clone(&self) -> Self {
-        Self { pipe: self.pipe.clone(), item: PhantomData }
+        Self { pipe: self.pipe.clone(), ..*self }
     }
 }
 
@@ -86,12 +88,20 @@ impl<T: Data> Sink<T> {
         Ok(self.pipe.push(Bytes::from(rmp_serde::to_vec_named(item).map_err(codec::<T>)?)))
     }
 
+    /// A late reader must get an error, even if the method ignores it.
+    fn on_error(&self, error: &TaskError) {
+        if matches!(error.kind(), TaskErrorKind::TimedOut { .. }) {
+            self.pipe.raw().kill();
+        }
+    }
+
     /// Sends an item. It blocks while the reader is 16 to 32 items behind.
     ///
     /// # Errors
-    /// If the reader has left; return from the method then. If the item contains a reference or a handle.
+    /// If the reader has left, or stays behind for the timeout of the deployment; return from the method then.
+    /// If the item contains a reference or a handle.
     pub fn send(&self, item: T) -> Result<(), TaskError> {
-        self.push(&item)?.get()
+        self.push(&item)?.get_timeout(self.timeout).inspect_err(|error| self.on_error(error))
     }
 
     /// As [`Sink::send`], for `async` methods.
@@ -99,7 +109,7 @@ impl<T: Data> Sink<T> {
     /// # Errors
     /// As [`Sink::send`].
     pub async fn send_async(&self, item: T) -> Result<(), TaskError> {
-        self.push(&item)?.await
+        self.push(&item)?.timeout(self.timeout).await.inspect_err(|error| self.on_error(error))
     }
 }
 
@@ -164,8 +174,10 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             let here = SchedulingStrategy::NodeAffinity { node: router.rt.node_id(), soft: true };
             let pipe = router.entered(|| Pipe::options().scheduling_strategy(here).remote());
             router.entered(|| pipe.hold());
-            let request =
-                Streamed { request: self.request.clone(), sink: Sink { pipe: pipe.clone(), item: PhantomData } };
+            let request = Streamed {
+                request: self.request.clone(),
+                sink: Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData },
+            };
             let router = Arc::clone(router);
             Attempt {
                 _open: router.streams.clone(),

@@ -116,6 +116,13 @@ impl Model {
         Ok(end.is_multiple_of(2).then_some(()).ok_or("odd")?)
     }
 
+    fn exit_at(&self, numbers: Vec<u32>, fatal: u32) -> Vec<u32> {
+        if numbers.contains(&fatal) {
+            std::process::exit(1);
+        }
+        numbers
+    }
+
     /// Blocks while this file exists.
     fn block(&self, file: PathBuf) -> bool {
         let _ = std::fs::write(file.with_extension("began"), "");
@@ -422,4 +429,27 @@ fn the_api_describes_its_types_and_statuses() {
     let served =
         server.2.get(format!("http://{}/openapi.json", server.0)).call().unwrap().body_mut().read_to_string().unwrap();
     assert_eq!(served, description.to_string());
+}
+
+#[test]
+fn a_request_that_ends_its_process_fails_no_other() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let create = || Model::options().num_cpus(1).remote(1);
+    let version = Version::batched(8, create, |replica, numbers: Vec<u32>| replica.exit_at(numbers, 45));
+    let model = Deployment::builder("model", version).start().unwrap();
+    let answers = block_on(join_all((0..100).map(|number| model.call(number))));
+    assert_eq!((0..100).filter(|number| answers[*number].is_err()).collect::<Vec<_>>(), [45]);
+}
+
+both! {
+    fn a_stream_that_is_not_read_frees_its_replica(rt: Runtime) {
+        let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+        let model = Deployment::builder("model", streaming).timeout(Duration::from_secs(5)).start().unwrap();
+        let mut items = block_on_stream(model.stream(200));
+        assert_eq!(items.next(), Some(Ok(0)));
+        wait_until("the call has ended", || model.status().ongoing_requests == 0);
+        assert!(items.last().unwrap().is_err());
+        drop(rt);
+    }
 }
