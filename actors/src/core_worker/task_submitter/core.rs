@@ -155,7 +155,7 @@ pub enum TaskSubmitterEffect<T> {
 /// This bit is set in the numbers of tasks that are not urgent.
 const NOT_URGENT: u64 = 1 << 63;
 
-/// A task, with its number in the order of the queue: first the urgent tasks, and both kinds in the order of submission.
+/// A task, with its number in the order of the queue: the urgent tasks from the latest on, then the others in the order of submission.
 struct Entry<T> {
     number: u64,
     key: FunctionKey,
@@ -265,8 +265,8 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
         let (number, runs_alone) = (self.submitted, task.runs_alone());
         if task.is_urgent() {
-            let place = of.queue.partition_point(|queued| queued.number < number);
-            of.queue.insert(place, Entry { number, key, runs_alone, inputs, task });
+            // The earlier urgent tasks may wait for this one, each in a worker of its own.
+            of.queue.push_front(Entry { number: NOT_URGENT - 1 - number, key, runs_alone, inputs, task });
         } else {
             of.queue.push_back(Entry { number: number | NOT_URGENT, key, runs_alone, inputs, task });
         }

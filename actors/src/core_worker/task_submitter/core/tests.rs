@@ -130,7 +130,7 @@ fn a_task_for_which_others_wait_comes_before_them() {
         kit.grant(number);
         order.extend(kit.sent().into_iter().map(|(_, task)| task));
     }
-    assert_eq!(order, [900_010, 900_011, 0, 1, 2, 3, 4]);
+    assert_eq!(order, [900_011, 900_010, 0, 1, 2, 3, 4]);
 }
 
 #[test]
