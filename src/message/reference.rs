@@ -143,7 +143,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// Sends a message without awaiting an answer. Fails if the mailbox is full, or if this process knows that the actor has ended.
     ///
     /// For an actor in another process, the mailbox counts as full if this process has more than `max_pending_calls` messages without an
-    /// answer. So the limit applies to each sending process, and no accepted message is refused later.
+    /// answer. So the limit applies to each sending process, and no accepted message is refused later, except with `DropOldest`.
     ///
     /// # Errors
     /// Contains the message, so that it can be sent again.

@@ -27,6 +27,12 @@ impl Stage {
         self.items += 1;
     }
 
+    /// A restart has no effect here, and must not prevent `stopping`.
+    #[hook]
+    fn started(&mut self) {
+        StageHandle::current().unwrap().restart();
+    }
+
     #[hook]
     fn stopping(&mut self) {
         match &self.next {

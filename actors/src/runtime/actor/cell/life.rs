@@ -472,7 +472,9 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn crash(&self, reason: String) {
         let (was_alive, wake) = {
             let mut inner = self.inner.lock();
-            (self.end_life(&mut inner), inner.core.wants_turn())
+            // The life that is starting continues, and keeps its hook `stopping`.
+            let is_starting = inner.core.phase() == ActorPhase::Creating;
+            (!is_starting && self.end_life(&mut inner), inner.core.wants_turn())
         };
         if was_alive {
             self.report_crash(reason);
