@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::{forwarder::Forwarders, proxy::ActixActorHandle};
 
-/// The longest wait for an actor that may be ending, for its name.
+/// The longest time that a spawn or a lookup waits for the end of the actor with its name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What the host must do.
@@ -81,7 +81,7 @@ pub struct Lives {
     permitted: AtomicU32,
     /// Whether the runtime is being drained.
     is_draining: AtomicBool,
-    /// The host clears it when it has no message, and has answered all.
+    /// Set by a drain, or by a spawn that needs the name. The host clears it when it has no message, and has answered all.
     pub(super) is_probed: AtomicBool,
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,

@@ -17,11 +17,11 @@ use tokio::sync::Notify;
 
 use super::lives::Lives;
 
-/// The longest wait for them. An actor may have sent itself a message with a future that never ends.
+/// The longest wait for open responses. An actor may have sent itself a message with a future that never ends.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 thread_local! {
-    /// Those of the actor that takes messages on this thread.
+    /// The open responses of the actor that takes messages on this thread.
     static CURRENT: RefCell<Option<Rc<OpenResponses>>> = const { RefCell::new(None) };
 }
 

@@ -364,7 +364,7 @@ impl LocalSchedulerCore {
             self.recalls.add(lease.number);
         }
         granted.worker = Some(worker);
-        // Without a worker it could not be recalled, so its time begins now.
+        // A lease without a worker cannot be recalled. So the time limit for a lease without CPUs begins now.
         if granted.cpus.is_none() && !granted.cpu_demand.is_empty() && !granted.lends {
             self.loans.wait_for_cpus(lease.number);
         }

@@ -34,7 +34,7 @@ const KINDS_MAX: usize = 16;
 /// Number of an owner's leases that are searched for missing resources.
 const HELD_LOOKS_MAX: usize = 256;
 
-/// Workers of a demand without CPUs that wait for one for their children, for each CPU of the node. Then it gets no further lease.
+/// The limit of waiting parents for each CPU of the node. A waiting parent is a worker without a CPU, with children that have no lease.
 const WAITING_PARENTS_MAX: u64 = 4;
 
 /// Whether the demand is one CPU outside of any group.
