@@ -11,10 +11,15 @@ use std::time::Duration;
 pub const POLL_MAX: Duration = Duration::from_micros(200);
 /// The first polling time.
 const GROW_START: Duration = Duration::from_micros(10);
+/// A longer yield has given a whole time slice to a thread that computes.
+const YIELD_MAX: Duration = Duration::from_millis(1);
+/// The waits that block at once after such a yield.
+const BLOCKING_WAITS: u32 = 256;
 
 #[derive(Debug, Default)]
 pub struct SpinPolicy {
     polls: Duration,
+    blocking_waits: u32,
 }
 
 impl SpinPolicy {
@@ -24,9 +29,17 @@ impl SpinPolicy {
         self.polls
     }
 
+    /// On a busy machine, a thread that yields waits for a time slice, while one that is woken runs at once.
+    pub fn on_yielded(&mut self, took: Duration) {
+        if took > YIELD_MAX {
+            self.blocking_waits = BLOCKING_WAITS;
+        }
+    }
+
     /// A wait has ended. `came` tells whether it ended with a message.
     pub fn on_waited(&mut self, waited: Duration, came: bool) {
-        if !came || waited > POLL_MAX {
+        self.blocking_waits = self.blocking_waits.saturating_sub(1);
+        if !came || waited > POLL_MAX || self.blocking_waits > 0 {
             self.polls = Duration::ZERO;
         } else if waited > self.polls {
             self.polls = (self.polls * 2).clamp(GROW_START, POLL_MAX);
@@ -66,6 +79,17 @@ mod tests {
         spin_policy.on_waited(SOON, true);
         spin_policy.on_waited(SOON, false);
         assert!(spin_policy.polls().is_zero());
+    }
+
+    #[test]
+    fn a_lost_time_slice_pauses_spinning() {
+        let mut spin_policy = SpinPolicy::default();
+        spin_policy.on_yielded(2 * YIELD_MAX);
+        for _ in 0..BLOCKING_WAITS {
+            assert!(spin_policy.polls().is_zero());
+            spin_policy.on_waited(SOON, true);
+        }
+        assert!(!spin_policy.polls().is_zero());
     }
 
     #[test]

@@ -124,6 +124,7 @@ impl PollState {
         std::thread::yield_now();
         now = Instant::now();
         self.is_processor_shared = now > self.polled_at + YIELD_ALONE_MAX;
+        self.spin_policy.iter_mut().for_each(|policy| policy.on_yielded(now - self.polled_at));
         Ok(now)
     }
 
