@@ -204,8 +204,8 @@ impl services::Services for Services {
         self.stop_order(&node).iter().all(|stop| stop.run(until)) && self.entities.drain(&node, until)
     }
 
-    fn flush_recipients(&self, until: Option<Instant>) {
-        self.forwarders.wait_for_all(until);
+    fn flush_recipients(&self) {
+        self.forwarders.wait_for_all(None);
     }
 
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow)) {

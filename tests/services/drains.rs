@@ -45,6 +45,7 @@ impl Stage {
 #[derive(Serialize, Deserialize)]
 struct PlainStage {
     items: u64,
+    work: Duration,
     next: Option<ActorRef<PlainStage>>,
     file: PathBuf,
 }
@@ -71,11 +72,29 @@ impl Handler<Item> for PlainStage {
     type Result = ();
 
     fn handle(&mut self, Item: Item, _ctx: &mut Context<Self>) {
+        std::thread::sleep(self.work);
         self.items += 1;
     }
 }
 
+/// The work for one item at a slow stage. All items take longer than any fixed wait of a drain.
+const SLOW_WORK: Duration = Duration::from_millis(7_000 / ITEMS);
+
+fn drain_plain_stages(rt: Runtime, work: Duration, options: fn() -> SpawnOptions) {
+    let (file, mut stages) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+    for _ in 0..2 {
+        let stage = PlainStage { items: ITEMS, work, next: stages.last().cloned(), file: file.path().to_owned() };
+        stages.push(spawn_remote_actor(options(), stage).unwrap());
+    }
+    assert!(rt.drain(PATIENCE));
+    assert_eq!(lines(file.path()), [(2 * ITEMS).to_string()]);
+}
+
 both! {
+    fn a_drain_waits_for_a_slow_receiver_of_a_hook(rt: Runtime) {
+        drain_plain_stages(rt, SLOW_WORK, || SpawnOptions::new().own_thread().max_pending_calls(4));
+    }
+
     fn a_drain_delivers_the_calls_of_a_hook(rt: Runtime) {
         let (file, mut stages) = (tempfile::NamedTempFile::new().unwrap(), Vec::<StageHandle>::new());
         for _ in 0..5 {
@@ -86,12 +105,6 @@ both! {
     }
 
     fn a_drain_delivers_what_stopped_sends_to_a_recipient(rt: Runtime) {
-        let (file, mut stages) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
-        for _ in 0..2 {
-            let stage = PlainStage { items: ITEMS, next: stages.last().cloned(), file: file.path().to_owned() };
-            stages.push(spawn_remote_actor(SpawnOptions::new(), stage).unwrap());
-        }
-        assert!(rt.drain(PATIENCE));
-        assert_eq!(lines(file.path()), [(2 * ITEMS).to_string()]);
+        drain_plain_stages(rt, Duration::ZERO, SpawnOptions::new);
     }
 }

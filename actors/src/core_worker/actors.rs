@@ -22,6 +22,7 @@ mod hosted;
 use std::{
     any::Any,
     sync::{Arc, Weak},
+    time::Instant,
 };
 
 use actinic_gcs::{
@@ -717,7 +718,7 @@ impl CoreWorker {
 
     /// A drain stops the next actor after this report. That stop must not overtake the calls of the hook `stopping`.
     pub(super) fn report_down_after_calls(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit) {
-        /// After this time, calls without an answer have probably arrived.
+        /// This long after the last call has left, those without an answer have probably arrived.
         const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
         let Some(engine) = self.engine().filter(|engine| exit == Exit::Normal && engine.actors.port.is_draining())
         else {
@@ -725,10 +726,17 @@ impl CoreWorker {
         };
         let reason = reason.to_owned();
         engine.call_back("the end of an actor", move |engine| {
-            let (Some(core), until) = (Self::of(engine), blocking::deadline_after(ANSWERS_WAIT_MAX)) else { return };
+            let Some(core) = Self::of(engine) else { return };
             blocking::blocked(engine, || {
-                engine.actors.port.services.get().inspect(|services| services.flush_recipients(until));
-                shutdown::wait_until(until, || !core.actors.has_calls());
+                engine.actors.port.services.get().inspect(|services| services.flush_recipients());
+                // The timeout of the drain limits this wait, since the worker ends with its job.
+                let mut until = Instant::now() + ANSWERS_WAIT_MAX;
+                shutdown::wait_until(None, || {
+                    if core.actors.has_unsent_calls(actor) {
+                        until = Instant::now() + ANSWERS_WAIT_MAX;
+                    }
+                    engine.is_down() || !core.actors.has_calls() || Instant::now() > until
+                });
             });
             core.hosted_down(actor, lease, &reason, exit);
         });

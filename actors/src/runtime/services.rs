@@ -27,7 +27,7 @@ pub trait Services: Any + Send + Sync {
     fn stop_actors(&self, until: Option<Instant>) -> bool;
 
     /// Waits until the present messages of `Recipient`s have become calls.
-    fn flush_recipients(&self, until: Option<Instant>);
+    fn flush_recipients(&self);
     /// The driver of this process's job is drained. Carries out the step without a wait, and returns whether work is left.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.

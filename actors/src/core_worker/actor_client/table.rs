@@ -262,6 +262,13 @@ impl ActorClient {
         self.all().iter().any(|actor| actor.load() != (0, 0))
     }
 
+    /// Whether a call waits in this process for its arguments, for room, or for a restart. An actor that has never started does not count:
+    /// it may need the resources of `ending`.
+    pub(in crate::core_worker) fn has_unsent_calls(&self, ending: ActorId) -> bool {
+        let has_started = |actor: &RemoteActor| !matches!(actor.place(), ActorStatus::Pending);
+        self.all().iter().any(|actor| actor.load().0 > 0 && actor.id() != ending && has_started(actor))
+    }
+
     /// The actors that this process calls at another one.
     pub(in crate::core_worker) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
         let is_there =
