@@ -16,8 +16,14 @@ const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::fro
 #[derive(Clone, Copy)]
 enum Change {
     Start,
-    Update { former: VersionId },
+    Update {
+        former: VersionId,
+    },
     Canary,
+    /// An update has failed, and its replicas are replaced.
+    Rollback {
+        failed: VersionId,
+    },
 }
 
 struct Version {
@@ -47,6 +53,10 @@ impl Rollout {
 
     fn add(&mut self, (version, intake): (VersionId, Intake)) {
         self.versions.insert(version, Version { intake, failures: 0, next_start: Duration::ZERO });
+    }
+
+    fn failure(&self) -> Result<(), String> {
+        Err(self.last_failure.clone().unwrap_or_default())
     }
 
     pub(super) fn canary_share(&self) -> f64 {
@@ -214,14 +224,21 @@ impl<T> RouterCore<T> {
         let target = self.autoscaler.target().max(usize::from(self.is_changing()));
         let is_main_ready = self.roll(now, target, effects);
         let is_canary_ready = canary.is_none_or(|(version, share)| {
-            let count = ((target as f64 * share).ceil() as usize).max(target.min(1));
+            // Also without load, since a canary that starts gets no requests.
+            let count = ((target as f64 * share).ceil() as usize).max(1);
             self.scale(now, version, count, effects);
             self.running(&self.live(|other| other == version)) >= count
         });
-        let is_settled =
-            |change: &mut Change| if matches!(change, Change::Canary) { is_canary_ready } else { is_main_ready };
-        if self.rollout.change.take_if(is_settled).is_some() {
-            effects.push(Effect::Settled(Ok(())));
+        let result = self.rollout.change.and_then(|change| match change {
+            Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),
+            Change::Canary => is_canary_ready.then_some(Ok(())),
+            Change::Rollback { failed } => {
+                self.live(|version| version == failed).is_empty().then(|| self.rollout.failure())
+            }
+        });
+        if let Some(result) = result {
+            self.rollout.change = None;
+            effects.push(Effect::Settled(result));
         }
         if !self.is_changing() {
             self.rollout.versions.retain(|id, _| *id == main || canary.is_some_and(|(canary, _)| canary == *id));
@@ -258,15 +275,19 @@ impl<T> RouterCore<T> {
         if rollout.versions.get(&tried).is_some_and(|version| version.failures < FAILURES_MAX) {
             return;
         }
-        effects.push(Effect::Settled(Err(rollout.last_failure.clone().unwrap_or_default())));
         match rollout.change.take() {
-            Some(Change::Update { former }) => rollout.main = former,
+            Some(Change::Update { former }) => {
+                (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried }));
+                return;
+            }
+            Some(Change::Rollback { .. }) => {}
             Some(Change::Canary) => {
                 self.live(|version| version == tried).into_iter().for_each(|id| self.drain(id, effects));
                 self.rollout.canary = None;
             }
             _ => self.is_closed = true,
         }
+        effects.push(Effect::Settled(self.rollout.failure()));
     }
 
     fn wind_down(&mut self, effects: &mut Vec<Effect<T>>) {

@@ -210,6 +210,32 @@ fn a_canary_gets_its_share_and_can_be_promoted() {
 }
 
 #[test]
+fn a_canary_keeps_its_share_after_a_time_without_load() {
+    let scaling = Autoscaling { downscale_delay: TICK, ..Autoscaling::between(0, 1) };
+    let mut kit = Kit::new(limits(scaling), intake(100, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(100, 1))), 0.25, effects));
+    kit.settle(|_| true);
+    (0..100).for_each(|n| _ = kit.request(n, None));
+    kit.settle(|_| true);
+    assert_eq!((kit.calls.len(), kit.calls.iter().map(|(replica, _)| kit.versions[replica]).sum()), (100, 25));
+}
+
+#[test]
+fn a_failed_update_ends_when_its_replicas_get_no_more_requests() {
+    for surge_max in 0..2 {
+        let mut kit = Kit::new(Limits { surge_max, ..limits(Autoscaling::fixed(3)) }, intake(1, 1));
+        kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+        while kit.settled.is_empty() {
+            let is_first = kit.versions.values().sum::<u64>() == 1;
+            kit.step(|version| version == 0 || is_first);
+        }
+        (0..3).for_each(|n| _ = kit.request(n, None));
+        assert_eq!(kit.settled, [Err("no weights".to_owned())]);
+        assert!(kit.calls.iter().all(|(replica, _)| kit.versions[replica] == 0));
+    }
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
