@@ -15,7 +15,7 @@ use crate::{
     col,
     expr::column,
     tasks::{table_of, Op},
-    types::{cast, value_type, without_negative_zero},
+    types::{cast, value_type, with_canonical_floats},
     Error, Result, Table,
 };
 
@@ -110,7 +110,7 @@ pub(crate) fn phases(keys: &[String], aggregates: &[Aggregate]) -> (Op, Vec<Op>)
 
 /// The keys of all rows as bytes. Equal keys have equal bytes.
 pub(crate) fn key_rows(keys: &[ArrayRef]) -> Result<Rows> {
-    let keys = &keys.iter().map(without_negative_zero).collect::<Result<Vec<_>>>()?;
+    let keys = &keys.iter().map(with_canonical_floats).collect::<Result<Vec<_>>>()?;
     let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
     Ok(RowConverter::new(fields)?.convert_columns(keys)?)
 }
@@ -166,7 +166,8 @@ fn reduce(
     Ok(match (function, of) {
         (Function::Min | Function::Max, _) => {
             let options = SortOptions { descending: function == Function::Max, nulls_first: false };
-            let (compare, mut best) = (make_comparator(&values, &values, options)?, vec![None; groups.count]);
+            let ordered = with_canonical_floats(&values)?;
+            let (compare, mut best) = (make_comparator(&ordered, &ordered, options)?, vec![None; groups.count]);
             for (row, group) in present {
                 if best[group].is_none_or(|other: u32| compare(row, other as usize).is_lt()) {
                     best[group] = Some(row as u32);

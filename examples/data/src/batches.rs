@@ -62,7 +62,7 @@ pub(crate) fn to_tensor(table: &Table, names: &[String]) -> Result<Tensor<f32>> 
     for (at, name) in names.iter().enumerate() {
         let numbers = column(table, name)?;
         let of = value_type(numbers.data_type());
-        if !of.is_numeric() && *of != DataType::Boolean {
+        if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean {
             return Err(Error::Invalid(format!("the column `{name}` has the type {of}, and a tensor needs numbers")));
         }
         let numbers = cast(&numbers, &DataType::Float32)?;

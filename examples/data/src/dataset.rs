@@ -21,6 +21,8 @@ pub(crate) struct Limits {
     pub(crate) block_bytes: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) parallelism: Option<usize>,
+    /// Whether a write that resumes looks for changes of the functions.
+    pub(crate) checks_functions: bool,
 }
 
 #[derive(Clone)]
@@ -73,7 +75,7 @@ fn shard_of(mut inputs: Inputs, index: u64, count: u64) -> Inputs {
 
 impl Dataset {
     fn of(source: Source) -> Self {
-        let limits = Limits { block_bytes: 16 << 20, memory_bytes: 1 << 30, parallelism: None };
+        let limits = Limits { block_bytes: 16 << 20, memory_bytes: 1 << 30, parallelism: None, checks_functions: true };
         Self { source: Arc::new(source), steps: Vec::new(), limits }
     }
 
@@ -106,7 +108,7 @@ impl Dataset {
         Self::of_files(path.as_ref(), Format::Csv { delimiter, has_header }, schema)
     }
 
-    /// As [`Dataset::read_parquet`], for one JSON object on each line. The columns are inferred from the first 10,000 rows of the first file.
+    /// As [`Dataset::read_parquet`], for one JSON object on each line. The columns are inferred from the first 10,000 rows.
     /// Another field is an error.
     pub fn read_json_lines(path: impl AsRef<Path>) -> Self {
         Self::of_files(path.as_ref(), Format::JsonLines, None)
@@ -141,6 +143,13 @@ impl Dataset {
     /// The most blocks that run or wait for the reader. The default is twice the CPUs of the cluster.
     pub fn parallelism(mut self, blocks: usize) -> Self {
         self.limits.parallelism = Some(blocks);
+        self
+    }
+
+    /// A [write](Self::write_parquet) keeps the files of an earlier run although a function may have changed. This suits a repair that does
+    /// not affect those files.
+    pub fn resume_unchecked(mut self) -> Self {
+        self.limits.checks_functions = false;
         self
     }
 
@@ -275,10 +284,14 @@ impl Dataset {
     /// Writes each block to a file `part-NUMBER.parquet` in a folder, with Snappy compression, and then the file `_SUCCESS`.
     ///
     /// After a crash or an error, the same call writes only the missing files. No row is then missing or written twice. If the input files, the
-    /// built-in steps or the block size have changed, it starts again. It cannot detect a change of the program's functions.
+    /// built-in steps or the block size have changed, it starts again.
+    ///
+    /// With functions of the program, it resumes only in the same executable, and if the first block gives the same file again. It cannot
+    /// detect a changed argument that affects only other blocks.
     ///
     /// # Errors
-    /// As [`Dataset::materialize`]. If the folder has other files or a complete output, or another run writes to it.
+    /// As [`Dataset::materialize`]. If the folder has other files or a complete output, another run writes to it, or a function
+    /// may have changed.
     pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Written> {
         write(self, folder.as_ref(), Format::Parquet)
     }

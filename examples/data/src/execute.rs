@@ -54,6 +54,8 @@ struct Chain {
     batch: BlockRef,
     /// Of each task, in their order.
     stats: Vec<ObjectRef<Stats>>,
+    /// The results of the program's functions. Unlike `batch`, none is a block of the source, which others may need.
+    mapped: Vec<BlockRef>,
 }
 
 /// The blocks of a plan in their order. It ends after an error, and its drop cancels the started ones.
@@ -101,7 +103,7 @@ impl Blocks {
     }
 
     fn start(&self, index: u64, mut input: Input, last: Option<Op>) -> Chain {
-        let mut stats = Vec::new();
+        let (mut stats, mut mapped) = (Vec::new(), Vec::new());
         for step in &self.plan.steps {
             match step {
                 Step::Op(op) => input.ops.push(op.clone()),
@@ -112,11 +114,15 @@ impl Blocks {
                     input.right.clone_from(right);
                     input.ops.push(op.clone());
                 }
-                Step::Map(map) => input.blocks = vec![map(index, input.submit(&mut stats, false))],
+                Step::Map(map) => {
+                    let block = input.submit(&mut stats, false);
+                    input.blocks = vec![map(index, block.clone())];
+                    mapped.extend(input.blocks.iter().filter(|result| result.id() != block.id()).cloned());
+                }
             }
         }
         input.ops.extend(last);
-        Chain { batch: input.submit(&mut stats, self.needs_digest), stats }
+        Chain { batch: input.submit(&mut stats, self.needs_digest), stats, mapped }
     }
 
     fn fill(&mut self) {
@@ -137,7 +143,7 @@ impl Blocks {
         self.plan.inputs = Box::new(std::iter::empty());
         let chains: Vec<Chain> = self.started.drain(..).flatten().collect();
         for chain in &chains {
-            self.rt.cancel(&chain.batch);
+            self.rt.cancel(&chain.mapped);
             self.rt.cancel(&chain.stats);
         }
         // No file is written after its run has returned.
@@ -154,7 +160,8 @@ impl Iterator for Blocks {
         let rt = self.rt.clone();
         let _entered = rt.enter();
         self.fill();
-        let block = self.started.pop_front()?.and_then(|Chain { batch, stats }| {
+        let block = self.started.pop_front()?.and_then(|Chain { batch, stats, mapped }| {
+            drop(mapped);
             let stats = rt.get(stats)?;
             self.window.on_block(stats.iter().map(|stats| stats.footprint).sum());
             Ok(Block { batch, stats: stats.last().copied().unwrap_or_default() })

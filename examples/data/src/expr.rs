@@ -14,7 +14,7 @@ use arrow::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    types::{cast, value_type, without_named_zone, without_negative_zero},
+    types::{cast, value_type, with_canonical_floats, without_named_zone},
     Error, Result, Table,
 };
 
@@ -25,8 +25,9 @@ use crate::{
 /// text without an offset is in UTC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
-pub struct Expr(Node);
+pub struct Expr(Vec<Node>);
 
+/// An operation follows its operands, so no depth of an expression can overflow the stack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Node {
     Column(String),
@@ -34,9 +35,11 @@ enum Node {
     Float(f64),
     Text(String),
     Boolean(bool),
-    Binary(Operator, Box<[Node; 2]>),
-    Not(Box<Node>),
-    IsNull(Box<Node>),
+    Binary(Operator),
+    Not,
+    IsNull,
+    /// With the name of a type of Arrow.
+    Cast(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +60,7 @@ enum Operator {
 
 /// The column with this name.
 pub fn col(name: &str) -> Expr {
-    Expr(Node::Column(name.to_owned()))
+    Expr(vec![Node::Column(name.to_owned())])
 }
 
 /// A constant: a number, a text or a `bool`. The right side of an operation needs no `lit`.
@@ -69,7 +72,7 @@ macro_rules! constants {
     ($($type:ty => $node:ident),+) => {
         $(impl From<$type> for Expr {
             fn from(value: $type) -> Self {
-                Self(Node::$node(value.into()))
+                Self(vec![Node::$node(value.into())])
             }
         })+
     };
@@ -95,7 +98,7 @@ impl ops::Not for Expr {
     type Output = Self;
 
     fn not(self) -> Self {
-        Self(Node::Not(Box::new(self.0)))
+        self.then(Node::Not)
     }
 }
 
@@ -113,31 +116,45 @@ impl Expr {
 
     /// Whether the value is missing.
     pub fn is_null(self) -> Self {
-        Self(Node::IsNull(Box::new(self.0)))
+        self.then(Node::IsNull)
     }
 
-    fn binary(self, operator: Operator, right: Self) -> Self {
-        Self(Node::Binary(operator, Box::new([self.0, right.0])))
+    /// Converts the value by the rules of [Arrow](arrow::compute::cast), which cut fractions. A value that does not fit is an error.
+    pub fn cast(self, to: &DataType) -> Self {
+        self.then(Node::Cast(to.to_string()))
+    }
+
+    fn then(mut self, node: Node) -> Self {
+        self.0.push(node);
+        self
+    }
+
+    fn binary(mut self, operator: Operator, right: Self) -> Self {
+        self.0.extend(right.0);
+        self.then(Node::Binary(operator))
     }
 
     pub(crate) fn add_columns_to(&self, columns: &mut BTreeSet<String>) {
-        let mut nodes = vec![&self.0];
-        while let Some(node) = nodes.pop() {
-            match node {
-                Node::Column(name) => drop(columns.insert(name.clone())),
-                Node::Binary(_, sides) => nodes.extend(&**sides),
-                Node::Not(inner) | Node::IsNull(inner) => nodes.push(inner),
-                _ => {}
-            }
+        columns.extend(
+            self.0.iter().filter_map(|node| if let Node::Column(name) = node { Some(name.clone()) } else { None }),
+        );
+    }
+
+    fn value(&self, table: &Table) -> Result<Value> {
+        let mut operands = Vec::new();
+        for node in &self.0 {
+            let value = node.evaluate(table, &mut operands)?;
+            operands.push(value);
         }
+        Ok(operands.pop().expect("invariant: an expression has a node"))
     }
 
     pub(crate) fn evaluate(&self, table: &Table) -> Result<ArrayRef> {
-        self.0.evaluate(table)?.into_column(table)
+        self.value(table)?.into_column(table)
     }
 
     pub(crate) fn evaluate_condition(&self, table: &Table) -> Result<BooleanArray> {
-        self.0.evaluate(table)?.into_condition(table)
+        self.value(table)?.into_condition(table)
     }
 }
 
@@ -163,13 +180,16 @@ impl Value {
 
     fn into_condition(self, table: &Table) -> Result<BooleanArray> {
         let column = self.into_column(table)?;
+        if column.data_type().is_null() {
+            return Ok(BooleanArray::new_null(column.len()));
+        }
         let invalid =
             || Error::Invalid(format!("a condition has the type {}; compare it with a value", column.data_type()));
         column.as_boolean_opt().cloned().ok_or_else(invalid)
     }
 
     fn cast(self, to: &DataType) -> Result<Self> {
-        Ok(Self { array: without_negative_zero(&cast(&self.array, to)?)?, ..self })
+        Ok(Self { array: with_canonical_floats(&cast(&self.array, to)?)?, ..self })
     }
 }
 
@@ -192,7 +212,11 @@ fn common_type(operator: Operator, left: &Value, right: &Value) -> Result<DataTy
     let is_number = |of: &DataType| of.is_numeric() || of.is_null();
     let parses =
         |text: &Value, to: &DataType| text.is_scalar && text.array.data_type() == &DataType::Utf8 && !to.is_numeric();
+    let compares = !matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
     Ok(match (a, b) {
+        (DataType::UInt64, other) | (other, DataType::UInt64) if other.is_integer() && compares => {
+            DataType::Decimal128(20, 0)
+        }
         _ if a.is_integer() && b.is_integer() && operator != Operator::Div => DataType::Int64,
         _ if is_number(a) && is_number(b) => DataType::Float64,
         (DataType::Null, other) | (other, DataType::Null) => other.clone(),
@@ -216,7 +240,9 @@ fn common_type(operator: Operator, left: &Value, right: &Value) -> Result<DataTy
 }
 
 impl Node {
-    fn evaluate(&self, table: &Table) -> Result<Value> {
+    /// Takes its operands from the end of `operands`.
+    fn evaluate(&self, table: &Table, operands: &mut Vec<Value>) -> Result<Value> {
+        let mut operand = || operands.pop().expect("invariant: an operation follows its operands");
         let scalar = |array: ArrayRef| Value { array, is_scalar: true };
         let of_rows = |array: BooleanArray| Value { array: Arc::new(array), is_scalar: false };
         Ok(match self {
@@ -225,10 +251,14 @@ impl Node {
             Self::Float(value) => scalar(Arc::new(Float64Array::from(vec![*value]))),
             Self::Text(value) => scalar(Arc::new(StringArray::from(vec![value.as_str()]))),
             Self::Boolean(value) => scalar(Arc::new(BooleanArray::from(vec![*value]))),
-            Self::Not(inner) => of_rows(not(&inner.evaluate(table)?.into_condition(table)?)?),
-            Self::IsNull(inner) => of_rows(is_null(&inner.evaluate(table)?.into_column(table)?)?),
-            Self::Binary(operator, sides) => {
-                let (left, right) = (sides[0].evaluate(table)?, sides[1].evaluate(table)?);
+            Self::Not => of_rows(not(&operand().into_condition(table)?)?),
+            Self::IsNull => of_rows(is_null(&operand().into_column(table)?)?),
+            Self::Cast(to) => {
+                let Value { array, is_scalar } = operand();
+                Value { array: cast(&without_named_zone(array)?, &to.parse()?)?, is_scalar }
+            }
+            Self::Binary(operator) => {
+                let (right, left) = (operand(), operand());
                 match operator {
                     Operator::And => of_rows(and_kleene(&left.into_condition(table)?, &right.into_condition(table)?)?),
                     Operator::Or => of_rows(or_kleene(&left.into_condition(table)?, &right.into_condition(table)?)?),

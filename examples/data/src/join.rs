@@ -1,7 +1,7 @@
 //! The hash join of two blocks.
 
 use arrow::{
-    array::{ArrayRef, UInt32Array},
+    array::{new_null_array, ArrayRef, UInt32Array},
     compute::take,
     datatypes::DataType,
 };
@@ -37,11 +37,18 @@ pub(crate) fn comparable_keys(table: &Table, keys: &[String]) -> Result<Vec<Arra
 }
 
 pub(crate) fn join(left: &Table, right: &Table, keys: &[String], kind: JoinKind) -> Result<Table> {
-    let (left_keys, right_keys) = (comparable_keys(left, keys)?, comparable_keys(right, keys)?);
+    let (mut left_keys, mut right_keys) = (comparable_keys(left, keys)?, comparable_keys(right, keys)?);
+    for (left, right) in left_keys.iter_mut().zip(&mut right_keys) {
+        match (left.data_type(), right.data_type()) {
+            (DataType::Null, other) => *left = new_null_array(other, left.len()),
+            (other, DataType::Null) => *right = new_null_array(other, right.len()),
+            _ => {}
+        }
+    }
     if let Some(at) = (0..keys.len()).find(|at| left_keys[*at].data_type() != right_keys[*at].data_type()) {
         let [left, right] = [column(left, &keys[at])?, column(right, &keys[at])?].map(|key| key.data_type().clone());
         return Err(Error::Invalid(format!(
-            "the key `{}` has the type {left} on the left, and {right} on the right",
+            "the key `{}` has the type {left} on the left, and {right} on the right; convert one with `Expr::cast`",
             keys[at]
         )));
     }

@@ -2,6 +2,8 @@
 //!
 //! The splits depend only on the files and on the block size, so a run that resumes gets the same ones.
 
+mod infer;
+
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -13,8 +15,8 @@ use std::{
 };
 
 use arrow::{
-    array::AsArray,
-    datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit},
+    array::{new_null_array, AsArray},
+    datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use csv_core::ReadFieldResult;
 use parquet::arrow::{
@@ -25,12 +27,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     tasks::{concat, describe},
-    types::{cast, map_columns, value_type},
+    types::{cast, fits, map_columns, value_type},
     Error, RecordBatch, Result, Table,
 };
 
-/// The number of rows from which the types of a text file are inferred.
-const INFERRED_ROWS: usize = 10_000;
 /// The rows that a text reader decodes at a time.
 const DECODED_ROWS: usize = 8_192;
 /// The longest record of a text file.
@@ -43,7 +43,7 @@ pub struct CsvOptions {
     pub delimiter: u8,
     /// Whether the first line of each file has the names of the columns; the default. Otherwise they are `column_1` and so on.
     pub has_header: bool,
-    /// The names and types of the columns. By default they are inferred from the first 10,000 rows of the first file.
+    /// The names and types of the columns. By default they are inferred from the first 10,000 rows.
     pub schema: Option<SchemaRef>,
 }
 
@@ -80,6 +80,10 @@ impl Stamp {
         let metadata = fs::metadata(path).map_err(Error::of_file(path))?;
         let modified = metadata.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
         Ok(Self { path: path.to_owned(), bytes: metadata.len(), modified_ns: modified.as_nanos() as u64 })
+    }
+
+    fn is_compressed(&self) -> bool {
+        self.path.extension().is_some_and(|ending| ["gz", "zst", "bz2", "zip"].iter().any(|packed| ending == *packed))
     }
 
     fn open(&self) -> Result<File> {
@@ -138,47 +142,6 @@ impl Files {
         (!files.is_empty()).then_some(files).ok_or_else(|| Error::of_file(&self.path)("the folder has no files"))
     }
 
-    /// From the first file with rows.
-    fn infer_schema(&self, files: &[Stamp]) -> Result<SchemaRef> {
-        let mut inferred = Schema::empty();
-        for file in files {
-            let (schema, rows) = match self.format {
-                Format::Parquet => return Ok(file.footer()?.schema().clone()),
-                _ if file
-                    .path
-                    .extension()
-                    .is_some_and(|ending| ["gz", "zst", "bz2", "zip"].iter().any(|packed| ending == *packed)) =>
-                {
-                    return Err(Error::of_file(&file.path)("compressed text files cannot be read; unpack it"));
-                }
-                Format::Csv { delimiter, has_header } => {
-                    csv_format(delimiter, has_header).infer_schema(file.open()?, Some(INFERRED_ROWS))
-                }
-                Format::JsonLines => {
-                    arrow::json::reader::infer_json_schema(BufReader::new(file.open()?), Some(INFERRED_ROWS))
-                }
-            }
-            .map_err(Error::of_file(&file.path))?;
-            if !schema.fields().is_empty() {
-                inferred = schema;
-            }
-            if rows > 0 {
-                break;
-            }
-        }
-        // Later rows can have values, and fractions of seconds, that these lack.
-        let widened = |field: &Arc<Field>| {
-            Field::clone(field).with_data_type(match field.data_type() {
-                DataType::Null => DataType::Utf8,
-                DataType::Timestamp(TimeUnit::Second | TimeUnit::Millisecond, zone) => {
-                    DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
-                }
-                other => other.clone(),
-            })
-        };
-        Ok(Arc::new(Schema::new(inferred.fields().iter().map(widened).collect::<Vec<_>>())))
-    }
-
     /// The splits of the files, one at least for each. `needed` are the columns that later steps use.
     pub(crate) fn splits(
         &self,
@@ -186,25 +149,17 @@ impl Files {
         needed: Option<&BTreeSet<String>>,
         block_bytes: u64,
     ) -> Result<impl Iterator<Item = Result<Split>> + Send + use<>> {
-        let schema = self.schema.clone().map_or_else(|| self.infer_schema(&files), Ok)?;
-        let is_needed = |at: &usize| needed.is_none_or(|needed| needed.contains(schema.field(*at).name()));
-        let columns: Vec<usize> = (0..schema.fields().len()).filter(is_needed).collect();
+        if let Some(file) = files.iter().find(|file| self.format != Format::Parquet && file.is_compressed()) {
+            return Err(Error::of_file(&file.path)("compressed text files cannot be read; unpack it"));
+        }
+        let is_needed = |name: &str| needed.is_none_or(|needed| needed.contains(name));
+        let schema = self.schema.clone().map_or_else(|| infer::schema(&files, self.format, is_needed), Ok)?;
+        let columns: Vec<usize> = (0..schema.fields().len()).filter(|at| is_needed(schema.field(*at).name())).collect();
         let (format, schema) = (self.format, RecordBatch::from(Table::new_empty(schema)));
         Ok(files.into_iter().flat_map(move |file| -> Box<dyn Iterator<Item = Result<Split>> + Send> {
-            let whole = Split {
-                file,
-                format,
-                range: 0..0,
-                row_groups: Vec::new(),
-                schema: schema.clone(),
-                columns: columns.clone(),
-            };
+            let whole = Split::before(file, format, &schema, &columns);
             if format != Format::Parquet {
-                let after = move |last: &Result<Split>| {
-                    let last = last.as_ref().ok().filter(|last| last.range.end < last.file.bytes)?;
-                    Some(last.next_text(block_bytes))
-                };
-                return Box::new(std::iter::successors(Some(whole.next_text(block_bytes)), after));
+                return Box::new(whole.of_text(block_bytes));
             }
             match whole.of_parquet(block_bytes) {
                 Ok(splits) => Box::new(splits.into_iter().map(Ok)),
@@ -238,6 +193,25 @@ fn last_record_end(text: &[u8], format: Format) -> Option<usize> {
 }
 
 impl Split {
+    /// The empty split at the start of a file.
+    fn before(file: Stamp, format: Format, schema: &RecordBatch, columns: &[usize]) -> Self {
+        Self { file, format, range: 0..0, row_groups: Vec::new(), schema: schema.clone(), columns: columns.to_vec() }
+    }
+
+    /// The text of this split. It follows an empty line, unless it starts the file: a reader drops the character U+FEFF at its start.
+    fn text(&self) -> Result<impl Read + use<>> {
+        let lead: &'static [u8] = if self.range.start > 0 { b"\n" } else { b"" };
+        Ok(lead.chain(self.bytes(self.range.clone())?))
+    }
+
+    /// The splits of a text file that follow this one.
+    fn of_text(&self, block_bytes: u64) -> impl Iterator<Item = Result<Self>> + use<> {
+        std::iter::successors(Some(self.next_text(block_bytes)), move |last| {
+            let last = last.as_ref().ok().filter(|last| last.range.end < last.file.bytes)?;
+            Some(last.next_text(block_bytes))
+        })
+    }
+
     fn bytes(&self, range: Range<u64>) -> Result<impl Read + use<>> {
         let mut file = self.file.open()?;
         file.seek(SeekFrom::Start(range.start)).map_err(Error::of_file(&self.file.path))?;
@@ -267,12 +241,11 @@ impl Split {
     fn of_parquet(&self, block_bytes: u64) -> Result<Vec<Self>> {
         let footer = self.file.footer()?;
         let (expected, found) = (self.schema.schema_ref(), footer.schema());
-        let fits = |at: &usize| {
+        let is_alike = |at: &usize| {
             let (expected, found) = (expected.field(*at), found.fields().get(*at));
-            let has_type = |found: &DataType| found.is_null() || value_type(found) == value_type(expected.data_type());
-            found.is_some_and(|found| found.name() == expected.name() && has_type(found.data_type()))
+            found.is_some_and(|found| found.name() == expected.name() && fits(found.data_type(), expected.data_type()))
         };
-        if expected.fields().len() != found.fields().len() || !self.columns.iter().all(fits) {
+        if expected.fields().len() != found.fields().len() || !self.columns.iter().all(is_alike) {
             let (expected, found) = (describe(expected), describe(found));
             return Err(Error::of_file(&self.file.path)(format!(
                 "it has the columns ({found}), and the first file has ({expected})"
@@ -314,10 +287,12 @@ impl Split {
             let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32);
             match texts.and_then(|texts| texts.iter().flatten().find(|text| text.contains(':'))) {
                 Some(text) => Err(Error::Invalid(format!("{text} is no plain date"))),
-                None => cast(&values, to),
+                None if !to.is_null() => cast(&values, to),
+                None if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
+                None => Err(Error::Invalid("it has no type, since its first value comes too late".to_owned())),
             }
         };
-        let hint = "names and types come from the first rows of the first file, unless a schema is given";
+        let hint = "names and types come from the first 10,000 rows, unless a schema is given";
         self.decode().and_then(|table| Ok(map_columns(&table, convert)?)).map_err(|error| {
             let reason = match error.downcast::<Error>().map(|error| *error) {
                 Ok(Error::Invalid(reason)) => reason,
@@ -331,9 +306,12 @@ impl Split {
         })
     }
 
-    /// The schema for a text reader. It would cut a number to an integer in JSON, and a time to a date, so these are decoded as texts.
+    /// The schema for a text reader. It would cut a number to an integer in JSON, a time to a date, and any value to null. So these are
+    /// decoded as texts.
     fn decoded_schema(&self) -> SchemaRef {
-        let is_cut = |of: &DataType| *of == DataType::Date32 || (of.is_integer() && self.format == Format::JsonLines);
+        let is_cut = |of: &DataType| {
+            matches!(of, DataType::Date32 | DataType::Null) || (of.is_integer() && self.format == Format::JsonLines)
+        };
         let decoded = |field: &Arc<Field>| match is_cut(field.data_type()) {
             true => Arc::new(Field::clone(field).with_data_type(DataType::Utf8)),
             false => field.clone(),
@@ -349,13 +327,12 @@ impl Split {
                 // A header with other names would mean that the columns of the files are mixed up.
                 let format = csv_format(delimiter, has_header && self.range.start == 0).with_header_validation(true);
                 let reader = arrow::csv::ReaderBuilder::new(schema).with_format(format).with_projection(columns);
-                reader.with_batch_size(DECODED_ROWS).build(self.bytes(self.range.clone())?)?.collect()
+                reader.with_batch_size(DECODED_ROWS).build(self.text()?)?.collect()
             }
             Format::JsonLines => {
                 // With all columns, a field that the schema lacks is an error, and is not dropped.
                 let reader = arrow::json::ReaderBuilder::new(schema).with_strict_mode(true).with_coerce_primitive(true);
-                let tables =
-                    reader.with_batch_size(DECODED_ROWS).build(BufReader::new(self.bytes(self.range.clone())?))?;
+                let tables = reader.with_batch_size(DECODED_ROWS).build(BufReader::new(self.text()?))?;
                 tables.map(|table| table?.project(&columns)).collect()
             }
             Format::Parquet => {

@@ -95,7 +95,7 @@ impl Op {
 pub(crate) fn table_of(columns: Vec<(String, ArrayRef)>, rows: usize) -> Result<Table> {
     let mut names = BTreeSet::new();
     if let Some((name, _)) = columns.iter().find(|(name, _)| !names.insert(name)) {
-        return Err(Error::Invalid(format!("two columns would have the name `{name}`")));
+        return Err(Error::Invalid(format!("two columns would have the name `{name}`; rename one with `with_column` and `select`, or with `Aggregate::named`")));
     }
     let fields: Vec<_> =
         columns.iter().map(|(name, values)| Field::new(name, values.data_type().clone(), true)).collect();
@@ -160,16 +160,23 @@ pub(crate) struct Stats {
 impl Stats {
     /// `working` is the size of the largest table before it in the same task.
     fn of(table: &Table, working: u64, needs_digest: bool) -> Result<Self> {
-        let (bytes, mut hasher) = (bytes_of(table), Hasher(Xxh3::new()));
+        let (bytes, mut hasher) = (bytes_of(table), Hasher::default());
         if needs_digest {
             StreamWriter::try_new(&mut hasher, table.schema_ref())?.write(table)?;
         }
         // A step has its input and its output. A result also exists in encoded form, and in the object store.
-        Ok(Self { rows: table.num_rows() as u64, bytes, footprint: 2 * working + 3 * bytes, digest: hasher.0.digest() })
+        Ok(Self { rows: table.num_rows() as u64, bytes, footprint: 2 * working + 3 * bytes, digest: hasher.digest() })
     }
 }
 
-struct Hasher(Xxh3);
+#[derive(Default)]
+pub(crate) struct Hasher(Xxh3);
+
+impl Hasher {
+    pub(crate) fn digest(&self) -> u64 {
+        self.0.digest()
+    }
+}
 
 impl io::Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -27,6 +27,21 @@ pub(crate) fn value_type(of: &DataType) -> &DataType {
     }
 }
 
+/// Whether the types are the same, except for their layout and for parts of `found` with only nulls.
+pub(crate) fn fits(found: &DataType, expected: &DataType) -> bool {
+    match (value_type(found), value_type(expected)) {
+        (DataType::Null, _) => true,
+        (DataType::List(a) | DataType::LargeList(a), DataType::List(b) | DataType::LargeList(b)) => {
+            fits(a.data_type(), b.data_type())
+        }
+        (DataType::Struct(a), DataType::Struct(b)) => {
+            a.len() == b.len()
+                && a.iter().zip(b).all(|(a, b)| a.name() == b.name() && fits(a.data_type(), b.data_type()))
+        }
+        (a, b) => a == b,
+    }
+}
+
 /// The same instants with the time zone `+00:00`, if theirs is a name. Arrow would need a database of zones for that.
 pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     match values.data_type() {
@@ -38,13 +53,19 @@ pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     }
 }
 
-/// Replaces `-0.0` by `0.0`, which Arrow's order tells apart.
-pub(crate) fn without_negative_zero(values: &ArrayRef) -> Result<ArrayRef> {
+/// Replaces `-0.0` by `0.0`, and each NaN by the positive one. Arrow's order tells them apart.
+pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     if !values.data_type().is_floating() {
         return Ok(values.clone());
     }
     let numbers = cast(values, &DataType::Float64)?;
-    Ok(Arc::new(numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(|number| number + 0.0)))
+    Ok(Arc::new(numbers.as_primitive::<Float64Type>().unary::<_, Float64Type>(|number| {
+        if number.is_nan() {
+            f64::NAN
+        } else {
+            number + 0.0
+        }
+    })))
 }
 
 /// Converts each column, given with its position. An error names the column.

@@ -1,12 +1,13 @@
 //! Writes each block as one file, so that a run can resume after a crash.
 //!
 //! A file gets its name by a rename once it is on disk, and has the same name in each run. So it is either complete or missing. The file
-//! `_plan` identifies the inputs and steps; `_SUCCESS` marks a complete output.
+//! `_plan` identifies the inputs and steps, and `_program` the executable. `_SUCCESS` marks a complete output.
 
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write},
     path::{Path, PathBuf},
+    sync::LazyLock,
 };
 
 use arrow::datatypes::{DataType, TimeUnit};
@@ -14,18 +15,32 @@ use parquet::{arrow::ArrowWriter, basic::Compression, file::properties::WriterPr
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    execute::Blocks,
+    execute::{Blocks, Step},
     read::Format,
-    tasks::Op,
+    tasks::{Hasher, Op},
     types::{cast, map_columns, without_named_zone},
     Dataset, Error, Result, Table,
 };
 
 const PLAN: &str = "_plan";
+const PROGRAM: &str = "_program";
 const LOCK: &str = "_lock";
 const SUCCESS: &str = "_SUCCESS";
 const PART_PREFIX: &str = "part-";
 const TEMPORARY_PREFIX: &str = ".incomplete-";
+const REMEDY: &str = "remove the folder to start again, or keep its files with `resume_unchecked`";
+
+/// A hash of this executable. It is empty if the file cannot be read.
+static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
+    let digest = digest_of(Path::new("/proc/self/exe")).or_else(|_| digest_of(&std::env::current_exe()?));
+    digest.map(|digest| format!("{digest:016x}\n")).unwrap_or_default()
+});
+
+fn digest_of(path: &Path) -> io::Result<u64> {
+    let mut hasher = Hasher::default();
+    io::copy(&mut File::open(path)?, &mut hasher)?;
+    Ok(hasher.digest())
+}
 
 /// What a run has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +60,8 @@ pub(crate) struct Part {
     folder: PathBuf,
     name: String,
     format: Format,
+    /// Whether an earlier run has written it. It is only compared then.
+    is_written: bool,
 }
 
 /// Creates or replaces a file as a whole.
@@ -74,23 +91,35 @@ impl Part {
             (Format::Parquet, _) => Ok(values),
             _ => without_named_zone(values),
         })?;
-        write_whole(&self.folder, &self.name, |file| {
-            let mut out = BufWriter::with_capacity(1 << 16, file);
-            match self.format {
-                Format::Csv { .. } => arrow::csv::Writer::new(&mut out).write(table)?,
-                Format::JsonLines => {
-                    let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
-                    writer.build::<_, arrow::json::writer::LineDelimited>(&mut out).write(table)?;
-                }
-                Format::Parquet => {
-                    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-                    let mut writer = ArrowWriter::try_new(&mut out, table.schema(), Some(properties))?;
-                    writer.write(table)?;
-                    writer.close()?;
-                }
+        if !self.is_written {
+            return write_whole(&self.folder, &self.name, |file| self.encode(table, file));
+        }
+        let (path, mut hasher) = (self.folder.join(&self.name), Hasher::default());
+        self.encode(table, &mut hasher).map_err(Error::of_file(&path))?;
+        match digest_of(&path).map_err(Error::of_file(&path))? == hasher.digest() {
+            true => Ok(()),
+            false => Err(Error::of_file(&self.folder)(format!(
+                "a function gives other rows than in the earlier run; {REMEDY}"
+            ))),
+        }
+    }
+
+    fn encode(&self, table: &Table, to: impl Write + Send) -> Result<(), Box<dyn std::error::Error>> {
+        let mut out = BufWriter::with_capacity(1 << 16, to);
+        match self.format {
+            Format::Csv { .. } => arrow::csv::Writer::new(&mut out).write(table)?,
+            Format::JsonLines => {
+                let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
+                writer.build::<_, arrow::json::writer::LineDelimited>(&mut out).write(table)?;
             }
-            Ok(out.flush()?)
-        })
+            Format::Parquet => {
+                let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+                let mut writer = ArrowWriter::try_new(&mut out, table.schema(), Some(properties))?;
+                writer.write(table)?;
+                writer.close()?;
+            }
+        }
+        Ok(out.flush()?)
     }
 }
 
@@ -144,6 +173,17 @@ impl Output {
         self.mark(PLAN, plan)
     }
 
+    /// Records this executable. With `must_match`, it refuses the files of another one.
+    fn adopt_program(&self, must_match: bool) -> Result<()> {
+        match fs::read_to_string(self.folder.join(PROGRAM)) {
+            Ok(earlier) if earlier == *EXECUTABLE => Ok(()),
+            _ if must_match => {
+                Err(Error::of_file(&self.folder)(format!("another build of the program has begun it; {REMEDY}")))
+            }
+            _ => self.mark(PROGRAM, &EXECUTABLE),
+        }
+    }
+
     /// Writes a file after all earlier changes of the folder are on disk.
     fn mark(&self, name: &str, text: &str) -> Result<()> {
         let sync =
@@ -173,12 +213,26 @@ pub(crate) fn write(dataset: &Dataset, folder: &Path, format: Format) -> Result<
     let done: std::collections::BTreeSet<String> =
         names(&output.folder)?.into_iter().filter(|name| name.starts_with(PART_PREFIX)).collect();
     let mut written = Written { resumed_files: done.len() as u64, ..Written::default() };
-    let folder = output.folder.clone();
+    // The signature covers the results of functions before a shuffle, a group or a join.
+    let has_functions = plan.steps.iter().any(|step| matches!(step, Step::Map(_)));
+    let is_checked = has_functions && dataset.limits.checks_functions && !done.is_empty();
+    if has_functions {
+        output.adopt_program(is_checked)?;
+    }
+    let (folder, name_of) = (output.folder.clone(), move |index: u64| format!("{PART_PREFIX}{index:08}.{ending}"));
+    let compares_first = is_checked && done.contains(&name_of(0));
     plan.last = Some(Box::new(move |index| {
-        let name = format!("{PART_PREFIX}{index:08}.{ending}");
-        (!done.contains(&name)).then(|| Op::Write(Part { folder: folder.clone(), name, format }))
+        let name = name_of(index);
+        let is_written = done.contains(&name);
+        (!is_written || (index == 0 && compares_first))
+            .then(|| Op::Write(Part { folder: folder.clone(), name, format, is_written }))
     }));
-    for block in Blocks::new(plan, dataset.limits, false)? {
+    let mut blocks = Blocks::new(plan, dataset.limits, false)?;
+    if compares_first {
+        // With a function, the first block runs alone.
+        blocks.next().transpose()?;
+    }
+    for block in blocks {
         (written.rows, written.files) = (written.rows + block?.stats.rows, written.files + 1);
     }
     output.remove(TEMPORARY_PREFIX)?;

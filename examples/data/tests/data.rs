@@ -10,7 +10,7 @@ use std::{
     time::Instant,
 };
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{cluster::Cluster, prelude::*, util::Queue};
 use actinic_data::{
     arrow::{
         self,
@@ -171,6 +171,12 @@ impl Doubler {
     }
 }
 
+#[remote]
+fn after_gate(gate: Queue<()>) -> RecordBatch {
+    gate.get().unwrap();
+    batch_of(&numbers(1))
+}
+
 both! {
     fn random_pipelines_agree_with_the_model(_rt: Runtime) {
         let began = Instant::now();
@@ -214,6 +220,35 @@ both! {
         assert!(written.resumed_files > 0 && written.rows < 1_000, "{written:?}");
         assert_eq!(sorted(rows_of(&Dataset::read_parquet(&out).collect().unwrap())), sorted(rows));
         assert!(matches!(dataset.write_parquet(&out), Err(Error::Complete(_))));
+    }
+
+    fn a_write_does_not_resume_with_a_changed_function(_rt: Runtime) {
+        let (out, fault) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let path = fault.path().to_owned();
+        let source = from_rows(&numbers(1_000)).map_batches(move |block| fail_at.remote(block, 999, path.clone()));
+        let dataset = |times: usize| source.clone().map_batches(move |block| repeat.remote(block, times));
+        let error = |times| dataset(times).write_csv(&out).unwrap_err().to_string();
+        assert!(error(1).contains("on purpose"));
+        drop(fault);
+        assert!(error(2).contains("gives other rows"));
+        fs::write(out.path().join("_program"), "0").unwrap();
+        assert!(error(1).contains("another build"));
+        assert_eq!(dataset(1).resume_unchecked().write_csv(&out).unwrap().rows, 100);
+        assert_eq!(rows_of(&Dataset::read_csv(&out).collect().unwrap()), numbers(1_000));
+    }
+
+    fn a_reader_that_leaves_cancels_no_block_of_the_source(_rt: Runtime) {
+        let gate = Queue::<()>::new(1);
+        let blocks = [actinic::put(batch_of(&numbers(1))).unwrap(), after_gate.remote(gate.clone())];
+        let dataset = Dataset::from_blocks(blocks);
+        dataset.batches(1).unwrap().next().unwrap().unwrap();
+        gate.put(()).unwrap();
+        assert_eq!(dataset.count().unwrap(), 2);
+    }
+
+    fn an_expression_can_have_any_depth(_rt: Runtime) {
+        let is_even = (0..20_000).fold(lit(false), |any, half| any | col("value").eq(2 * half));
+        assert_eq!(from_rows(&numbers(10)).filter(is_even).count().unwrap(), 5);
     }
 
     fn batches_have_their_size_and_actors_can_map_them(_rt: Runtime) {
@@ -288,6 +323,39 @@ fn columns_of_other_tools_behave_alike() {
 }
 
 #[test]
+fn a_sparse_column_has_the_type_of_its_first_values() {
+    let _rt = Runtime::init().unwrap();
+    let formats: [(&str, fn(&str) -> String, &str); 2] = [
+        ("key,value\n", |value| format!("1,{value}\n"), ""),
+        ("", |value| format!("{{\"key\":1,\"value\":{value}}}\n"), "null"),
+    ];
+    for ((header, row, null), nulls) in formats.into_iter().flat_map(|format| [(format, 1), (format, 400_000)]) {
+        let (folder, start) = (tempfile::tempdir().unwrap(), header.to_owned() + &row(null).repeat(nulls));
+        let read = if header.is_empty() { Dataset::read_json_lines(&folder) } else { Dataset::read_csv(&folder) };
+        let greatest = read.clone().group_by(["key"], [Aggregate::max("value").named("value")]);
+        fs::write(folder.path().join("a"), &start).unwrap();
+        assert_eq!(rows_of(&greatest.collect().unwrap()), [[Some(1), None]]);
+        assert_eq!(from_rows(&numbers(5)).join(greatest.clone(), ["value"], JoinKind::Left).count().unwrap(), 5);
+        assert_eq!(read.filter(col("value").gt(1) | col("value")).count().unwrap(), 0);
+        fs::write(folder.path().join("b"), start + &row("9") + &row("10")).unwrap();
+        assert_eq!(rows_of(&greatest.collect().unwrap()), [[Some(1), Some(10)]]);
+    }
+}
+
+#[test]
+fn values_do_not_depend_on_the_borders_of_files_and_blocks() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    for (name, number) in [("a", "0"), ("b", "0.5")] {
+        fs::write(folder.path().join(name), "text,x\n".to_owned() + &format!("\u{feff}a,{number}\n").repeat(500))
+            .unwrap();
+    }
+    let count = |condition| Dataset::read_csv(&folder).block_bytes(1_024).filter(condition).count().unwrap();
+    assert_eq!(count(col("text").eq("\u{feff}a")), 1_000);
+    assert_eq!(count(col("x").cast(&DataType::Utf8).eq("0.5")), 500);
+    assert_eq!(count((col("x") / col("x")).gt(f64::MAX)), 500, "NaN is greater than all numbers");
+}
+
+#[test]
 fn later_rows_are_never_cut_to_the_inferred_types() {
     let _rt = Runtime::init().unwrap();
     let read = |read: fn(PathBuf) -> Dataset, texts: [&str; 2]| {
@@ -296,8 +364,13 @@ fn later_rows_are_never_cut_to_the_inferred_types() {
         let greatest = read(folder.path().to_owned()).aggregate([Aggregate::max("x")]).collect();
         greatest.map(|table| arrow::util::display::array_value_to_string(&table["max_x"], 0).unwrap()).ok()
     };
-    assert_eq!(read(Dataset::read_json_lines, [r#"{"x":1}"#, r#"{"x":19.99}"#]), None);
-    assert_eq!(read(Dataset::read_csv, ["x\n2024-01-01", "x\n2024-01-02 13:45:00"]), None);
+    // Within the sampled rows the type widens, and after them the value is an error.
+    for (rows, is_sampled) in [(1, true), (10_000, false)] {
+        let number = read(Dataset::read_json_lines, [&"{\"x\":1}\n".repeat(rows), r#"{"x":19.99}"#]);
+        assert_eq!(number.as_deref(), is_sampled.then_some("19.99"));
+        let time = read(Dataset::read_csv, [&format!("x{}", "\n2024-01-01".repeat(rows)), "x\n2024-01-02 13:45:00"]);
+        assert_eq!(time.as_deref(), is_sampled.then_some("2024-01-02T13:45:00"));
+    }
     assert_eq!(read(Dataset::read_csv, ["x\n2024-01-01", "x\n2024-01-02"]).unwrap(), "2024-01-02");
     assert!(read(Dataset::read_csv, ["x\n2024-01-01 10:00:00", "x\n2024-01-01 10:00:00.75"])
         .unwrap()
