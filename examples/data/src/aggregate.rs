@@ -179,7 +179,9 @@ fn reduce(
             return Err(format!("its column has the type {of}, and no numbers").into())
         }
         (Function::Sum, DataType::Decimal128(_, scale)) => {
-            sum::<Decimal128Type>(&values, DataType::Decimal128(38, *scale), present, groups)?
+            let sums = sum::<Decimal128Type>(&values, DataType::Decimal128(38, *scale), present, groups)?;
+            sums.as_primitive::<Decimal128Type>().validate_decimal_precision(38)?;
+            sums
         }
         (Function::Sum, _) if of.is_integer() || *of == DataType::Boolean => {
             sum::<Int64Type>(&values, DataType::Int64, present, groups)?

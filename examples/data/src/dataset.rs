@@ -119,7 +119,8 @@ impl Dataset {
         Self::of_files(path.as_ref(), Format::JsonLines, Some(schema))
     }
 
-    /// Each object is one block. They come from `put`, or from tasks of the program.
+    /// Each object is one block. They come from `put`, or from tasks of the program. All need the same columns, so give an empty dataset
+    /// one block without rows.
     pub fn from_blocks(blocks: impl IntoIterator<Item = ObjectRef<RecordBatch>>) -> Self {
         Self::of(Source::Blocks(blocks.into_iter().collect()))
     }

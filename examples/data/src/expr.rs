@@ -22,7 +22,7 @@ use crate::{
 ///
 /// As in SQL, an operation on null gives null. Integers are computed as `i64`, and an overflow is an error. With any other number, and in a
 /// division, they are computed as `f64`. A text is parsed to be compared with a date or a time. Beside a column with a named time zone, a
-/// text without an offset is in UTC.
+/// text without an offset is in UTC. Integers and decimals are compared exactly.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
 pub struct Expr(Vec<Node>);
@@ -119,7 +119,8 @@ impl Expr {
         self.then(Node::IsNull)
     }
 
-    /// Converts the value by the rules of [Arrow](arrow::compute::cast), which cut fractions. A value that does not fit is an error.
+    /// Converts the value by the rules of [Arrow](arrow::compute::cast), which cut fractions and round floats. Any other value that does not
+    /// fit is an error.
     pub fn cast(self, to: &DataType) -> Self {
         self.then(Node::Cast(to.to_string()))
     }
@@ -205,6 +206,14 @@ pub(crate) fn column(table: &Table, name: &str) -> Result<ArrayRef> {
     Ok(table.column(index_of(table.schema_ref(), name)?).clone())
 }
 
+/// The number of digits after the point, for an integer or a decimal.
+fn exact_scale(of: &DataType) -> Option<i8> {
+    match of {
+        DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => Some(*scale),
+        other => other.is_integer().then_some(0),
+    }
+}
+
 /// The type in which an operation takes both sides.
 fn common_type(operator: Operator, left: &Value, right: &Value) -> Result<DataType> {
     let (a, b) = (value_type(left.array.data_type()), value_type(right.array.data_type()));
@@ -212,11 +221,15 @@ fn common_type(operator: Operator, left: &Value, right: &Value) -> Result<DataTy
     let is_number = |of: &DataType| of.is_numeric() || of.is_null();
     let parses =
         |text: &Value, to: &DataType| text.is_scalar && text.array.data_type() == &DataType::Utf8 && !to.is_numeric();
+    let exceeds_i64 = |of: &DataType| *of == DataType::UInt64 || !of.is_integer();
     let compares = !matches!(operator, Operator::Add | Operator::Sub | Operator::Mul | Operator::Div);
     Ok(match (a, b) {
-        (DataType::UInt64, other) | (other, DataType::UInt64) if other.is_integer() && compares => {
-            DataType::Decimal128(20, 0)
+        _ if compares && (exceeds_i64(a) || exceeds_i64(b)) && exact_scale(a).and(exact_scale(b)).is_some() => {
+            DataType::Decimal256(76, exact_scale(a).max(exact_scale(b)).unwrap_or(0))
         }
+        // The constant 0.1 must equal the nearest `f32`.
+        (DataType::Float32, DataType::Float64) if compares && right.is_scalar => DataType::Float32,
+        (DataType::Float64, DataType::Float32) if compares && left.is_scalar => DataType::Float32,
         _ if a.is_integer() && b.is_integer() && operator != Operator::Div => DataType::Int64,
         _ if is_number(a) && is_number(b) => DataType::Float64,
         (DataType::Null, other) | (other, DataType::Null) => other.clone(),

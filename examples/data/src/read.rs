@@ -7,7 +7,7 @@ mod infer;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    io::{BufReader, Read, Seek, SeekFrom},
+    io::{Read, Seek, SeekFrom},
     ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     tasks::{concat, describe},
-    types::{cast, fits, map_columns, value_type},
+    types::{cast, fits, map_columns, plain_type},
     Error, RecordBatch, Result, Table,
 };
 
@@ -192,6 +192,29 @@ fn last_record_end(text: &[u8], format: Format) -> Option<usize> {
     end
 }
 
+/// Replaces each escaped surrogate pair in JSON by its character. Before version 60.3, Arrow decodes those of even planes wrongly.
+fn without_surrogates(json: String) -> String {
+    let unit = |at: usize| u16::from_str_radix(json.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
+    let pair = |at| char::decode_utf16([unit(at)?, unit(at + 6)?]).next()?.ok().filter(|found| found.len_utf16() == 2);
+    let (mut plain, mut copied, mut escape_end) = (String::new(), 0, 0);
+    for (at, _) in json.match_indices('\\') {
+        if at < escape_end {
+            continue;
+        }
+        escape_end = at + 2;
+        if let Some(character) = pair(at) {
+            plain.push_str(&json[copied..at]);
+            plain.push(character);
+            (copied, escape_end) = (at + 12, at + 12);
+        }
+    }
+    if copied == 0 {
+        json
+    } else {
+        plain + &json[copied..]
+    }
+}
+
 impl Split {
     /// The empty split at the start of a file.
     fn before(file: Stamp, format: Format, schema: &RecordBatch, columns: &[usize]) -> Self {
@@ -202,6 +225,15 @@ impl Split {
     fn text(&self) -> Result<impl Read + use<>> {
         let lead: &'static [u8] = if self.range.start > 0 { b"\n" } else { b"" };
         Ok(lead.chain(self.bytes(self.range.clone())?))
+    }
+
+    /// The text of this split for the reader of JSON.
+    fn json(&self) -> Result<String> {
+        let mut json = std::io::read_to_string(self.text()?).map_err(Error::of_file(&self.file.path))?;
+        if json.starts_with('\u{feff}') {
+            json.remove(0);
+        }
+        Ok(without_surrogates(json))
     }
 
     /// The splits of a text file that follow this one.
@@ -283,7 +315,7 @@ impl Split {
 
     pub(crate) fn read(&self) -> Result<Table> {
         let convert = |at: usize, values: arrow::array::ArrayRef| {
-            let to = value_type(self.schema.schema_ref().field(self.columns[at]).data_type());
+            let to = &plain_type(self.schema.schema_ref().field(self.columns[at]).data_type());
             let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32);
             match texts.and_then(|texts| texts.iter().flatten().find(|text| text.contains(':'))) {
                 Some(text) => Err(Error::Invalid(format!("{text} is no plain date"))),
@@ -332,7 +364,7 @@ impl Split {
             Format::JsonLines => {
                 // With all columns, a field that the schema lacks is an error, and is not dropped.
                 let reader = arrow::json::ReaderBuilder::new(schema).with_strict_mode(true).with_coerce_primitive(true);
-                let tables = reader.with_batch_size(DECODED_ROWS).build(BufReader::new(self.text()?))?;
+                let tables = reader.with_batch_size(DECODED_ROWS).build(std::io::Cursor::new(self.json()?))?;
                 tables.map(|table| table?.project(&columns)).collect()
             }
             Format::Parquet => {

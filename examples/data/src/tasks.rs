@@ -17,6 +17,7 @@ use crate::{
     expr::index_of,
     join::{comparable_keys, join},
     read::Split,
+    types::unpack,
     write::Part,
     Error, Expr, JoinKind, RecordBatch, Result, Table,
 };
@@ -77,7 +78,7 @@ impl Op {
                 table_of(columns, table.num_rows())?
             }
             Self::Aggregate(keys, reductions) => aggregate(&table, keys, reductions)?,
-            Self::Join(keys, kind) => join(&table, &concat(right.iter().map(|batch| &**batch))?, keys, *kind)?,
+            Self::Join(keys, kind) => join(&unpack(&table)?, &concat_unpacked(right)?, keys, *kind)?,
             Self::Permute(seed) => {
                 let mut rows: Vec<u32> = (0..table.num_rows() as u32).collect();
                 fastrand::Rng::with_seed(*seed).shuffle(&mut rows);
@@ -139,11 +140,17 @@ pub(crate) fn concat<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Result<
     Ok(concat_batches(&schema, tables)?)
 }
 
+/// For steps that regroup rows. Each piece of a dictionary or of views would keep the values of all rows.
+fn concat_unpacked(blocks: &[RecordBatch]) -> Result<Table> {
+    concat(&blocks.iter().map(|block| unpack(block)).collect::<Result<Vec<_>>>()?)
+}
+
+/// The size with plain columns, which is the same in each process.
 fn bytes_of(table: &Table) -> u64 {
     let of = |values: &ArrayRef| {
         values.to_data().get_slice_memory_size().unwrap_or_else(|_| values.get_buffer_memory_size())
     };
-    table.columns().iter().map(of).sum::<usize>() as u64
+    unpack(table).as_ref().unwrap_or(table).columns().iter().map(of).sum::<usize>() as u64
 }
 
 /// The size of a block.
@@ -199,7 +206,11 @@ pub(crate) struct Job {
 
 #[remote]
 pub(crate) fn transform(job: Job, blocks: Vec<RecordBatch>, right: Vec<RecordBatch>) -> Result<(RecordBatch, Stats)> {
-    let mut table = job.split.as_ref().map_or_else(|| concat(blocks.iter().map(|block| &**block)), Split::read)?;
+    let mut table = match (&job.split, job.ops.first()) {
+        (Some(split), _) => split.read()?,
+        (None, Some(Op::Permute(_) | Op::Join(..))) => concat_unpacked(&blocks)?,
+        (None, _) => concat(blocks.iter().map(|block| &**block))?,
+    };
     let mut working = 0;
     for op in &job.ops {
         working = working.max(bytes_of(&table));
@@ -222,7 +233,7 @@ pub(crate) fn partition_rows(
     seed: u64,
     count: usize,
 ) -> Result<Vec<RecordBatch>> {
-    let (table, mut rows) = (concat(blocks.iter().map(|block| &**block))?, vec![Vec::new(); count]);
+    let (table, mut rows) = (concat_unpacked(&blocks)?, vec![Vec::new(); count]);
     if keys.is_empty() {
         let mut random = fastrand::Rng::with_seed(seed);
         (0..table.num_rows() as u32).for_each(|row| rows[random.usize(..count)].push(row));

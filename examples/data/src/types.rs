@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{make_array, Array, ArrayRef, AsArray},
+    array::{make_array, Array, ArrayData, ArrayRef, AsArray},
     compute::{cast_with_options, CastOptions},
-    datatypes::{DataType, Float64Type},
+    datatypes::{DataType, Field, FieldRef, Float64Type},
 };
 
 use crate::{tasks::table_of, Error, Result, Table};
@@ -24,6 +24,32 @@ pub(crate) fn value_type(of: &DataType) -> &DataType {
         DataType::LargeUtf8 | DataType::Utf8View => &DataType::Utf8,
         DataType::LargeBinary | DataType::BinaryView => &DataType::Binary,
         other => other,
+    }
+}
+
+/// As [`value_type`], also within lists and structs.
+pub(crate) fn plain_type(of: &DataType) -> DataType {
+    let plain = |field: &FieldRef| Arc::new(Field::clone(field).with_data_type(plain_type(field.data_type())));
+    match value_type(of) {
+        DataType::List(item) => DataType::List(plain(item)),
+        DataType::LargeList(item) => DataType::LargeList(plain(item)),
+        DataType::FixedSizeList(item, length) => DataType::FixedSizeList(plain(item), *length),
+        DataType::Map(entry, is_sorted) => DataType::Map(plain(entry), *is_sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(plain).collect()),
+        other => other.clone(),
+    }
+}
+
+/// The table with the [plain type](plain_type) for each column.
+pub(crate) fn unpack(table: &Table) -> Result<Table> {
+    map_columns(table, |_, values| cast(&values, &plain_type(values.data_type())))
+}
+
+/// Fails for a date or a time that has no text. Arrow's writer of JSON would write the error as its value.
+pub(crate) fn check_printable(values: &ArrayData) -> Result<()> {
+    match values.data_type().is_temporal() {
+        true => cast(&make_array(values.clone()), &DataType::LargeUtf8).map(drop),
+        false => values.child_data().iter().try_for_each(check_printable),
     }
 }
 

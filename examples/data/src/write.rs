@@ -18,7 +18,7 @@ use crate::{
     execute::{Blocks, Step},
     read::Format,
     tasks::{Hasher, Op},
-    types::{cast, map_columns, without_named_zone},
+    types::{cast, check_printable, map_columns, without_named_zone},
     Dataset, Error, Result, Table,
 };
 
@@ -109,6 +109,7 @@ impl Part {
         match self.format {
             Format::Csv { .. } => arrow::csv::Writer::new(&mut out).write(table)?,
             Format::JsonLines => {
+                table.columns().iter().try_for_each(|values| check_printable(&values.to_data()))?;
                 let writer = arrow::json::WriterBuilder::new().with_explicit_nulls(true);
                 writer.build::<_, arrow::json::writer::LineDelimited>(&mut out).write(table)?;
             }

@@ -246,6 +246,16 @@ both! {
         assert_eq!(dataset.count().unwrap(), 2);
     }
 
+    fn the_layout_of_a_column_does_not_affect_a_shuffle(_rt: Runtime) {
+        let shuffled = |layout: DataType| {
+            let text = (col("value") + i64::MAX / 2).cast(&DataType::Utf8).cast(&layout);
+            from_rows(&numbers(1_000)).with_column("text", text).shuffle(1).shard(0, 2).collect().unwrap().into_inner()
+        };
+        for layout in [DataType::Utf8View, DataType::Dictionary(DataType::Int8.into(), DataType::Utf8.into())] {
+            assert_eq!(shuffled(layout), shuffled(DataType::Utf8));
+        }
+    }
+
     fn an_expression_can_have_any_depth(_rt: Runtime) {
         let is_even = (0..20_000).fold(lit(false), |any, half| any | col("value").eq(2 * half));
         assert_eq!(from_rows(&numbers(10)).filter(is_even).count().unwrap(), 5);
@@ -353,6 +363,23 @@ fn values_do_not_depend_on_the_borders_of_files_and_blocks() {
     assert_eq!(count(col("text").eq("\u{feff}a")), 1_000);
     assert_eq!(count(col("x").cast(&DataType::Utf8).eq("0.5")), 500);
     assert_eq!(count((col("x") / col("x")).gt(f64::MAX)), 500, "NaN is greater than all numbers");
+}
+
+#[test]
+fn rare_values_are_exact_or_an_error() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    fs::write(folder.path().join("in"), format!(r#"{{"text":"\\ud842\ud842\udfb7\u00e9","id":{},"x":0.1}}"#, i64::MAX))
+        .unwrap();
+    let row = Dataset::read_json_lines(folder.path().join("in"));
+    let id = col("id").cast(&DataType::Decimal128(38, 2));
+    for condition in
+        [col("text").eq("\\ud842\u{20bb7}é"), id.gt(i64::MAX - 1), col("x").cast(&DataType::Float32).eq(0.1)]
+    {
+        assert_eq!(row.clone().filter(condition).count().unwrap(), 1);
+    }
+    let never = col("id").cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None));
+    let error = row.with_column("at", never).write_json_lines(folder.path().join("out")).unwrap_err();
+    assert!(error.to_string().contains("datetime"), "{error}");
 }
 
 #[test]

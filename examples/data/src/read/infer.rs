@@ -2,7 +2,7 @@
 //!
 //! A column without a value in those rows gets the type of its first values. It is never guessed, since numbers would be compared as texts.
 
-use std::{io::BufReader, sync::Arc};
+use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 
@@ -71,7 +71,7 @@ fn of_piece(piece: &Split, header: &mut Option<Fields>, rows_max: Option<usize>)
     let failed = |error| Error::of_file(&piece.file.path)(format!("after byte {}: {error}", piece.range.start));
     let Format::Csv { delimiter, has_header } = piece.format else {
         let (schema, rows) =
-            arrow::json::reader::infer_json_schema(BufReader::new(piece.text()?), rows_max).map_err(failed)?;
+            arrow::json::reader::infer_json_schema(piece.json()?.as_bytes(), rows_max).map_err(failed)?;
         return Ok((schema.fields, rows));
     };
     let format = csv_format(delimiter, has_header && piece.range.start == 0);
