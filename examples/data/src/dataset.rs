@@ -200,7 +200,7 @@ impl Dataset {
         self.within(|all| Source::Shard(all, index, count))
     }
 
-    /// Orders all rows at random. The same seed, rows and block size give the same order.
+    /// Orders all rows at random. The same seed, source, steps and block size give the same order.
     pub fn shuffle(self, seed: u64) -> Self {
         self.within(|all| Source::Shuffle(all, seed))
     }

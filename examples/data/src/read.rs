@@ -192,6 +192,14 @@ fn last_record_end(text: &[u8], format: Format) -> Option<usize> {
     end
 }
 
+/// Whether a conversion would lose a time of day, or the leading zeros of a postal code.
+fn is_cut(text: &str, to: &DataType) -> bool {
+    match to {
+        DataType::Date32 => text.contains(':'),
+        _ => text.len() > 1 && text.starts_with(['0', '+']),
+    }
+}
+
 /// Replaces each escaped surrogate pair in JSON by its character. Before version 60.3, Arrow decodes those of even planes wrongly.
 fn without_surrogates(json: String) -> String {
     let unit = |at: usize| u16::from_str_radix(json.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
@@ -316,9 +324,9 @@ impl Split {
     pub(crate) fn read(&self) -> Result<Table> {
         let convert = |at: usize, values: arrow::array::ArrayRef| {
             let to = &plain_type(self.schema.schema_ref().field(self.columns[at]).data_type());
-            let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32);
-            match texts.and_then(|texts| texts.iter().flatten().find(|text| text.contains(':'))) {
-                Some(text) => Err(Error::Invalid(format!("{text} is no plain date"))),
+            let texts = values.as_string_opt::<i32>().filter(|_| *to == DataType::Date32 || to.is_integer());
+            match texts.and_then(|texts| texts.iter().flatten().find(|text| is_cut(text, to))) {
+                Some(text) => Err(Error::Invalid(format!("{text} is no plain {to}"))),
                 None if !to.is_null() => cast(&values, to),
                 None if values.logical_null_count() == values.len() => Ok(new_null_array(to, values.len())),
                 None => Err(Error::Invalid("it has no type, since its first value comes too late".to_owned())),
@@ -341,10 +349,10 @@ impl Split {
     /// The schema for a text reader. It would cut a number to an integer in JSON, a time to a date, and any value to null. So these are
     /// decoded as texts.
     fn decoded_schema(&self) -> SchemaRef {
-        let is_cut = |of: &DataType| {
+        let may_be_cut = |of: &DataType| {
             matches!(of, DataType::Date32 | DataType::Null) || (of.is_integer() && self.format == Format::JsonLines)
         };
-        let decoded = |field: &Arc<Field>| match is_cut(field.data_type()) {
+        let decoded = |field: &Arc<Field>| match may_be_cut(field.data_type()) {
             true => Arc::new(Field::clone(field).with_data_type(DataType::Utf8)),
             false => field.clone(),
         };

@@ -17,7 +17,7 @@ use crate::{
     expr::index_of,
     join::{comparable_keys, join},
     read::Split,
-    types::unpack,
+    types::{unpack, used_bytes},
     write::Part,
     Error, Expr, JoinKind, RecordBatch, Result, Table,
 };
@@ -56,7 +56,9 @@ impl Op {
             Self::Permute(_) => later,
             Self::Join(keys, _) => {
                 // The name `x_right` depends on a column `x` on the left.
-                let with_stem = |name: String| [name.trim_end_matches("_right").to_owned(), name];
+                let with_stem = |name: String| {
+                    std::iter::successors(Some(name), |name| name.strip_suffix("_right").map(str::to_owned))
+                };
                 Some(later?.into_iter().flat_map(with_stem).chain(keys.iter().cloned()).collect())
             }
             Self::Write(_) => None,
@@ -147,10 +149,7 @@ fn concat_unpacked(blocks: &[RecordBatch]) -> Result<Table> {
 
 /// The size with plain columns, which is the same in each process.
 fn bytes_of(table: &Table) -> u64 {
-    let of = |values: &ArrayRef| {
-        values.to_data().get_slice_memory_size().unwrap_or_else(|_| values.get_buffer_memory_size())
-    };
-    unpack(table).as_ref().unwrap_or(table).columns().iter().map(of).sum::<usize>() as u64
+    unpack(table).as_ref().unwrap_or(table).columns().iter().map(|values| used_bytes(values)).sum::<usize>() as u64
 }
 
 /// The size of a block.

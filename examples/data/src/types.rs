@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{make_array, Array, ArrayData, ArrayRef, AsArray},
+    array::{make_array, Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait},
     compute::{cast_with_options, CastOptions},
     datatypes::{DataType, Field, FieldRef, Float64Type},
 };
@@ -43,6 +43,22 @@ pub(crate) fn plain_type(of: &DataType) -> DataType {
 /// The table with the [plain type](plain_type) for each column.
 pub(crate) fn unpack(table: &Table) -> Result<Table> {
     map_columns(table, |_, values| cast(&values, &plain_type(values.data_type())))
+}
+
+/// The size of these rows. Arrow's own figure for a slice of lists includes the items of all other rows.
+pub(crate) fn used_bytes(values: &dyn Array) -> usize {
+    fn of_lists<O: OffsetSizeTrait>(offsets: &[O], items: &dyn Array) -> usize {
+        let (first, end) = (offsets[0].as_usize(), offsets[offsets.len() - 1].as_usize());
+        size_of_val(offsets) + used_bytes(&items.slice(first, end - first))
+    }
+    match values.data_type() {
+        DataType::List(_) => of_lists(values.as_list::<i32>().offsets(), values.as_list::<i32>().values()),
+        DataType::LargeList(_) => of_lists(values.as_list::<i64>().offsets(), values.as_list::<i64>().values()),
+        DataType::Map(..) => of_lists(values.as_map().offsets(), values.as_map().entries()),
+        DataType::FixedSizeList(..) => used_bytes(values.as_fixed_size_list().values()),
+        DataType::Struct(_) => values.as_struct().columns().iter().map(|field| used_bytes(field)).sum(),
+        _ => values.to_data().get_slice_memory_size().unwrap_or_else(|_| values.get_buffer_memory_size()),
+    }
 }
 
 /// Fails for a date or a time that has no text. Arrow's writer of JSON would write the error as its value.

@@ -256,6 +256,20 @@ both! {
         }
     }
 
+    fn slices_of_lists_have_their_own_size(_rt: Runtime) {
+        let lists = arrow::array::ListArray::from_iter_primitive::<Int64Type, _, _>(numbers(1_000).into_iter().map(Some));
+        let all = arrow::array::RecordBatch::try_from_iter([("lists", Arc::new(lists) as ArrayRef)]).unwrap();
+        let slices = Dataset::from_blocks((0..10).map(|at| actinic::put(all.slice(100 * at, 100).into()).unwrap()));
+        assert_eq!(slices.block_bytes(30_000).shuffle(1).shard(0, 2).count().unwrap(), 1_000);
+    }
+
+    fn a_joined_column_can_have_two_endings(_rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        from_rows(&numbers(5)).with_column("eye_right", col("value")).write_csv(&folder).unwrap();
+        let joined = Dataset::read_csv(&folder).join(Dataset::read_csv(&folder), ["key"], JoinKind::Inner);
+        assert_eq!(joined.select(["eye_right_right"]).count().unwrap(), 5);
+    }
+
     fn an_expression_can_have_any_depth(_rt: Runtime) {
         let is_even = (0..20_000).fold(lit(false), |any, half| any | col("value").eq(2 * half));
         assert_eq!(from_rows(&numbers(10)).filter(is_even).count().unwrap(), 5);
@@ -395,6 +409,8 @@ fn later_rows_are_never_cut_to_the_inferred_types() {
     for (rows, is_sampled) in [(1, true), (10_000, false)] {
         let number = read(Dataset::read_json_lines, [&"{\"x\":1}\n".repeat(rows), r#"{"x":19.99}"#]);
         assert_eq!(number.as_deref(), is_sampled.then_some("19.99"));
+        let code = read(Dataset::read_json_lines, [&"{\"x\":0}\n".repeat(rows), r#"{"x":"007"}"#]);
+        assert_eq!(code.as_deref(), is_sampled.then_some("007"));
         let time = read(Dataset::read_csv, [&format!("x{}", "\n2024-01-01".repeat(rows)), "x\n2024-01-02 13:45:00"]);
         assert_eq!(time.as_deref(), is_sampled.then_some("2024-01-02T13:45:00"));
     }
