@@ -601,6 +601,24 @@ fn a_steady_flow_of_narrow_tasks_does_not_starve_a_wide_one() {
     });
 }
 
+#[test]
+fn a_steady_flow_in_a_bundle_starves_no_other_demand() {
+    on_both(|rt, _| {
+        let group = rt.placement_group(vec![cpus(2.0)], PlacementStrategy::Pack).unwrap();
+        for other_cpus in [1, 2] {
+            let lengths = std::cell::Cell::new(0);
+            let next =
+                || work.options().placement_group(&group, None).remote(20 + lengths.replace(lengths.get() + 7) % 23);
+            let (mut other, mut rounds) = (None, 0);
+            flow_until(&rt, next, || {
+                rounds += 1;
+                let submit = || work.options().placement_group(&group, 0).num_cpus(other_cpus).remote(1);
+                rounds > 8 && other.get_or_insert_with(submit).is_ready()
+            });
+        }
+    });
+}
+
 #[remote]
 async fn await_child() -> Result<u32, TaskError> {
     work.remote(0).await

@@ -38,6 +38,7 @@
 //! - The core never grants a demand more leases than it requests.
 //! - A process that has ended holds no lease and has no demand, even if a message from it arrives late.
 
+mod bundle_room;
 mod bundles;
 mod demands;
 mod drain;
@@ -521,6 +522,7 @@ impl LocalSchedulerCore {
         self.recall_for_debts(now, effects);
         self.place_in_groups(now, effects);
         self.make_room(now, effects);
+        self.make_room_in_bundles(now, effects);
         let mut shares = self.job_shares();
         self.rebalance(now, &mut shares, effects);
         self.grant_in_turn(now, &mut shares, effects);

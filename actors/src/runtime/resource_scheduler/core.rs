@@ -363,6 +363,11 @@ impl<T> SchedulerCore<T> {
         let Some(demand) = demand.filter(|demand| pool != Pool::Node || !self.is_held_back(ticket, demand)) else {
             return;
         };
+        if self.reservations.is_bundle_kept(ticket, pool) {
+            // Tried again, since it may be a task that can never start.
+            self.fresh.insert(ticket, pool);
+            return;
+        }
         let granted = self.grant(&demand, pool);
         let Some(waiting) = self.waiting.get_mut(&pool) else { return };
         match granted {

@@ -48,9 +48,20 @@ pub(super) struct Groups {
     /// Leases of removed groups, with the time at which their workers are ended.
     pub(super) revoked: BTreeMap<u64, Option<Millis>>,
     pub(super) room: Option<RoomRequest>,
+    /// The bundles that are kept for a starving demand until a time, by their id in the placement core.
+    pub(super) kept: BTreeMap<PlacementGroupId, (DemandKey, Millis)>,
 }
 
 impl Groups {
+    /// The ids in the placement core of one committed bundle of a group, or of all.
+    pub(super) fn places(
+        &self,
+        (group, bundle): (PlacementGroupId, Option<u32>),
+    ) -> impl Iterator<Item = PlacementGroupId> + '_ {
+        let of_group = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
+        of_group.filter(|(_, held)| held.committed).map(|(_, held)| held.place)
+    }
+
     pub(super) fn bundle_count(&self) -> usize {
         self.bundles.len()
     }
@@ -165,13 +176,14 @@ impl LocalSchedulerCore {
     /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.
     pub(super) fn allocate_in_bundle(
         &mut self,
-        (group, bundle): (PlacementGroupId, Option<u32>),
+        key: DemandKey,
+        group: (PlacementGroupId, Option<u32>),
         demand: &ResourceSet,
     ) -> Option<(PlacementGroupId, Lease)> {
-        let of_group = self.groups.bundles.range((group, 0)..=(group, u32::MAX));
-        let fits = of_group.filter(|((_, index), held)| held.committed && bundle.is_none_or(|bundle| bundle == *index));
-        let places: Vec<PlacementGroupId> = fits.map(|(_, held)| held.place).collect();
-        let mut taken = places.into_iter().map(|place| {
+        let is_open =
+            |place: &PlacementGroupId| self.groups.kept.get(place).is_none_or(|(starving, _)| *starving == key);
+        let places = self.groups.places(group).filter(is_open);
+        let mut taken = places.map(|place| {
             let lease = self.placement.allocate_in_group(place, Some(0), demand);
             lease.map(|lease| (place, lease))
         });

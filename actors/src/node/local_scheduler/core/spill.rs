@@ -211,7 +211,11 @@ impl LocalSchedulerCore {
     pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
         let room_expires = self.groups.room.as_ref().map(|request| request.expires);
         let mut due = self.next_revoked().into_iter().chain(self.next_unbound(now)).chain(room_expires).min();
-        due = due.into_iter().chain(self.loans.next_overdue()).min();
+        due = due
+            .into_iter()
+            .chain(self.loans.next_overdue())
+            .chain(self.groups.kept.values().map(|(_, until)| *until))
+            .min();
         let (next_grant, next_recall) = (self.loans.next_grant(), self.recalls.next_overdue(now));
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();

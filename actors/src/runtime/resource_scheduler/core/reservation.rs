@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use actinic_gcs::{Millis, Quantity, ResourceSet};
+use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
 
 use super::{Pool, SchedulerCore};
 use crate::placement::starvation;
@@ -21,6 +21,8 @@ pub(super) struct Reservations {
     since: BTreeMap<u64, Millis>,
     /// The ticket of the starving demand, and the resources that later tasks must leave free.
     current: Option<(u64, ResourceSet)>,
+    /// The ticket of the starving task of each bundle. No later task starts that could use the bundle.
+    bundles: BTreeMap<(PlacementGroupId, u32), u64>,
 }
 
 impl Reservations {
@@ -34,6 +36,13 @@ impl Reservations {
         Some((*ticket, left))
     }
 
+    /// Whether a task of a group must leave a bundle to an earlier one.
+    pub(super) fn is_bundle_kept(&self, ticket: u64, pool: Pool) -> bool {
+        let Pool::Group(group, bundle) = pool else { return false };
+        let mut kept = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
+        kept.any(|(_, starving)| ticket > *starving)
+    }
+
     /// The task or group with this ticket waits no longer.
     pub(super) fn on_served(&mut self, ticket: u64) {
         self.current.take_if(|(starving, _)| *starving == ticket);
@@ -44,15 +53,19 @@ impl<T> SchedulerCore<T> {
     /// Whether [`SchedulerCore::on_time`] has anything to do.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
-        self.waiting.contains_key(&Pool::Node) || !self.groups.is_empty() || self.reservations.current.is_some()
+        !self.waiting.is_empty() || !self.groups.is_empty() || self.reservations.current.is_some()
     }
 
     /// A tick: begins and ends reservations. A pass follows.
     pub fn on_time(&mut self, now: Millis) {
         let (candidates, free) = (self.oldest_demands(), self.free());
         let since = &self.reservations.since;
-        let since: BTreeMap<u64, Millis> =
-            candidates.keys().map(|ticket| (*ticket, since.get(ticket).copied().unwrap_or(now))).collect();
+        let overtaken = self.overtaken_in_bundles();
+        let since: BTreeMap<u64, Millis> = candidates
+            .keys()
+            .chain(overtaken.keys())
+            .map(|ticket| (*ticket, since.get(ticket).copied().unwrap_or(now)))
+            .collect();
         let is_due = |ticket: &u64| starvation::reserved_since(now.since(since[ticket])).is_some();
         let mut due = candidates.into_iter().filter(|(ticket, _)| is_due(ticket));
         let starving = due.find(|(ticket, demand)| self.free_without_later(*ticket, free.clone()).covers(demand));
@@ -62,18 +75,62 @@ impl<T> SchedulerCore<T> {
             lacking.for_each(|(name, units)| reserved.set(name, units));
             (ticket, reserved)
         });
-        self.reservations = Reservations { since, current };
+        // In reverse, so that the oldest task of a bundle remains.
+        let mut bundles = BTreeMap::new();
+        bundles.extend(
+            overtaken
+                .into_iter()
+                .rev()
+                .filter(|(ticket, _)| is_due(ticket))
+                .filter_map(|(ticket, bundle)| Some((bundle?, ticket))),
+        );
+        self.due.extend(self.reservations.bundles.keys().map(|(group, _)| *group));
+        self.reservations = Reservations { since, current, bundles };
+    }
+
+    /// The oldest tasks that wait for busy bundles, by ticket. Each has the bundle in which it would fit without smaller, later tasks.
+    fn overtaken_in_bundles(&self) -> BTreeMap<u64, Option<(PlacementGroupId, u32)>> {
+        let mut running: BTreeMap<_, Vec<(u64, ResourceSet)>> = BTreeMap::new();
+        for (number, granted) in self.grants.iter().rev().take(GRANTS_MAX).filter(|(_, granted)| granted.waiting == 0) {
+            let Pool::Group(group, Some(bundle)) = granted.pool else { continue };
+            let mut held = granted.cpu_demand.clone();
+            held.add(granted.rest.demand());
+            running.entry((group, bundle)).or_default().push((*number, held));
+        }
+        let mut overtaken = BTreeMap::new();
+        for ((group, bundle), running) in running {
+            for (ticket, demand) in
+                [None, Some(bundle)].into_iter().flat_map(|bundle| self.oldest_in(Pool::Group(group, bundle)))
+            {
+                let fits = || {
+                    let mut smaller =
+                        running.iter().filter(|(number, held)| *number > ticket && !held.covers(demand)).peekable();
+                    smaller.peek()?;
+                    let mut free = self.placement.free_in_group(group, Some(bundle))?;
+                    smaller.for_each(|(_, held)| free.add(held));
+                    free.covers(demand).then_some((group, bundle))
+                };
+                let found: &mut Option<_> = overtaken.entry(ticket).or_default();
+                *found = found.or_else(fits);
+            }
+        }
+        overtaken
+    }
+
+    /// The oldest task of each class of a pool, with its demand.
+    fn oldest_in(&self, pool: Pool) -> impl Iterator<Item = (u64, &ResourceSet)> {
+        self.waiting.get(&pool).into_iter().flat_map(|waiting| {
+            let next = |ticket: &u64| waiting.first_within(ticket + 1, None);
+            let tickets = std::iter::successors(next(&0), next).take(CANDIDATES_MAX);
+            tickets.filter_map(|ticket| Some((ticket, waiting.demand(ticket)?)))
+        })
     }
 
     /// The oldest groups and the oldest task of each class, by ticket.
     fn oldest_demands(&self) -> BTreeMap<u64, ResourceSet> {
         let groups = self.placement.waiting_groups().take(CANDIDATES_MAX);
         let mut oldest: BTreeMap<u64, ResourceSet> = groups.filter_map(|id| self.groups.get(&id).cloned()).collect();
-        if let Some(waiting) = self.waiting.get(&Pool::Node) {
-            let next = |ticket: &u64| waiting.first_within(ticket + 1, None);
-            let tickets = std::iter::successors(next(&0), next).take(CANDIDATES_MAX);
-            oldest.extend(tickets.filter_map(|ticket| Some((ticket, waiting.demand(ticket)?.clone()))));
-        }
+        oldest.extend(self.oldest_in(Pool::Node).map(|(ticket, demand)| (ticket, demand.clone())));
         oldest
     }
 

@@ -238,3 +238,22 @@ fn returned_leases_are_kept_for_a_starving_demand() {
     });
     assert_eq!(granted_at, Some(500));
 }
+
+#[test]
+fn a_bundle_is_kept_for_a_starving_demand() {
+    let mut kit = kit(2.0);
+    assert!(kit.prepare(0, &[(0, 2.0)]));
+    kit.group(0, PlacementGroupMessage::Commit(GROUP));
+    let bundles = vec![(cpus(2.0), Some(NodeId(1)))];
+    kit.group(0, PlacementGroupMessage::Where(Site { group: GROUP, home: HOME, bundles }));
+    let leases: Vec<_> = needed(&kit.ask_in(0, None, 8)).into_iter().map(lease).collect();
+    leases.iter().zip(100..).for_each(|(new, worker)| kit.core.on_worker(*new, process(1, worker), &mut kit.effects));
+    kit.ask(0, 2, spec(2.0, SchedulingStrategy::PlacementGroup { group: GROUP, bundle: None }), 1);
+    let recalls = kit.pass(480).into_iter().filter(|effect| matches!(effect, LocalSchedulerEffect::Recall(..)));
+    assert_eq!(recalls.count(), 2);
+    kit.core.on_return(leases[0], LeaseEnd::Idle, &mut kit.effects);
+    assert!(needed(&kit.pass(500)).is_empty());
+    kit.core.on_return(leases[1], LeaseEnd::Idle, &mut kit.effects);
+    let granted = lease(needed(&kit.pass(520))[0]);
+    assert_eq!(kit.core.leases[&granted.number].cpu_demand, cpus(2.0));
+}
