@@ -197,7 +197,12 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
 
 /// Requests the owner of an object to cancel its task. Returns whether there was one.
 pub(crate) fn cancel(object: &dyn Object) -> bool {
-    matches!(ask(object, Query::Cancel), Some(Some(QueryResult::Cancelled(true))))
+    let answer = ask(object, Query::Cancel);
+    // Without an answer the owner is lost, and a recovery would run the task.
+    if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
+        borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.cancel_origin(borrowed.wire().id));
+    }
+    matches!(answer, Some(Some(QueryResult::Cancelled(true))))
 }
 
 /// Why an object of another process is not ready, as its owner explains it. `None` if it is ready, or belongs to this process.
@@ -206,7 +211,10 @@ pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
     catch_up(std::slice::from_ref(object));
     Some(match ask(&**object, Query::Explain)? {
         Some(QueryResult::Explained(why)) => why,
-        _ => format!("its owner, process {}, does not say why", object.borrowed()?.wire().owner),
+        _ => format!(
+            "its owner, process {}, does not answer; if it is lost, a read recovers the object",
+            object.borrowed()?.wire().owner
+        ),
     })
 }
 

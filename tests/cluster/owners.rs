@@ -188,3 +188,42 @@ fn two_stages_of_references_survive_two_losses() {
         assert_eq!(rt.get_timeout(first, PATIENCE), Ok(1));
     }
 }
+
+#[remote]
+fn until_cancelled(folder: PathBuf) -> Vec<u64> {
+    note(&folder, "search");
+    wait_until("the task is cancelled", actinic::is_cancelled);
+    vec![u64::MAX; LARGE]
+}
+
+#[remote]
+fn start_searches(folder: PathBuf) -> Chunks {
+    own(&folder);
+    (0..2).map(|_| until_cancelled.remote(folder.clone())).collect()
+}
+
+#[test]
+fn a_recovery_does_not_undo_a_cancel() {
+    for cancels_parent in [true, false] {
+        let (_cluster, rt, folder) = one_node();
+        let parent = start_searches.remote(folder.path().to_owned());
+        let children = parent.get().unwrap();
+        let _ = if cancels_parent { rt.cancel(&parent) } else { rt.cancel(&children[0]) };
+        kill_owner(folder.path());
+        let error = rt.get_timeout(&children[1], PATIENCE).unwrap_err();
+        assert!(error.to_string().contains("was cancelled"), "{error}");
+        assert_eq!(runs(folder.path(), "parent"), 1);
+    }
+}
+
+#[test]
+fn the_lost_result_of_a_cancelled_task_is_not_computed_again() {
+    let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
+    let best = until_cancelled.options().scheduling_strategy(there).remote(folder.path().to_owned());
+    wait_until("the task runs", || runs(folder.path(), "search") == 1);
+    rt.cancel(&best);
+    wait_until("the task has ended", || best.is_ready());
+    cluster.nodes()[1].kill().unwrap();
+    let error = rt.get_timeout(&best, PATIENCE).unwrap_err();
+    assert!(matches!(error.kind(), TaskErrorKind::ObjectLost { .. }), "{error}");
+}

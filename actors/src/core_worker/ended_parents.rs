@@ -78,6 +78,7 @@ impl CoreWorker {
     /// Cancels the children of all attempts that have ended of a task of this process.
     pub fn cancel_children_of(self: &Arc<Self>, task: TaskId) {
         for worker in self.ended_parents.take_workers(task) {
+            self.cancel_lineage(task);
             let _ = self.to_process(worker, &WorkerToWorker::Cancel(task));
         }
     }

@@ -61,6 +61,9 @@ use crate::{
 /// Default size limit of all recipes of a process, with the large arguments that they keep.
 pub const LINEAGE_BYTES_MAX: u64 = 1 << 30;
 
+/// Why a task does not run again. A new run would undo the cancel.
+const CANCELLED: &str = "its task, or a child of that, was cancelled";
+
 type Core = LineageCore<Arc<Recipe>, WireForm>;
 
 /// An existing result.
@@ -267,6 +270,7 @@ impl CoreWorker {
         let max_retries = head.options.as_ref().and_then(|options| options.max_retries);
         let refused = match (head.kind, max_retries) {
             (TaskKind::Function, Some(0)) => "its task has `max_retries(0)`",
+            (TaskKind::Function, _) if head.is_cancelled() => CANCELLED,
             (TaskKind::Function, _) => {
                 head.keep_args();
                 self.objects.lineage.enter(task, &results);
@@ -279,6 +283,11 @@ impl CoreWorker {
             state.core.on_recipe(head.id, Err(refused.to_owned()), &|_| None, effects);
         });
         false
+    }
+
+    /// Children of an ended task were cancelled.
+    pub(super) fn cancel_lineage(self: &Arc<Self>, task: TaskId) {
+        self.with_lineage(|state, _, effects| state.core.drop_recipe(task, CANCELLED, effects));
     }
 
     /// Encodes what a task needs to run again. This runs user code.

@@ -20,7 +20,8 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
     if let Some(remote) = object.remote().filter(|remote| is_elsewhere(node, remote)) {
         let (bytes, place) = (remote.size_bytes(), remote.locator().stored.node.short());
         return format!(
-            "it is ready on node {place}; a read from another machine waits for {bytes} free bytes in the local store"
+            "it is ready on node {place}; a read from another machine waits for {bytes} free bytes in the local store, \
+             and for a new run if all copies are lost"
         );
     }
     if object.is_ready() {

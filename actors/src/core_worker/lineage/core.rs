@@ -340,19 +340,25 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     fn evict(&mut self, effects: &mut Effects<R, V>) {
         while self.bytes > self.bytes_max {
             let Some((_, task)) = self.by_age.pop_first() else { return };
-            let Some(entry) = self.entries.get_mut(&task) else { continue };
-            self.bytes -= std::mem::take(&mut entry.bytes);
             let reason = format!("the lineage of this process exceeded max_lineage_bytes ({})", self.bytes_max);
-            if let Known::Recipe(recipe) = std::mem::replace(&mut entry.recipe, Known::Missing(reason.clone())) {
-                effects.push(LineageEffect::DropRecipe(recipe));
-            }
-            let (inputs, kept) = (std::mem::take(&mut entry.inputs), std::mem::take(&mut entry.kept));
-            if entry.recovery.as_ref().is_some_and(|recovery| !recovery.has_started) {
-                self.on_failed(task, &reason, effects);
-            }
-            self.keep_no_longer(&kept);
-            inputs.iter().for_each(|input| self.on_released(input.task, effects));
+            self.drop_recipe(task, &reason, effects);
         }
+    }
+
+    /// The task does not run again, for this reason.
+    pub fn drop_recipe(&mut self, task: TaskId, reason: &str, effects: &mut Effects<R, V>) {
+        let Some(entry) = self.entries.get_mut(&task) else { return };
+        self.by_age.remove(&entry.number);
+        self.bytes -= std::mem::take(&mut entry.bytes);
+        if let Known::Recipe(recipe) = std::mem::replace(&mut entry.recipe, Known::Missing(reason.to_owned())) {
+            effects.push(LineageEffect::DropRecipe(recipe));
+        }
+        let (inputs, kept) = (std::mem::take(&mut entry.inputs), std::mem::take(&mut entry.kept));
+        if entry.recovery.as_ref().is_some_and(|recovery| !recovery.has_started) {
+            self.on_failed(task, reason, effects);
+        }
+        self.keep_no_longer(&kept);
+        inputs.iter().for_each(|input| self.on_released(input.task, effects));
     }
 
     // --- queries -----------------------------------------------------------------------------------------------------

@@ -190,6 +190,18 @@ impl CoreWorker {
         self.references.on_value(object, &outcome);
     }
 
+    /// The task of an object of another owner was cancelled. The task that has returned its reference must not submit it again.
+    pub fn cancel_origin(self: &Arc<Self>, object: ObjectId) {
+        let Some(first) = self.objects.lineage.orphans.origins.lock().get(&object).cloned() else { return };
+        let mut origin = &first.origin;
+        loop {
+            match &origin.source {
+                OriginSource::Object(outer) => origin = &outer.origin,
+                OriginSource::Task { task, .. } => return self.cancel_lineage(*task),
+            }
+        }
+    }
+
     // --- recovery ----------------------------------------------------------------------------------------------------
 
     /// Recovers the value of an orphan. `sender` has sent its locator, and `loss` says why the owner has ended.
