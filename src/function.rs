@@ -151,7 +151,7 @@ impl<F: Function> Invoke for FunctionCall<F> {
         let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
         // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
         let needs_lease = |core: Arc<CoreWorker>| match core.hosts_actors() {
-            true => !context::cpu().is_held(),
+            true => !matches!(context::cpu(), context::Cpu::Permit),
             false => !core.has_cpu() && !cell.head.options.as_deref().is_some_and(needs_nothing),
         };
         if node.config.cluster.is_some() && CoreWorker::of(node).is_some_and(needs_lease) {

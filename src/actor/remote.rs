@@ -403,7 +403,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     let kind = TaskKind::Creation(spec.id);
     let head = TaskHead::new(spec.creation_task, parent, A::NAME, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
-    if !gpus.is_empty() {
+    if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(A::checkpoints);

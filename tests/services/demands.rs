@@ -59,6 +59,12 @@ impl Parent {
         panic!("on purpose");
     }
 
+    /// Returns the free CPUs after some work.
+    fn works(&mut self) -> usize {
+        std::thread::sleep(Duration::from_millis(500));
+        Runtime::current().unwrap().available_resources().of("CPU").units() as usize
+    }
+
     async fn awaits_child(&self) -> u64 {
         one.remote().await.unwrap()
     }
@@ -69,6 +75,10 @@ fn cpus_of(rt: &Runtime) -> usize {
 }
 
 both! {
+    fn an_actor_keeps_its_cpu_while_it_works(rt: Runtime) {
+        assert_eq!(Parent::options().num_cpus(1).remote(PathBuf::new()).works().get(), Ok(cpus_of(&rt) - 1));
+    }
+
     fn children_of_tasks_without_a_cpu_wait_for_one(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let parent = |_| coordinates.options().num_cpus(0).remote(folder.path().to_owned());

@@ -2,7 +2,7 @@
 //!
 //! A task that blocks returns its CPU permit to the run queue, and so does an async task between polls. So all tasks wait if all
 //! permits are free, no task is queued, and none has started between two checks. Tasks that wait at an `await` may continue for a
-//! moment between the checks. Tasks with accelerators use no permits; the threads that run them are counted instead.
+//! moment between the checks. Tasks with accelerators and actors with CPUs use no permits; the threads that run them are counted instead.
 //!
 //! Regular checks cost less than a message at each blocking call; a CPU is lent up to 10 ms later. Checks are made only while the
 //! worker has tasks. A task that blocks while its children wait for a worker lends its CPU at once, since they may need it.

@@ -108,6 +108,23 @@ impl SchedulerPort {
         self.events.push(SchedulerEvent::Unblocked(grant));
     }
 
+    /// Runs code of an actor on its CPUs. A worker does not lend those of its lease meanwhile, unless the code blocks.
+    #[inline]
+    pub(crate) fn run_on<R>(&self, cpu: Cpu, code: impl FnOnce() -> R) -> R {
+        struct Counted<'a>(&'a SchedulerPort);
+        impl Drop for Counted<'_> {
+            fn drop(&mut self) {
+                self.0.blocked(Grant::ELSEWHERE);
+            }
+        }
+        let is_leased = |cpu| matches!(cpu, Cpu::Granted(Grant::ELSEWHERE));
+        let _counted = (is_leased(cpu) && !is_leased(context::cpu())).then(|| {
+            self.unblocked(Grant::ELSEWHERE);
+            Counted(self)
+        });
+        context::with_cpu(cpu, code)
+    }
+
     /// The run queue has returned CPU permits.
     pub fn permits_returned(&self, count: u32) {
         self.events.push(SchedulerEvent::PermitsReturned(count));

@@ -89,7 +89,7 @@ impl Inflight {
     /// The grant of this process with the CPUs that the future uses while it is polled.
     fn grant(&self) -> Option<u64> {
         match self.of_actor {
-            Some(Cpu::Granted(grant)) => Some(grant),
+            Some(Cpu::Granted(grant)) if grant != Grant::ELSEWHERE => Some(grant),
             Some(_) => None,
             None => self.task.head().grant().map(|grant| grant.id).filter(|grant| *grant != Grant::ELSEWHERE),
         }
@@ -126,7 +126,7 @@ impl Inflight {
             context::push_frame(frame);
         }
         let cpu = self.of_actor.unwrap_or_else(context::cpu);
-        let poll = || context::with_cpu(cpu, || context::poll_with(&waker, future.as_mut()));
+        let poll = || self.node.scheduler.run_on(cpu, || context::poll_with(&waker, future.as_mut()));
         let polled = panics::catch(|| context::with_io(&self.node, poll));
         *self.frame.lock() = context::pop_frame();
         match polled {

@@ -313,15 +313,15 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     pub(super) fn framed<R>(&self, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
         self.node.observer.on_start(task.head());
         context::push_frame(Frame::of(task, self.gpus()));
-        let result = context::with_cpu(self.cpu(), f);
+        let result = self.node.scheduler.run_on(self.cpu(), f);
         context::pop_frame();
         result
     }
 
-    /// The CPUs that this process has granted to the actor for its life. A method lends them while it waits.
+    /// The CPUs that the actor has for its life. A method lends them while it waits.
     fn cpu(&self) -> Cpu {
-        let grant = self.head.grant().filter(|grant| grant.id != Grant::ELSEWHERE);
-        let with_cpus = grant.filter(|_| !self.options.demand.of(CPU).is_zero());
+        let with_cpus =
+            self.head.grant().filter(|grant| grant.id == Grant::ELSEWHERE || !self.options.demand.of(CPU).is_zero());
         with_cpus.map_or(Cpu::None, |grant| Cpu::Granted(grant.id))
     }
 
