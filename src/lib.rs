@@ -88,6 +88,7 @@
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod accepted_work;
 pub mod actor;
 pub mod arg;
 mod as_completed;
@@ -138,6 +139,7 @@ extern crate self as actinic;
 pub use actinic_macros::{remote, remote_message};
 
 pub use self::{
+    accepted_work::AcceptedWork,
     actor::{ActorHandle, Handle, WeakHandle},
     as_completed::AsCompleted,
     builder::RuntimeBuilder,

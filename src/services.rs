@@ -93,6 +93,7 @@ pub(crate) struct Services {
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
     /// The number of web requests that are being handled, for each thread of a server.
     pub(crate) requests: Mutex<Vec<Arc<AtomicUsize>>>,
+    pub(crate) accepted_work: Arc<AtomicUsize>,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
     /// Whether the runtime has ended.
@@ -118,6 +119,7 @@ impl Services {
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
                 requests: Mutex::default(),
+                accepted_work: Arc::default(),
                 local_names: Mutex::default(),
                 has_ended: watch::Sender::new(false),
             })
@@ -180,7 +182,8 @@ impl services::Services for Services {
         self.local_actors.begin_drain();
         self.end_polls();
         self.node.upgrade().iter().for_each(|node| self.entities.begin_drain(node, until));
-        let has_requests = || self.requests.lock().iter().any(|open| open.load(Ordering::SeqCst) > 0);
+        let has_requests =
+            || self.requests.lock().iter().chain([&self.accepted_work]).any(|open| open.load(Ordering::SeqCst) > 0);
         self.forwarders.wait_for_all(until) && wait_until(until, || !has_requests())
     }
 

@@ -131,6 +131,11 @@ impl ThreadState {
         self.node.actors.port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id()
     }
 
+    /// Sets whether a drain refuses the work of this thread. Returns the former setting.
+    pub fn set_of_program(&self, is_of_program: bool) -> bool {
+        self.is_of_program.replace(is_of_program)
+    }
+
     /// Marks the thread as one of the program, unless the engine or a task has started it.
     fn check_origin(&self) {
         let is_of_engine = std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"));

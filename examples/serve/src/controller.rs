@@ -127,7 +127,7 @@ async fn attend<Q: Data, R: Data>(
     });
 }
 
-/// Reports the start of a replica, and checks its health. Returns why a check has failed.
+/// Checks the health of a replica, and reports its start after the first check. Returns why a check has failed.
 async fn serve<Q: Data, R: Data>(
     router: &Arc<Router<Q, R>>,
     id: ReplicaId,
@@ -138,19 +138,19 @@ async fn serve<Q: Data, R: Data>(
         sleep(wait).await;
         wait = (wait * 2).min(TICK);
     }
-    router.decide(|state, now, effects| state.core.on_running(now, id, effects));
     let (period, patience) = router.settings.health_check;
     loop {
-        sleep(period).await;
-        let (router, replica) = (router.clone(), replica.clone());
-        let checked = match spawn_blocking(move || router.entered(|| replica.check())).await {
+        let (own, replica) = (router.clone(), replica.clone());
+        let checked = match spawn_blocking(move || own.entered(|| replica.check())).await {
             Ok(Some(check)) => check.timeout(patience).await,
-            Ok(None) => std::future::pending().await,
+            Ok(None) => Ok(()),
             Err(_) => return "the closure of the health check has panicked".to_owned(),
         };
         // A drain of the runtime refuses the check, and a full mailbox is no fault. The watch reports a death.
         if let Some(error) = checked.err().filter(|error| !error.is_safe_to_retry()) {
             return format!("a replica has failed its health check: {error}");
         }
+        router.decide(|state, now, effects| state.core.on_running(now, id, effects));
+        sleep(period).await;
     }
 }

@@ -83,6 +83,8 @@ struct Replica {
     calls: usize,
     /// The models of its latest requests, the latest first.
     models: VecDeque<Arc<str>>,
+    /// The value of [`RouterCore::loads`] at its last new model. So new models go to full replicas in turn.
+    last_load: u64,
     /// Its place in [`RouterCore::open`].
     open_at: Option<(usize, usize)>,
 }
@@ -105,6 +107,8 @@ pub(crate) struct RouterCore<T> {
     ongoing: usize,
     /// The fraction of a request that the canary is owed.
     canary_credit: f64,
+    /// The number of calls with a model that was new to their replica.
+    loads: u64,
     random: u64,
     is_closed: bool,
 }
@@ -121,6 +125,7 @@ impl<T> RouterCore<T> {
             rollout: rollout::Rollout::new(first),
             ongoing: 0,
             canary_credit: 0.0,
+            loads: 0,
             random: seed,
             is_closed: false,
         }
@@ -230,6 +235,10 @@ impl<T> RouterCore<T> {
     fn call(&mut self, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
         let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
         if let Some(model) = &lane.model {
+            if !replica.models.contains(model) {
+                self.loads += 1;
+                replica.last_load = self.loads;
+            }
             replica.models.retain(|other| other != model);
             replica.models.push_front(model.clone());
             replica.models.truncate(self.limits.models_max);
@@ -263,7 +272,10 @@ impl<T> RouterCore<T> {
         match holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls) {
             Some((id, _)) => Some(*id),
             None if waited < MODEL_PATIENCE && holders().next().is_some() => None,
-            None => open.iter().copied().min_by_key(|id| (replicas[id].models.len(), replicas[id].calls)),
+            None => open
+                .iter()
+                .copied()
+                .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load)),
         }
     }
 

@@ -87,7 +87,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The requests that can wait for a replica; further ones fail at once. The default is 10,000.
+    /// The requests that can wait for a replica or for their batch; further ones fail at once. The default is 10,000.
     pub fn max_queued_requests(mut self, requests: usize) -> Self {
         (self.limits.queued_max, self.settings.queued_max) = (requests, requests);
         self
@@ -121,7 +121,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The time between two [health checks](Version::health_check), and for the answer to one. The defaults are 10 s and 30 s. A check waits
-    /// behind the calls of its replica.
+    /// behind the calls of its replica. A new replica gets requests after its first check.
     pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
         self.settings.health_check = (period, timeout);
         self
@@ -387,7 +387,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     }
 
     /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. The futures and
-    /// streams of those requests must be polled or dropped meanwhile.
+    /// streams of those requests must be polled or dropped meanwhile. A replica that hangs is killed after ten seconds.
     pub fn shutdown(&self) {
         self.router().decide(|state, now, effects| state.core.on_close(now, effects));
         let _ = wait_for(self.owner.ended.clone());

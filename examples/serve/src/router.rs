@@ -175,7 +175,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let call = async move {
             let (router, count) = (ongoing.router.clone(), ongoing.requests);
             let replica = replica.ok_or_else(|| router.ended())?;
-            let answer = std::panic::catch_unwind(AssertUnwindSafe(|| router.entered(|| replica.call(requests))));
+            let answer =
+                std::panic::catch_unwind(AssertUnwindSafe(|| router.rt.continue_work(|| replica.call(requests))));
             let answer = answer.map_err(|_| router.fault("the closure of its version has panicked".to_owned()))?;
             let (answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
             let answers = AssertUnwindSafe(answers).catch_unwind().await;
@@ -244,6 +245,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Answers a request. It is sent again up to `retries` times if it may have run at a lost replica.
     pub(crate) async fn request(self: &Arc<Self>, request: Q, retries: u32) -> Result<R, TaskError> {
+        let _accepted = self.rt.accept_work()?;
         let model = self.model_of.as_ref().map(|model_of| model_of(&request).into());
         let ticket = self.decide(|state, _, _| state.core.ticket(model).ok_or(state.core.is_closed()));
         let ticket = ticket.map_err(|is_closed| {

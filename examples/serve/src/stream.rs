@@ -1,6 +1,6 @@
 //! Streaming answers. Each attempt of a request has a `Pipe`, an actor with a bounded buffer between the replica and the caller.
 
-use std::{collections::VecDeque, marker::PhantomData, sync::Arc};
+use std::{collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
 
 use actinic::{prelude::*, TaskErrorKind};
 use futures::{
@@ -40,6 +40,12 @@ impl Pipe {
     fn pull(&mut self, reply: Reply<Vec<Bytes>>) {
         self.reader = Some(reply);
         self.pass_on();
+    }
+
+    fn take_one(&mut self) -> Option<Bytes> {
+        let item = (!self.items.is_empty()).then(|| self.items.remove(0));
+        self.pass_on();
+        item
     }
 
     /// Never answers. So a drain of the runtime waits until the reader has all items, or has left.
@@ -162,6 +168,8 @@ struct Reader<Q: Data, T: Data> {
     request: Q,
     attempt: Option<Attempt>,
     items: VecDeque<Bytes>,
+    /// When the pipe has last passed on items.
+    pulled_at: Instant,
     /// Zero once an item was read.
     retries: u32,
 }
@@ -204,22 +212,37 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         }
     }
 
+    /// A slow reader makes room for one item each time. Otherwise the method would time out while the reader still has items.
+    async fn make_room(&mut self) {
+        let router = self.deployment.router();
+        let is_slow =
+            !self.items.is_empty() && self.pulled_at.elapsed() > router.settings.timeout / BUFFERED_MAX as u32;
+        let Some(attempt) = self.attempt.as_ref().filter(|_| is_slow) else { return };
+        // The next pull reports a lost pipe.
+        let item = router.rt.continue_work(|| attempt.pipe.take_one()).await.ok().flatten();
+        self.items.extend(item);
+        self.pulled_at = Instant::now();
+    }
+
     async fn next(&mut self) -> Result<Option<T>, TaskError> {
         let router = self.deployment.router().clone();
+        self.make_room().await;
         while self.items.is_empty() {
             let waited = router.settings.timeout;
             let pulled = router.within(waited, self.pull().boxed()).await.ok_or(TaskErrorKind::TimedOut { waited })?;
             let is_pipe_lost = self.attempt.as_ref().is_some_and(|attempt| attempt.pipe.raw().is_dead());
             match pulled {
                 Ok(items) if items.is_empty() => return Ok(None),
-                Ok(items) => (self.items, self.retries) = (items.into(), 0),
+                Ok(items) => (self.items, self.retries, self.pulled_at) = (items.into(), 0, Instant::now()),
                 Err(error) if self.retries > 0 && (is_pipe_lost || is_loss(&error)) => {
                     (self.attempt, self.retries) = (None, self.retries - 1)
                 }
                 // The error of the pipe would say that nothing has run.
                 Err(error) if is_pipe_lost => {
                     let (actor, method) = (router.settings.name.clone(), "a stream".to_owned());
-                    return Err(TaskErrorKind::ActorUnavailable { actor, method, reason: error.to_string() }.into());
+                    let reason =
+                        format!("its reader has paused for longer than the timeout, or its buffer was lost: {error}");
+                    return Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
                 }
                 Err(error) => return Err(error),
             }
@@ -234,7 +257,14 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
     /// After the loss of its replica, a request is sent again only if no item has arrived.
     pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
         let retries = self.router().settings.retries_max;
-        let reader = Reader { deployment: self.clone(), request, attempt: None, items: VecDeque::new(), retries };
+        let reader = Reader {
+            deployment: self.clone(),
+            request,
+            attempt: None,
+            items: VecDeque::new(),
+            pulled_at: Instant::now(),
+            retries,
+        };
         let items = stream::unfold(Some(reader), |reader| match reader {
             None => future::ready(None).left_future(),
             Some(mut reader) => async move {

@@ -364,6 +364,32 @@ fn a_drain_waits_for_an_open_stream() {
 }
 
 #[test]
+fn a_drain_completes_the_queued_requests_and_refuses_new_ones() {
+    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let gate = tempfile::NamedTempFile::new_in(&folder).unwrap();
+    let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));
+    let (model, file) =
+        (Deployment::builder("model", version.max_ongoing_calls(1)).start().unwrap(), gate.path().to_owned());
+    std::thread::scope(|scope| {
+        (0..5).for_each(|_| drop(scope.spawn(|| model.call_blocking(file.clone()).unwrap())));
+        wait_until("requests wait", || model.status().queued_requests == 4);
+        scope.spawn(|| assert!(rt.clone().drain(Duration::from_secs(100))));
+        wait_until("the drain begins", || rt.is_draining());
+        assert!(model.call_blocking(file.clone()).unwrap_err().is_safe_to_retry());
+        drop(gate);
+    });
+}
+
+#[test]
+fn a_slow_and_steady_reader_keeps_its_stream() {
+    let (_rt, timeout) = (Runtime::init().unwrap(), Duration::from_secs(2));
+    let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+    let items = block_on_stream(Deployment::builder("model", streaming).timeout(timeout).start().unwrap().stream(70));
+    let work = |number: &u32| std::thread::sleep(timeout / 10 * u32::from(*number < 20));
+    assert!(items.map(Result::unwrap).inspect(work).eq(0..70));
+}
+
+#[test]
 fn each_model_is_loaded_by_one_replica() {
     let _rt = Runtime::init().unwrap();
     let version = Version::new(|| Model::remote(1), |replica, model: String| replica.answer_with(model));

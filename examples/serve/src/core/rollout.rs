@@ -18,6 +18,8 @@ enum Change {
     Start,
     Update {
         former: VersionId,
+        /// Without a surge, there may be no resources for more replicas than ran before.
+        replicas_max: usize,
     },
     Canary,
     /// An update has failed, and its replicas are replaced.
@@ -94,7 +96,9 @@ impl<T> RouterCore<T> {
         let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
             return;
         };
-        self.rollout.change = Some(Change::Update { former: std::mem::replace(&mut self.rollout.main, main) });
+        let replicas_max = if self.limits.surge_max == 0 { self.running(&self.live(|_| true)) } else { usize::MAX };
+        self.rollout.change =
+            Some(Change::Update { replicas_max, former: std::mem::replace(&mut self.rollout.main, main) });
         self.on_pools_changed(now, effects);
     }
 
@@ -195,8 +199,15 @@ impl<T> RouterCore<T> {
         for _ in live.len()..count {
             self.rollout.next_replica += 1;
             let (replica, phase) = (ReplicaId(self.rollout.next_replica), Phase::Starting { since: now });
-            let new =
-                Replica { version: id, intake: version.intake, phase, calls: 0, models: [].into(), open_at: None };
+            let new = Replica {
+                version: id,
+                intake: version.intake,
+                phase,
+                calls: 0,
+                models: [].into(),
+                last_load: 0,
+                open_at: None,
+            };
             self.replicas.insert(replica, new);
             effects.push(Effect::Start(replica, id));
         }
@@ -221,7 +232,11 @@ impl<T> RouterCore<T> {
             return self.wind_down(effects);
         }
         let (main, canary) = (self.rollout.main, self.rollout.canary);
-        let target = self.autoscaler.target().max(usize::from(self.is_changing()));
+        let target = match self.rollout.change {
+            None => self.autoscaler.target(),
+            Some(Change::Update { replicas_max, .. }) => self.autoscaler.target().min(replicas_max).max(1),
+            Some(_) => self.autoscaler.target().max(1),
+        };
         let is_main_ready = self.roll(now, target, effects);
         let is_canary_ready = canary.is_none_or(|(version, share)| {
             // Also without load, since a canary that starts gets no requests.
@@ -276,7 +291,7 @@ impl<T> RouterCore<T> {
             return;
         }
         match rollout.change.take() {
-            Some(Change::Update { former }) => {
+            Some(Change::Update { former, .. }) => {
                 (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried }));
                 return;
             }

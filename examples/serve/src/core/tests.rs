@@ -236,6 +236,28 @@ fn a_failed_update_ends_when_its_replicas_get_no_more_requests() {
 }
 
 #[test]
+fn new_models_spread_over_full_replicas() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(3)), intake(1, 1));
+    for n in 0..120 {
+        kit.request(n, Some(&format!("{} {}", n / 60, n % 6)));
+        kit.end_call();
+    }
+    assert_eq!(kit.core.loads, 12);
+}
+
+#[test]
+fn an_update_without_a_surge_needs_no_more_replicas_than_ran_before() {
+    let mut kit = Kit::new(Limits { surge_max: 0, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+    kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(3), effects));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    while kit.settled.is_empty() {
+        let has_room = kit.core.status().running_replicas < 2;
+        kit.step(|_| has_room);
+    }
+    assert_eq!(kit.settled, [Ok(())]);
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);

@@ -1,0 +1,55 @@
+//! `AcceptedWork`: work outside of tasks for which a drain waits, such as a request in a queue of the program.
+
+use std::sync::{
+    atomic::{AtomicUsize, Ordering},
+    Arc,
+};
+
+use actinic_actors::runtime::{context, services::refused_by_drain};
+
+use crate::{services::Services, Runtime, TaskError};
+
+/// From [`Runtime::accept_work`]. A drain waits until it is dropped.
+#[derive(Debug)]
+#[must_use = "a drain waits only while it exists"]
+pub struct AcceptedWork(Arc<AtomicUsize>);
+
+impl Drop for AcceptedWork {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Runtime {
+    /// Makes a [drain](Runtime::drain) wait for work that is no task yet. Submit its tasks and calls within [`Runtime::continue_work`].
+    ///
+    /// # Errors
+    /// `NoRuntime` if a drain would refuse a task of this thread.
+    pub fn accept_work(&self) -> Result<AcceptedWork, TaskError> {
+        let work = AcceptedWork(Services::of(&self.node).accepted_work.clone());
+        // Counted first: either the drain sees the work, or the work sees the drain.
+        work.0.fetch_add(1, Ordering::SeqCst);
+        if self.node.actors.port.is_draining() {
+            let _entered = self.enter();
+            let (parent, _) = context::next_child(&self.node);
+            if context::with_thread(|thread| thread.is_refused_by_drain(parent))? {
+                return Err(refused_by_drain());
+            }
+        }
+        Ok(work)
+    }
+
+    /// Runs `submit` in this runtime. A drain does not refuse its tasks and calls, so they must belong to [accepted work](Runtime::accept_work).
+    pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
+        struct Restore(bool);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                let _ = context::with_thread(|thread| thread.set_of_program(self.0));
+            }
+        }
+        let is_current = context::with_thread(|thread| Arc::ptr_eq(&thread.node, &self.node)).unwrap_or(false);
+        let _entered = (!is_current).then(|| self.enter());
+        let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
+        submit()
+    }
+}
