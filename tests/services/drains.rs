@@ -11,6 +11,7 @@ use crate::{append, both, lines, processes::PATIENCE};
 const ITEMS: u64 = 1_000;
 
 #[remote]
+#[derive(Serialize, Deserialize)]
 struct Stage {
     items: u64,
     next: Option<StageHandle>,
@@ -24,6 +25,12 @@ impl Stage {
     }
 
     fn add(&mut self) {
+        self.items += 1;
+    }
+
+    fn add_slowly(&mut self) {
+        append(&self.file, "began");
+        std::thread::sleep(Duration::from_millis(500));
         self.items += 1;
     }
 
@@ -90,7 +97,36 @@ fn drain_plain_stages(rt: Runtime, work: Duration, options: fn() -> SpawnOptions
     assert_eq!(lines(file.path()), [(2 * ITEMS).to_string()]);
 }
 
+#[test]
+fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
+    let mut cluster = actinic::cluster::Cluster::local(1).unwrap();
+    let (rt, seat) = (crate::on_cluster(&cluster), [("seat", 1.0)]);
+    cluster.add_node(&seat).unwrap();
+    for node in 1..6 {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let stage = Stage::options().resource("seat", 1).remote(0_u64, None, file.path().to_owned());
+        stage.add().get().unwrap();
+        cluster.add_node(&seat).unwrap();
+        let exit = stage.watch();
+        drop((stage.add_slowly(), stage));
+        cluster.nodes()[node].drain(PATIENCE).unwrap();
+        rt.get_timeout(exit, PATIENCE).unwrap();
+        assert_eq!(lines(file.path()), ["began", "2"]);
+    }
+}
+
 both! {
+    fn the_stop_of_a_supervisor_lets_a_call_and_the_hook_end(rt: Runtime) {
+        let (file, supervisor) = (tempfile::NamedTempFile::new().unwrap(), rt.supervisor().start().unwrap());
+        let stage = Stage::options().num_cpus(0.1).supervisor(&supervisor).remote(0_u64, None, file.path().to_owned());
+        let (exit, call) = (stage.watch(), stage.add_slowly());
+        crate::wait_until("the call runs", || !lines(file.path()).is_empty());
+        supervisor.stop();
+        assert_eq!(exit.get_timeout(PATIENCE), Ok(actinic::supervision::Exit::Normal));
+        assert_eq!(lines(file.path()), ["began", "1"]);
+        assert_eq!(call.get(), Ok(()));
+    }
+
     fn a_drain_waits_for_a_slow_receiver_of_a_hook(rt: Runtime) {
         drain_plain_stages(rt, SLOW_WORK, || SpawnOptions::new().own_thread().max_pending_calls(4));
     }

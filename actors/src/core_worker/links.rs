@@ -49,7 +49,11 @@ impl CoreWorker {
             ActorNotice::ReleaseRefs => self.release_refs(actor),
             ActorNotice::SaveState { round } => self.save_for_move(actor, round),
             ActorNotice::Moved(lease) => self.abandon_moved(actor, lease),
-            ActorNotice::Stop(_) | ActorNotice::Restart | ActorNotice::Exited(_) | ActorNotice::Up => {
+            ActorNotice::Stop(_)
+            | ActorNotice::Restart
+            | ActorNotice::Exited(_)
+            | ActorNotice::Up
+            | ActorNotice::EndsNormally => {
                 if let Some(engine) = self.engine() {
                     engine.supervisor.notice(actor, notice);
                 }

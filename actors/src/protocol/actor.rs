@@ -290,4 +290,6 @@ pub enum ActorNotice {
     ReleaseRefs,
     /// To the sender of an [`ActorRequest::Link`] with this number.
     Linked(u64),
+    /// To the host: the kill that follows is the stop of a supervisor. Report it after the drop of the state.
+    EndsNormally,
 }

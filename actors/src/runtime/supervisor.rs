@@ -250,6 +250,8 @@ pub struct NodeSupervisor {
     next_watcher: u128,
     on_failure: BTreeMap<SupervisorId, OnFailure>,
     kill_reasons: BTreeMap<ActorId, String>,
+    /// Hosted actors with the notice [`ActorNotice::EndsNormally`].
+    normal_ends: BTreeSet<ActorId>,
     proxies: BTreeSet<ActorId>,
     /// The actor that is about to exit after a completed call.
     served: Option<ActorId>,
@@ -269,6 +271,7 @@ impl NodeSupervisor {
             next_watcher: 0,
             on_failure: BTreeMap::new(),
             kill_reasons: BTreeMap::new(),
+            normal_ends: BTreeSet::new(),
             proxies: BTreeSet::new(),
             served: None,
             effects: Vec::new(),
@@ -398,6 +401,7 @@ impl NodeSupervisor {
                 }
                 self.core.on_exit(now, proxy_of(actor), exit, effects);
             }
+            ActorNotice::EndsNormally => self.normal_ends.extend(self.node.actors.get(actor).map(|_| actor)),
             ActorNotice::Up => self.core.on_restarted(proxy_of(actor)),
             _ => {}
         }
@@ -479,6 +483,7 @@ impl NodeSupervisor {
             }
             Effect::Restart { actor, .. } => self.restart(actor),
             Effect::Dead { actor, cause, exit } => {
+                let exit = if self.normal_ends.remove(&actor) { Exit::Normal } else { exit };
                 let why_now = self.kill_reasons.remove(&actor).unwrap_or_else(|| cause.to_string());
                 let reason = match &exit {
                     Exit::Failed(failure) => format!("{failure}; {why_now}"),
@@ -536,14 +541,19 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
     node.call_back("drop", move |node| {
         cell.clone().die(&reason);
         let (node, id) = (node.clone(), cell.id());
-        cell.when_gone(Box::new(move || {
+        let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
+        let report = Box::new(move || {
             node.actors.on_dropped(dropping);
             if let Some((cluster, lease)) = hosted {
                 // All calls are answered by now. Callers that learned of the end earlier would report them as lost. After the
                 // report, the worker can end.
                 cluster.hosted_down(id, lease, &reason, exit);
             }
-        }));
+        });
+        match waits_for_drop {
+            true => cell.after_drop(report),
+            false => cell.when_gone(report),
+        }
         cell.clear(false);
     });
 }

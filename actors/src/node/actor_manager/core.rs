@@ -347,6 +347,11 @@ impl ActorManagerCore {
             }
             return;
         };
+        if drain && record.ties.is_moving && !matches!(record.obstacle, Some(Obstacle::Unschedulable)) {
+            // Its next host runs `stopping`.
+            record.drain = true;
+            return;
+        }
         let HostingPhase::Held(held) = &record.phase else {
             // The actor has not started, and calls to it fail.
             let exit = if drain { Exit::Normal } else { Exit::Killed };
@@ -404,6 +409,10 @@ impl ActorManagerCore {
             answers: record.saved.answers.to_vec(),
         };
         effects.push(ActorManagerEffect::Host(host, Box::new(hosted)));
+        if std::mem::take(&mut record.ties.is_moving) && record.drain {
+            let reason = "no handle to it was left".to_owned();
+            effects.push(ActorManagerEffect::End { host, actor, reason, drain: true });
+        }
         record.ties.is_down = false;
         let stopped_by = record.ties.stopped_by.take();
         effects.extend(stopped_by.map(|origin| ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))));

@@ -66,6 +66,10 @@ impl Record {
         }
     }
 
+    fn is_ending(&self) -> bool {
+        self.drain || self.ties.is_stopping || self.ties.is_down || self.ties.verdict.is_some()
+    }
+
     fn set_round(&mut self, round: Option<u32>, effects: &mut Vec<ActorManagerEffect>) {
         let HostingPhase::Held(held) = &mut self.phase else { return };
         if std::mem::replace(&mut held.moving, round) != round {
@@ -98,9 +102,8 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Stays(lease, text));
         }
         let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
-        let is_ending = record.drain || record.ties.is_stopping || record.ties.is_down || record.ties.verdict.is_some();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
-        if record.immobility().is_some() || !runs || is_ending || !is_due {
+        if record.immobility().is_some() || !runs || record.is_ending() || !is_due {
             return;
         }
         self.next_class = self.next_class.wrapping_add(1);
@@ -148,6 +151,11 @@ impl ActorManagerCore {
         else {
             return state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
         };
+        // The former host runs `stopping`, so the actor must not start again.
+        if record.is_ending() {
+            state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
+            return self.cancel_move(actor, effects);
+        }
         let bytes_max = checkpoint_bytes_max(&record.args);
         let is_kept = state.and_then(|state| {
             let is_kept = record.update(host, StateUpdate::Checkpoint(state), bytes_max, effects);
@@ -165,6 +173,7 @@ impl ActorManagerCore {
         if !record.watchers.contains(&host) && record.new.owner != host {
             self.of_process.remove(&(host, actor));
         }
+        record.ties.is_moving = true;
         self.phases.turn(actor, record, phase);
         record.save(|_| (), effects);
         notify_all_watchers(actor, record, effects);

@@ -30,6 +30,8 @@ pub(super) struct Ties {
     pub(super) is_down: bool,
     /// Whether the actor was told to stop after its accepted calls.
     pub(super) is_stopping: bool,
+    /// Whether its state has left one host, and has not reached the next.
+    pub(super) is_moving: bool,
     /// The origin of a failure that has reached the actor while it had no host.
     pub(super) stopped_by: Option<ActorId>,
     /// The reason and the exit for which its supervisor ends the actor.
@@ -144,7 +146,15 @@ impl ActorManagerCore {
                 record.ties.verdict = Some(Box::new((reason.clone(), exit.clone())));
                 match host {
                     // The host drops the state first.
-                    Some(host) => effects.push(ActorManagerEffect::End { host, actor, reason, drain: false }),
+                    Some(host) => {
+                        let is_normal = exit == Exit::Normal;
+                        effects.extend(is_normal.then_some(ActorManagerEffect::Notify(
+                            host,
+                            actor,
+                            ActorNotice::EndsNormally,
+                        )));
+                        effects.push(ActorManagerEffect::End { host, actor, reason, drain: false });
+                    }
                     None => self.bury(actor, &reason, exit, ActorDeath::Killed, effects),
                 }
             }
