@@ -6,8 +6,23 @@ use std::sync::{
 };
 
 use actinic_actors::runtime::{context, services::refused_by_drain};
+use parking_lot::Mutex;
 
 use crate::{services::Services, Runtime, TaskError};
+
+/// The accepted work of one runtime.
+#[derive(Default)]
+pub(crate) struct AcceptedCounts {
+    /// The number of web requests that are being handled, for each thread of a server.
+    pub(crate) requests: Mutex<Vec<Arc<AtomicUsize>>>,
+    work: Arc<AtomicUsize>,
+}
+
+impl AcceptedCounts {
+    pub(crate) fn are_zero(&self) -> bool {
+        self.requests.lock().iter().chain([&self.work]).all(|open| open.load(Ordering::SeqCst) == 0)
+    }
+}
 
 /// From [`Runtime::accept_work`]. A drain waits until it is dropped.
 #[derive(Debug)]
@@ -26,7 +41,7 @@ impl Runtime {
     /// # Errors
     /// `NoRuntime` if a drain would refuse a task of this thread.
     pub fn accept_work(&self) -> Result<AcceptedWork, TaskError> {
-        let work = AcceptedWork(Services::of(&self.node).accepted_work.clone());
+        let work = AcceptedWork(Services::of(&self.node).accepted.work.clone());
         // Counted first: either the drain sees the work, or the work sees the drain.
         work.0.fetch_add(1, Ordering::SeqCst);
         if self.node.actors.port.is_draining() {

@@ -383,7 +383,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Ends the actor in order: it refuses further calls with `ActorDied`, completes those that it has accepted, and runs its hook
     /// `stopping`. The result is ready when the state is dropped, and tells how the actor has ended. A panic in that hook is only logged.
     ///
-    /// It restarts only after a panic, to complete the accepted calls. Its timers end at once, so no call may wait for one of them.
+    /// It restarts only after a failure, also that of a sibling or a linked actor, to complete the accepted calls.
+    /// Its timers end at once, so no call may wait for one of them.
     ///
     /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
     ///

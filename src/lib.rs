@@ -157,7 +157,7 @@ pub use self::{
     supervisor::Supervisor,
 };
 pub use actinic_actors::runtime::{actor::timer::TimerHandle, counters::RuntimeStats, task_graph::TaskGraph};
-pub use actinic_gcs::{ids, resources, ResourceSet};
+pub use actinic_gcs::{ids, resources, NodeId, ResourceSet};
 
 /// Supervision: policies, strategies and exits.
 pub mod supervision {

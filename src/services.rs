@@ -4,7 +4,7 @@ use std::{
     any::Any,
     collections::BTreeMap,
     sync::{
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
         Arc, Weak,
     },
     time::Instant,
@@ -28,6 +28,7 @@ use slab::Slab;
 use tokio::sync::watch;
 
 use crate::{
+    accepted_work::AcceptedCounts,
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
     group::GroupsOfTasks,
@@ -91,9 +92,7 @@ pub(crate) struct Services {
     next_stopper: AtomicU64,
     /// Calls that wait for events without end. A drain cancels them.
     pub(crate) polls: Mutex<Slab<Weak<dyn Task>>>,
-    /// The number of web requests that are being handled, for each thread of a server.
-    pub(crate) requests: Mutex<Vec<Arc<AtomicUsize>>>,
-    pub(crate) accepted_work: Arc<AtomicUsize>,
+    pub(crate) accepted: AcceptedCounts,
     /// Held while a name of an in-process actor is checked and taken on a cluster.
     pub(crate) local_names: Mutex<()>,
     /// Whether the runtime has ended.
@@ -118,8 +117,7 @@ impl Services {
                 stoppers: Mutex::default(),
                 next_stopper: AtomicU64::new(0),
                 polls: Mutex::default(),
-                requests: Mutex::default(),
-                accepted_work: Arc::default(),
+                accepted: AcceptedCounts::default(),
                 local_names: Mutex::default(),
                 has_ended: watch::Sender::new(false),
             })
@@ -182,9 +180,7 @@ impl services::Services for Services {
         self.local_actors.begin_drain();
         self.end_polls();
         self.node.upgrade().iter().for_each(|node| self.entities.begin_drain(node, until));
-        let has_requests =
-            || self.requests.lock().iter().chain([&self.accepted_work]).any(|open| open.load(Ordering::SeqCst) > 0);
-        self.forwarders.wait_for_all(until) && wait_until(until, || !has_requests())
+        self.forwarders.wait_for_all(until) && wait_until(until, || self.accepted.are_zero())
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {

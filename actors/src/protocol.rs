@@ -261,6 +261,8 @@ pub enum WorkerToNode {
     Blocked(LeaseId),
     /// Tasks under this lease run again.
     Unblocked(LeaseId),
+    /// A retired worker no longer uses the resources of its last lease.
+    Vacated,
     /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
     Expendable(LeaseId),
     /// A message for a process without a direct connection.

@@ -328,6 +328,9 @@ impl Drop for ActixActor {
         // Further attempts could delay the stop for ever.
         if is_stopped && lives.has_failed_to_start() {
             proxy.iter().for_each(|proxy| proxy.kill("it was stopped, and cannot start"));
+            // Before the report of the kill, which would say that they may have run.
+            let replies = self.passed.drain(..).filter_map(|delivery| delivery.take_reply());
+            replies.for_each(|reply| reply.send(Err(Unanswered::Gone)));
         }
         if let Some((node, proxy)) = lives.node.upgrade().zip(proxy).filter(|_| !self.passed.is_empty()) {
             Backlogs::keep(&node, &*proxy, std::mem::take(&mut self.passed));

@@ -75,7 +75,7 @@ where
         context::attach_driver(&self.node);
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
-        Services::of(&self.node).requests.lock().push(open.clone());
+        Services::of(&self.node).accepted.requests.lock().push(open.clone());
         future::ready(Ok(RequestsService { service, settings: self.clone(), open }))
     }
 }

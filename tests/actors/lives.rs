@@ -239,9 +239,12 @@ fn an_actor_that_answers_between_its_crashes_restarts_at_once() {
     test(|| {
         let rt = runtime(2);
         let actor = Unreliable::options().max_restarts(-1).remote();
+        let linked = Unreliable::options().max_restarts(-1).remote();
+        actor.link(&linked).unwrap();
         // A doubling wait would take longer than the universe exists.
         for _ in 0..200 {
             rt.get_timeout(&actor.call(false), PATIENCE).unwrap();
+            rt.get_timeout(&linked.call(false), PATIENCE).unwrap();
             failure(rt.get_timeout(&actor.call(true), PATIENCE));
         }
     });

@@ -227,3 +227,33 @@ fn the_lost_result_of_a_cancelled_task_is_not_computed_again() {
     let error = rt.get_timeout(&best, PATIENCE).unwrap_err();
     assert!(matches!(error.kind(), TaskErrorKind::ObjectLost { .. }), "{error}");
 }
+
+#[remote]
+struct ChunkReader(u64);
+
+#[remote]
+impl ChunkReader {
+    fn new(chunk: Vec<u64>, others: Chunks) -> Result<Self, TaskError> {
+        Ok(Self(chunk[0] + others[0].get()?[0]))
+    }
+
+    fn sum_and_process(&self) -> [u64; 2] {
+        [self.0, std::process::id().into()]
+    }
+}
+
+#[test]
+fn the_arguments_of_a_constructor_are_recovered_for_a_restart() {
+    let (_cluster, rt, folder) = one_node();
+    let options = ChunkReader::options().num_cpus(0.1).max_restarts(1).max_task_retries(1);
+    let chunks = rt.get(split.remote(folder.path().to_owned(), LARGE)).unwrap();
+    let reader = options.remote(&chunks[3], vec![chunks[2].clone()]);
+    let [_, host] = reader.sum_and_process().get().unwrap();
+    drop(chunks);
+    kill_owner(folder.path());
+    if !has_ended(host as u32) {
+        signal("-KILL", host as u32);
+    }
+    wait_until("the host has ended", || has_ended(host as u32));
+    assert_eq!(reader.sum_and_process().get_timeout(PATIENCE).unwrap()[0], 5);
+}

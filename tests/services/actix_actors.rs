@@ -437,7 +437,9 @@ both! {
             let actor = actor.unwrap();
             let answers: Vec<_> = (0..100).map(|number| actor.send(Add(number))).collect();
             rt.get_timeout(actor.stop(), PATIENCE).unwrap();
-            assert!(answers.into_iter().all(|answer| block_on(answer).unwrap_err().is_safe_to_retry()));
+            for error in answers.into_iter().map(|answer| block_on(answer).unwrap_err()) {
+                assert!(error.is_safe_to_retry(), "{error}");
+            }
         }
     }
 

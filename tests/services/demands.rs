@@ -55,6 +55,11 @@ impl Parent {
         Self
     }
 
+    fn pauses(&mut self, pause: PathBuf) {
+        std::fs::write(&pause, "began").unwrap();
+        wait_until("the file is removed", || !pause.exists());
+    }
+
     fn crashes(&mut self) {
         panic!("on purpose");
     }
@@ -70,11 +75,54 @@ impl Parent {
     }
 }
 
+/// Has a file for its life, as a model has the memory of a GPU.
+#[remote]
+struct DeviceUser(PathBuf);
+
+#[remote]
+impl DeviceUser {
+    fn new(device: PathBuf) -> std::io::Result<Self> {
+        std::fs::File::create_new(&device).map(|_| Self(device))
+    }
+
+    fn ready(&self) {}
+}
+
+impl Drop for DeviceUser {
+    fn drop(&mut self) {
+        std::thread::sleep(Duration::from_millis(300));
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+#[test]
+fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
+    let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
+    for builder in [Runtime::builder().num_gpus(1), Runtime::builder().address(cluster.address())] {
+        let (_rt, folder) = (builder.init().unwrap(), tempfile::tempdir().unwrap());
+        for _ in 0..2 {
+            let user = DeviceUser::options().num_gpus(1).remote(folder.path().join("gpu"));
+            user.ready().get_timeout(PATIENCE).unwrap();
+            user.kill();
+        }
+    }
+}
+
 fn cpus_of(rt: &Runtime) -> usize {
     rt.cluster_resources().of("CPU").units() as usize
 }
 
 both! {
+    fn a_kill_fails_the_calls_behind_one_that_runs_on(_rt: Runtime) {
+        let [start, pause] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
+        let parent = Parent::remote(start.path().to_owned());
+        let (_running, behind) = (parent.pauses(pause.path().to_owned()), parent.crashes());
+        drop(start);
+        wait_until("the call runs", || !crate::lines(pause.path()).is_empty());
+        parent.kill();
+        assert!(!behind.get_timeout(PATIENCE / 2).unwrap_err().is_timeout());
+    }
+
     fn an_actor_keeps_its_cpu_while_it_works(rt: Runtime) {
         assert_eq!(Parent::options().num_cpus(1).remote(PathBuf::new()).works().get(), Ok(cpus_of(&rt) - 1));
     }

@@ -525,6 +525,7 @@ impl CoreWorker {
     pub(super) fn host(self: &Arc<Self>, host: HostActor) {
         let (actor, lease, managing_node) = (host.new.spec.id, host.lease, host.managing_node);
         log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
+        self.on_constructor_args(host.new.owner, &host.args);
         let checkpoint_bytes_max = checkpoint_bytes_max(&host.args);
         let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
         let is_repeating = host.new.spec.max_task_retries != Limit::NEVER;

@@ -93,6 +93,11 @@ struct RetiredProcess {
 }
 
 impl RetiredProcess {
+    /// Whether others may have its GPUs. User code that never ends keeps them only for a limited time.
+    fn has_vacated(&self, runs_constructor: bool) -> bool {
+        !(self.runs_task || self.runs_call || self.has_state || runs_constructor) || self.questions > RUNS_ON_MAX
+    }
+
     fn may_exit(&self) -> bool {
         // Earlier tasks in this process may have started timers and calls, and their owners live.
         let is_used = self.uses_workers || self.has_due_calls || (self.uses_actors && !self.is_for_actor);
@@ -270,6 +275,9 @@ impl CoreWorker {
             has_state: self.hosted.has_any_state(),
             questions: self.hosted.on_exit_asked(),
         };
+        if process.has_vacated(self.hosted.is_starting_any()) {
+            self.to_node(&WorkerToNode::Vacated);
+        }
         process.may_exit()
     }
 

@@ -49,6 +49,8 @@ pub enum LocalSchedulerEvent {
     Blocked(LeaseId),
     /// The worker of a lease continues.
     Unblocked(LeaseId),
+    /// A retired worker runs no user code any more.
+    Vacated(ProcessId),
     /// The worker of a revoked lease can be ended.
     Expendable(LeaseId),
     /// Input objects arrived from another node: bytes and microseconds.
@@ -288,6 +290,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Place(placed) => self.core.on_place(now, *placed),
             LocalSchedulerEvent::Return(lease, end) => self.core.on_return(lease, end, &mut self.effects),
             LocalSchedulerEvent::Group(from, frame) => self.core.on_group(now, from, *frame, &mut self.effects),
+            LocalSchedulerEvent::Vacated(worker) => self.core.on_vacated(worker),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),
             LocalSchedulerEvent::Expendable(lease) => self.core.on_expendable(lease, &mut self.effects),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use arrow::{
     array::{make_comparator, Array, ArrayRef, AsArray, Int64Array, PrimitiveArray, UInt32Array},
     compute::{take, SortOptions},
-    datatypes::{ArrowNativeTypeOp, ArrowPrimitiveType, DataType, Decimal128Type, Float64Type, Int64Type},
+    datatypes::{
+        ArrowNativeTypeOp, ArrowPrimitiveType, DataType, Decimal128Type, Decimal256Type, Float64Type, Int64Type,
+    },
     row::{RowConverter, Rows, SortField},
 };
 use rustc_hash::FxHashMap;
@@ -178,7 +180,15 @@ fn reduce(
         _ if !of.is_numeric() && !of.is_null() && *of != DataType::Boolean => {
             return Err(format!("its column has the type {of}, and no numbers").into())
         }
-        (Function::Sum, DataType::Decimal128(_, scale)) => {
+        (Function::Sum, DataType::Decimal256(_, scale)) => {
+            let sums = sum::<Decimal256Type>(&values, DataType::Decimal256(76, *scale), present, groups)?;
+            sums.as_primitive::<Decimal256Type>().validate_decimal_precision(76)?;
+            sums
+        }
+        (
+            Function::Sum,
+            DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale),
+        ) => {
             let sums = sum::<Decimal128Type>(&values, DataType::Decimal128(38, *scale), present, groups)?;
             sums.as_primitive::<Decimal128Type>().validate_decimal_precision(38)?;
             sums

@@ -21,7 +21,7 @@ use crate::{
 /// An expression, from [`col`] and [`lit`]. The operators `+`, `-`, `*`, `/`, `&`, `|` and `!` combine expressions.
 ///
 /// As in SQL, an operation on null gives null. Integers are computed as `i64`, and an overflow is an error. With any other number, and in a
-/// division, they are computed as `f64`. A text is parsed to be compared with a date or a time. Beside a column with a named time zone, a
+/// division, they are computed as `f64`. A constant text is parsed to be compared with a date or a time. Beside a column with a named time zone, a
 /// text without an offset is in UTC. Integers and decimals are compared exactly.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[must_use]
@@ -209,7 +209,10 @@ pub(crate) fn column(table: &Table, name: &str) -> Result<ArrayRef> {
 /// The number of digits after the point, for an integer or a decimal.
 fn exact_scale(of: &DataType) -> Option<i8> {
     match of {
-        DataType::Decimal64(_, scale) | DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => Some(*scale),
+        DataType::Decimal32(_, scale)
+        | DataType::Decimal64(_, scale)
+        | DataType::Decimal128(_, scale)
+        | DataType::Decimal256(_, scale) => Some(*scale),
         other => other.is_integer().then_some(0),
     }
 }
@@ -245,6 +248,9 @@ fn common_type(operator: Operator, left: &Value, right: &Value) -> Result<DataTy
                     .into_iter()
                     .find_map(|of| if let DataType::Timestamp(_, zone) = of { zone.clone() } else { None });
             DataType::Timestamp(if has_ns { TimeUnit::Nanosecond } else { TimeUnit::Microsecond }, zone)
+        }
+        (DataType::Time32(_), DataType::Utf8) | (DataType::Utf8, DataType::Time32(_)) => {
+            DataType::Time64(TimeUnit::Nanosecond)
         }
         _ if parses(right, a) => a.clone(),
         _ if parses(left, b) => b.clone(),

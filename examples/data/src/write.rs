@@ -127,7 +127,7 @@ impl Part {
 /// Refuses the output of a run that has not ended, since rows would be missing.
 pub(crate) fn check_complete(folder: &Path) -> Result<()> {
     match folder.join(PLAN).exists() && !folder.join(SUCCESS).exists() {
-        true => Err(Error::of_file(folder)("it is an incomplete output; run its pipeline again to complete it")),
+        true => Err(Error::of_file(folder)("it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input")),
         false => Ok(()),
     }
 }

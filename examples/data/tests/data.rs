@@ -391,6 +391,10 @@ fn rare_values_are_exact_or_an_error() {
     {
         assert_eq!(row.clone().filter(condition).count().unwrap(), 1);
     }
+    for of in [DataType::Decimal32(9, 2), DataType::Decimal64(9, 2), DataType::Decimal256(9, 2)] {
+        let sum = row.clone().with_column("x", col("x").cast(&of)).aggregate([Aggregate::sum("x")]).collect().unwrap();
+        assert_eq!(arrow::util::display::array_value_to_string(&sum["sum_x"], 0).unwrap(), "0.10");
+    }
     let never = col("id").cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None));
     let error = row.with_column("at", never).write_json_lines(folder.path().join("out")).unwrap_err();
     assert!(error.to_string().contains("datetime"), "{error}");

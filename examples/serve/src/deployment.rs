@@ -322,7 +322,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// [Updates](Deployment::update) the deployment to the version of its canary.
     ///
     /// # Errors
-    /// As [`Deployment::set_canary_share`].
+    /// As [`Deployment::set_canary_share`]. After a failed start, only the former version remains.
     pub fn promote_canary(&self) -> Result<()> {
         self.change(None, |core, now, effects| core.on_update(now, None, effects))
     }
@@ -387,7 +387,9 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     }
 
     /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. The futures and
-    /// streams of those requests must be polled or dropped meanwhile. A replica that hangs is killed after ten seconds.
+    /// streams of those requests must be polled or dropped meanwhile.
+    ///
+    /// A synchronous call without a caller gets the `timeout` of the deployment to end. Ten seconds later, its replica is killed.
     pub fn shutdown(&self) {
         self.router().decide(|state, now, effects| state.core.on_close(now, effects));
         let _ = wait_for(self.owner.ended.clone());

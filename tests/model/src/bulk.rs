@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 31] = [
+    pub(crate) const SITUATIONS: [Self; 32] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -60,6 +60,7 @@ impl Make {
         Self::PoolsWithDeadActors,
         Self::WaitsInFullGroups,
         Self::ReusedPlainNames,
+        Self::SeatsOfEndedActors,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -129,6 +130,7 @@ impl Make {
             Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
             Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
             Self::ReusedPlainNames => ("reused_plain_names", &["block_on"], lib::handovers::reused_plain_names),
+            Self::SeatsOfEndedActors => ("seats_of_ended_actors", &[], lib::handovers::seats_of_ended_actors),
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)

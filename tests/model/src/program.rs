@@ -433,6 +433,8 @@ pub(crate) enum Make {
     WaitsInFullGroups,
     /// Plain Actix actors with the name of one that was just dropped, stopped or killed.
     ReusedPlainNames,
+    /// Actors that need the resources of one that was just killed or stopped.
+    SeatsOfEndedActors,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     core_worker::{disconnected, MAX_RETRIES_DEFAULT},
     error::{TaskError, TaskErrorKind},
-    protocol::{ProcessId, WireOutcome, WorkerToWorker},
+    protocol::{ProcessId, WireArg, WireOutcome, WorkerToWorker},
     recent::Recent,
     runtime::{
         recursion,
@@ -95,7 +95,7 @@ pub(super) struct Orphans {
     origins: Mutex<FxHashMap<ObjectId, RefOrigin>>,
     /// Orphans that were requested from their lenders.
     requested: Mutex<BTreeMap<(ProcessId, ObjectId), Vec<OnFetched>>>,
-    /// The lenders that have sent the latest large replacements. This process can pass these on, but has no reference to them.
+    /// The lenders that have sent the latest large replacements and arguments of constructors. No reference of this process names them.
     senders: Mutex<Recent<ObjectId, ProcessId, 65_536>>,
 }
 
@@ -202,6 +202,16 @@ impl CoreWorker {
         }
     }
 
+    /// The arguments of a constructor come from an actor manager, but only the actor's `owner` can recover their objects.
+    pub(in crate::core_worker) fn on_constructor_args(&self, owner: ProcessId, args: &[WireArg]) {
+        let mut senders = self.objects.lineage.orphans.senders.lock();
+        for value in args.iter().flat_map(WireArg::values) {
+            for object in value.refs.iter().map(|wire| wire.id).chain(value.remote.iter().map(|large| large.object)) {
+                senders.insert(object, owner);
+            }
+        }
+    }
+
     // --- recovery ----------------------------------------------------------------------------------------------------
 
     /// Recovers the value of an orphan. `sender` has sent its locator, and `loss` says why the owner has ended.
@@ -213,7 +223,7 @@ impl CoreWorker {
         then: OnFetched,
     ) {
         self.run_user_code(move |core| {
-            let lender = core.references.lender_of(object).or(sender);
+            let lender = core.references.lender_of(object).or(sender).filter(|lender| !lender.is_manager());
             let lender = lender.or_else(|| core.objects.lineage.orphans.senders.lock().get(&object).copied());
             let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != core.me()) else {
                 let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));

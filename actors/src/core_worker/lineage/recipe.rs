@@ -193,7 +193,7 @@ impl Recipe {
                 Value::Small { meta, buffers, refs } => {
                     let refs = refs.iter().map(WeakRef::upgrade).collect::<Option<Vec<AnyRef>>>();
                     let refs = refs.ok_or_else(|| {
-                        missing("an object to which its arguments refer was freed; keep a reference to it")
+                        missing("an object to which its arguments refer was freed; keep a reference to it, or a handle to its actor")
                     })?;
                     WireForm::Inline(Parts { meta: meta.clone(), buffers: buffers.clone(), refs: refs.into() })
                 }

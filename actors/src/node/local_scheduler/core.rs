@@ -383,7 +383,7 @@ impl LocalSchedulerCore {
         let Some((key, worker)) = self.leases.get(&lease.number).map(|granted| (granted.key, granted.worker)) else {
             return;
         };
-        self.end(lease.number);
+        self.end_in_use(lease.number, worker.filter(|_| key.owner.is_manager() || end == LeaseEnd::Abandoned));
         // The reduced demand may arrive later, by way of other nodes. Until then, other demands come first.
         let last_in_line = self.number();
         if let Some(wanted) = self.wanted.change(&key) {
@@ -435,6 +435,7 @@ impl LocalSchedulerCore {
         self.gone.insert(process, ());
         self.loans.spare.remove(process);
         self.forget(process, effects);
+        self.on_vacated(process);
     }
 
     /// Removes the demands of a process, and the leases of which it is the owner or the worker.
@@ -445,7 +446,8 @@ impl LocalSchedulerCore {
             // A lease of an actor manager is for an actor. Only the manager ends it.
             let is_orphaned = |granted: &GrantedLease| granted.key.owner == process && granted.worker.is_some();
             let is_abandoned = !process.is_manager() && self.leases.get(&number).is_some_and(is_orphaned);
-            self.end(number);
+            let worker = self.leases.get(&number).and_then(|granted| granted.worker);
+            self.end_in_use(number, worker.filter(|_| is_abandoned));
             let end = if is_abandoned { LeaseEnd::Abandoned } else { LeaseEnd::Idle };
             effects.push(LocalSchedulerEffect::Ended(lease, end));
         }

@@ -159,6 +159,8 @@ pub trait AnyActor: Timed {
     fn crash(&self, reason: String);
     /// The current life has done work outside of calls, so the back-off of the next restart begins anew.
     fn on_served(&self);
+    /// Whether the latest life has completed a call, or has done such work.
+    fn has_served(&self) -> bool;
     /// Ends the actor: every waiting call gets `reason` as its error. [`AnyActor::clear`] drops the state.
     fn die(self: Arc<Self>, reason: &str);
     /// Drops the state of a dead actor once no call runs. This happens on a worker thread, or on this thread if `here` is set. It is set
@@ -574,9 +576,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         );
     }
 
-    fn fail_dead(&self, call: &dyn Call<A>, reason: &str) {
+    fn fail_dead(&self, call: &dyn Task, reason: &str) {
         self.node.supervisor.dead_letter(self.id, call.head(), DeadLetterReason::ActorDead);
-        let (actor, method, reason) = (self.label.clone(), call.method().name.to_owned(), reason.to_owned());
+        let (actor, method, reason) = (self.label.clone(), call.head().name.to_owned(), reason.to_owned());
         // A retried call has already run in part.
         let error = match call.head().attempts() {
             0 => TaskErrorKind::ActorDied { actor, method, reason },

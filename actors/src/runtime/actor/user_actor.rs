@@ -85,8 +85,13 @@ impl Handler<Stop> for UserActor {
     type Result = ();
 
     fn handle(&mut self, _: Stop, _ctx: &mut Context<Self>) {
+        let cell = self.node.actors.get(self.id);
+        let has_served = cell.as_ref().is_some_and(|cell| cell.has_served());
         // If the life ended by a crash at the same time, the crash is reported instead.
-        if self.node.actors.get(self.id).is_none_or(|cell| cell.take_down()) {
+        if cell.is_none_or(|cell| cell.take_down()) {
+            if has_served {
+                self.node.supervisor.served(self.id);
+            }
             self.node.supervisor.exited(self.id, Exit::Killed);
         }
     }

@@ -62,3 +62,45 @@ pub(crate) fn reused_plain_names(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(use_name).collect()
 }
+
+pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
+    /// Has a file for the seats of its node until its drop.
+    #[remote]
+    struct Holder(std::path::PathBuf);
+
+    #[remote]
+    impl Holder {
+        fn new(folder: std::path::PathBuf) -> Self {
+            let file = folder.join(Runtime::current().unwrap().node_id().to_string());
+            std::fs::File::create_new(&file).expect("the former holder is dropped");
+            Self(file)
+        }
+
+        fn work(&mut self, ms: u64) -> u64 {
+            thread::sleep(Duration::from_millis(ms));
+            1
+        }
+    }
+
+    impl Drop for Holder {
+        fn drop(&mut self) {
+            self.work(20);
+            let _ = std::fs::remove_file(&self.0);
+        }
+    }
+
+    let (rt, folder) = (Runtime::current().unwrap(), tempfile::tempdir().unwrap());
+    let hold = |round| {
+        let supervisor = rt.supervisor().start().unwrap();
+        let holder = Holder::options().resource("seat", 2).supervisor(&supervisor).remote(folder.path().to_owned());
+        let answer = holder.work(0_u64).get().unwrap();
+        match round % 3 {
+            0 => holder.kill(),
+            1 => drop(holder.work(20_u64)),
+            _ => drop(holder.stop()),
+        }
+        supervisor.stop();
+        actinic::put(answer).unwrap()
+    };
+    (0..count).map(hold).collect()
+}

@@ -243,6 +243,7 @@ impl World {
             }
             LocalSchedulerEvent::NodeDied(node) => core.on_peer_died(now, node, &mut effects),
             LocalSchedulerEvent::DeclaredDead(dead) => core.on_declared_dead(dead),
+            LocalSchedulerEvent::Vacated(worker) => core.on_vacated(worker),
         });
         self.local_effects(at, effects);
         if let Some((process, reason)) = ended {

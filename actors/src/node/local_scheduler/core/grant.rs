@@ -253,9 +253,25 @@ impl LocalSchedulerCore {
 
     /// Ends a lease. Returns whether it existed.
     pub(super) fn end(&mut self, number: u64) -> bool {
+        self.end_in_use(number, None)
+    }
+
+    /// A retired worker runs no user code any more, or has ended.
+    pub fn on_vacated(&mut self, worker: ProcessId) {
+        if let Some(rest) = self.loans.of_retired.remove(&worker) {
+            self.placement.release(rest, &mut Vec::new());
+        }
+    }
+
+    /// As [`LocalSchedulerCore::end`]. Only the CPUs are free before `user` has [vacated](LocalSchedulerCore::on_vacated) the resources.
+    pub(super) fn end_in_use(&mut self, number: u64, user: Option<ProcessId>) -> bool {
         let Some(granted) = self.leases.remove(&number) else { return false };
         let lent = granted.lends.then(|| granted.lendable_cpus());
-        for lease in granted.cpus.into_iter().chain([granted.rest]) {
+        let rest = match user.filter(|_| !granted.rest.demand().is_empty()) {
+            Some(worker) => self.loans.of_retired.insert(worker, granted.rest),
+            None => Some(granted.rest),
+        };
+        for lease in granted.cpus.into_iter().chain(rest) {
             self.placement.release(lease, &mut Vec::new());
         }
         self.of_process.remove(&(granted.key.owner, number));

@@ -74,6 +74,8 @@ pub(super) struct CpuLoans {
     cpus: Quantity,
     /// Blocked leases that keep their CPUs, because [`LENT_MAX`] others already lend theirs.
     keeping: BTreeSet<u64>,
+    /// The other resources of ended leases, by the retired worker that may still use them.
+    pub(super) of_retired: BTreeMap<ProcessId, crate::placement::Lease>,
     /// Leases that wait to get their CPUs back.
     owed: BTreeMap<u64, Debt>,
     /// When the next lease may be granted on lent CPUs, if it needs another process.

@@ -24,12 +24,16 @@ use crate::{
         },
         context,
         engine::Engine,
-        task::{Object, Task, TaskHead, TaskState},
+        task::{Object, Task, TaskHead, TaskKind, TaskState},
+        task_registry,
     },
 };
 
 /// The reason in the errors of calls that a restart interrupts.
 const RESTARTING: &str = "it is being restarted";
+
+/// How long the calls in the batch of a dead actor wait for its running call.
+const BATCH_WAIT: Duration = Duration::from_millis(20);
 
 /// Marks the attempt of a constructor while it replays calls.
 const REPLAY_ATTEMPTS: u32 = 1 << 30;
@@ -301,6 +305,24 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.report_exit(reason);
     }
 
+    /// Fails the calls that a turn has taken from the mailbox, if the call before them runs on. Only a search of all tasks finds them.
+    fn fail_batch_soon(self: &Arc<Self>, reason: String) {
+        let cell = Arc::downgrade(self);
+        let fail = move |node: &Arc<Engine>| {
+            let Some(cell) = cell.upgrade().filter(|cell| cell.inner.lock().core.is_serving()) else { return };
+            for call in task_registry::snapshot(node.tag) {
+                if call.head().kind == TaskKind::Method(cell.id) && call.head().end_unstarted() {
+                    cell.fail_dead(&*call, &reason);
+                }
+            }
+        };
+        let node = Arc::downgrade(&self.node);
+        self.node.io.spawn(async move {
+            tokio::time::sleep(BATCH_WAIT).await;
+            node.upgrade().inspect(|node| node.call_back("the calls of a dead actor", fail));
+        });
+    }
+
     /// Reports the end of a life to the `UserActor`. A dead actor has none.
     fn report_exit(&self, reason: String) {
         if let Some(address) = self.node.actors.address(self.id) {
@@ -484,19 +506,27 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         }
     }
 
+    fn has_served(&self) -> bool {
+        self.inner.lock().core.has_served()
+    }
+
     fn on_served(&self) {
         self.inner.lock().core.on_served();
     }
 
     fn die(self: Arc<Self>, reason: &str) {
-        let calls = {
+        let (pending, calls) = {
             let mut inner = self.inner.lock();
             self.signals.set_taken_down(true);
             if inner.died_of.is_none() {
                 inner.died_of = Some(reason.into());
             }
-            inner.core.die()
+            (inner.core.pending(), inner.core.die())
         };
+        // A worker answers all calls of a killed actor itself.
+        if pending > calls.len() && self.node.managing_worker(self.id).is_none() {
+            self.fail_batch_soon(reason.to_owned());
+        }
         for call in calls {
             self.fail_dead(call.as_ref(), reason);
         }
