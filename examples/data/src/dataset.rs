@@ -126,8 +126,13 @@ impl Dataset {
     }
 
     /// The intended size of a block of the whole pipeline, 1 KiB at least. The default is 16 MiB.
+    ///
+    /// It also applies to the right side of a join, but not to a [shard](Self::shard) within a shuffle, a group or a join.
     pub fn block_bytes(mut self, bytes: u64) -> Self {
         self.limits.block_bytes = bytes.clamp(1 << 10, 1 << 30);
+        if let Source::Shard(all, index, count) = &*self.source {
+            self.source = Arc::new(Source::Shard(all.clone().block_bytes(bytes), *index, *count));
+        }
         self
     }
 
@@ -374,7 +379,8 @@ impl Dataset {
                 return Err(Error::Invalid(format!("there is no shard {index} of {count}")))
             }
             Source::Shard(all, index, count) => {
-                // With all columns, since the blocks must not depend on what each reader needs.
+                // With all columns and its own block size, since the blocks must not depend on what each reader needs.
+                let limits = Limits { block_bytes: all.limits.block_bytes, ..limits };
                 let (plan, index, count) = (all.under(limits).plan(None, is_signed)?, *index, *count);
                 let signature = format!("{} shard {index}/{count}", plan.signature);
                 Plan { inputs: shard_of(plan.inputs, index, count), signature, ..plan }

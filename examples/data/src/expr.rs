@@ -14,7 +14,7 @@ use arrow::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    types::{cast, value_type, with_canonical_floats, without_named_zone},
+    types::{cast, check_zone, value_type, with_canonical_floats, without_named_zone},
     Error, Result, Table,
 };
 
@@ -274,7 +274,9 @@ impl Node {
             Self::IsNull => of_rows(is_null(&operand().into_column(table)?)?),
             Self::Cast(to) => {
                 let Value { array, is_scalar } = operand();
-                Value { array: cast(&without_named_zone(array)?, &to.parse()?)?, is_scalar }
+                let to = to.parse()?;
+                check_zone(array.data_type(), &to)?;
+                Value { array: cast(&without_named_zone(array)?, &to)?, is_scalar }
             }
             Self::Binary(operator) => {
                 let (right, left) = (operand(), operand());

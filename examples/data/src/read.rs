@@ -16,7 +16,7 @@ use std::{
 
 use arrow::{
     array::{new_null_array, AsArray},
-    datatypes::{DataType, Field, Schema, SchemaRef},
+    datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit},
 };
 use csv_core::ReadFieldResult;
 use parquet::arrow::{
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     tasks::{concat, describe},
-    types::{cast, fits, map_columns, plain_type},
+    types::{cast, fits, fixed_bytes, map_columns, plain_type},
     Error, RecordBatch, Result, Table,
 };
 
@@ -101,11 +101,29 @@ impl Stamp {
         if let Some((_, footer)) = last().as_ref().filter(|(stamp, _)| stamp == self) {
             return Ok(footer.clone());
         }
-        let footer =
-            ArrowReaderMetadata::load(&self.open()?, ArrowReaderOptions::new()).map_err(Error::of_file(&self.path))?;
+        let footer = ArrowReaderMetadata::load(&self.open()?, ArrowReaderOptions::new())
+            .and_then(with_wide_int96)
+            .map_err(Error::of_file(&self.path))?;
         *last() = Some((self.clone(), footer.clone()));
         Ok(footer)
     }
+}
+
+/// Reads the times of Spark and Hive in microseconds. In nanoseconds, years such as 9999 would wrap around.
+fn with_wide_int96(footer: ArrowReaderMetadata) -> parquet::errors::Result<ArrowReaderMetadata> {
+    let mut fields = footer.schema().fields().to_vec();
+    for (field, stored) in fields.iter_mut().zip(footer.parquet_schema().root_schema().get_fields()) {
+        let is_int96 = stored.is_primitive() && stored.get_physical_type() == parquet::basic::Type::INT96;
+        if let (true, DataType::Timestamp(TimeUnit::Nanosecond, zone)) = (is_int96, field.data_type()) {
+            *field =
+                Arc::new(Field::clone(field).with_data_type(DataType::Timestamp(TimeUnit::Microsecond, zone.clone())));
+        }
+    }
+    if fields[..] == footer.schema().fields()[..] {
+        return Ok(footer);
+    }
+    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+    ArrowReaderMetadata::try_new(footer.metadata().clone(), options)
 }
 
 /// The part of a file that becomes one block.
@@ -292,6 +310,7 @@ impl Split {
             )));
         }
         let (mut splits, mut open_bytes) = (Vec::<Self>::new(), u64::MAX);
+        let row_bytes_min = self.columns.iter().map(|at| fixed_bytes(expected.field(*at).data_type())).sum();
         let is_needed = |leaf: &usize| self.columns.contains(&footer.parquet_schema().get_column_root_idx(*leaf));
         for (index, group) in footer.metadata().row_groups().iter().enumerate() {
             // A dictionary makes a column smaller in the file than in memory.
@@ -304,6 +323,7 @@ impl Split {
                 .map(|leaf| decoded(group.column(leaf)).max(0) as u64)
                 .sum::<u64>();
             let rows = group.num_rows().max(0) as u64;
+            let bytes = bytes.max(rows.saturating_mul(row_bytes_min));
             if let Some(last) = splits.last_mut().filter(|_| open_bytes.saturating_add(bytes) <= block_bytes) {
                 last.row_groups.push(index);
                 (last.range.end, open_bytes) = (last.range.end + rows, open_bytes + bytes);

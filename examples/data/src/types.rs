@@ -95,6 +95,29 @@ pub(crate) fn without_named_zone(values: ArrayRef) -> Result<ArrayRef> {
     }
 }
 
+/// Refuses a cast to a local date or time of day that would need the rules of a named zone.
+pub(crate) fn check_zone(from: &DataType, to: &DataType) -> Result<()> {
+    let is_local = matches!(to, DataType::Date32 | DataType::Date64 | DataType::Time32(_) | DataType::Time64(_));
+    match from {
+        DataType::Timestamp(_, Some(zone)) if is_local && !zone.starts_with(['+', '-']) && !zone.ends_with("UTC") => {
+            Err(Error::Invalid(format!(
+                "the rules of the zone {zone} are unknown; first cast to a time with an offset, such as +01:00"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The memory that a row of this type needs even if it is null or repeated.
+pub(crate) fn fixed_bytes(of: &DataType) -> u64 {
+    match value_type(of) {
+        DataType::FixedSizeBinary(bytes) => *bytes as u64,
+        DataType::FixedSizeList(item, length) => fixed_bytes(item.data_type()) * *length as u64,
+        DataType::Struct(fields) => fields.iter().map(|field| fixed_bytes(field.data_type())).sum(),
+        other => other.primitive_width().unwrap_or(0) as u64,
+    }
+}
+
 /// Replaces `-0.0` by `0.0`, and each NaN by the positive one. Arrow's order tells them apart.
 pub(crate) fn with_canonical_floats(values: &ArrayRef) -> Result<ArrayRef> {
     if !values.data_type().is_floating() {

@@ -395,9 +395,39 @@ fn rare_values_are_exact_or_an_error() {
         let sum = row.clone().with_column("x", col("x").cast(&of)).aggregate([Aggregate::sum("x")]).collect().unwrap();
         assert_eq!(arrow::util::display::array_value_to_string(&sum["sum_x"], 0).unwrap(), "0.10");
     }
+    let in_oslo = lit(0).cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Second, Some("Europe/Oslo".into())));
+    let error = row.clone().with_column("day", in_oslo.cast(&DataType::Date32)).count().unwrap_err();
+    assert!(error.to_string().contains("rules of the zone"), "{error}");
     let never = col("id").cast(&DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None));
     let error = row.with_column("at", never).write_json_lines(folder.path().join("out")).unwrap_err();
     assert!(error.to_string().contains("datetime"), "{error}");
+}
+
+#[test]
+fn a_shard_has_the_same_rows_within_a_join() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    Dataset::from_blocks([actinic::put(batch_of(&numbers(1_000))).unwrap()]).write_csv(&folder).unwrap();
+    let all = Dataset::read_csv(&folder);
+    let half = all.clone().shard(0, 2).block_bytes(1_024);
+    let rows = half.count().unwrap();
+    assert!(rows < 1_000);
+    assert_eq!(all.join(half, ["value"], JoinKind::Inner).count().unwrap(), rows);
+}
+
+#[test]
+fn the_year_9999_of_spark_does_not_wrap_around() {
+    use parquet::{data_type::Int96Type, file::writer::SerializedFileWriter, schema::parser::parse_message_type};
+    const LAST_JULIAN_DAY: u32 = 5_373_484;
+    let (_rt, file) = (Runtime::init().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let schema = parse_message_type("message rows { required int96 at; }").unwrap();
+    let mut writer = SerializedFileWriter::new(&file, schema.into(), Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    column.typed::<Int96Type>().write_batch(&[vec![0, 0, LAST_JULIAN_DAY].into()], None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    writer.close().unwrap();
+    assert_eq!(Dataset::read_parquet(&file).filter(col("at").eq("9999-12-31")).count().unwrap(), 1);
 }
 
 #[test]
