@@ -94,8 +94,8 @@ struct RetiredProcess {
 
 impl RetiredProcess {
     /// Whether others may have its GPUs. User code that never ends keeps them only for a limited time.
-    fn has_vacated(&self, runs_constructor: bool) -> bool {
-        !(self.runs_task || self.runs_call || self.has_state || runs_constructor) || self.questions > RUNS_ON_MAX
+    fn has_vacated(&self, builds_or_drops: bool) -> bool {
+        !(self.runs_task || self.runs_call || self.has_state || builds_or_drops) || self.questions > RUNS_ON_MAX
     }
 
     fn may_exit(&self) -> bool {
@@ -275,7 +275,8 @@ impl CoreWorker {
             has_state: self.hosted.has_any_state(),
             questions: self.hosted.on_exit_asked(),
         };
-        if process.has_vacated(self.hosted.is_starting_any()) {
+        let is_dropping = self.engine().is_some_and(|node| Arc::strong_count(&node.actors.port.dead_states) > 1);
+        if process.has_vacated(is_dropping || self.hosted.is_starting_any()) {
             self.to_node(&WorkerToNode::Vacated);
         }
         process.may_exit()

@@ -45,6 +45,8 @@ pub struct ServicePort {
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
+    /// Each dead actor of a worker has a clone until its state is dropped. Its end may be reported earlier.
+    pub(crate) dead_states: Arc<()>,
 }
 
 impl ServicePort {

@@ -70,14 +70,15 @@ pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
 
     #[remote]
     impl Holder {
-        fn new(folder: std::path::PathBuf) -> Self {
-            let file = folder.join(Runtime::current().unwrap().node_id().to_string());
+        fn new(driver: u32) -> Self {
+            let node = Runtime::current().unwrap().node_id();
+            let file = std::env::temp_dir().join(format!("actinic-model-{driver}-{node}"));
             std::fs::File::create_new(&file).expect("the former holder is dropped");
             Self(file)
         }
 
         fn work(&mut self, ms: u64) -> u64 {
-            thread::sleep(Duration::from_millis(ms));
+            std::thread::sleep(Duration::from_millis(ms));
             1
         }
     }
@@ -89,10 +90,10 @@ pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
         }
     }
 
-    let (rt, folder) = (Runtime::current().unwrap(), tempfile::tempdir().unwrap());
+    let rt = Runtime::current().unwrap();
     let hold = |round| {
         let supervisor = rt.supervisor().start().unwrap();
-        let holder = Holder::options().resource("seat", 2).supervisor(&supervisor).remote(folder.path().to_owned());
+        let holder = Holder::options().resource("seat", 2).supervisor(&supervisor).remote(std::process::id());
         let answer = holder.work(0_u64).get().unwrap();
         match round % 3 {
             0 => holder.kill(),
