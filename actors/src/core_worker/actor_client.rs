@@ -435,7 +435,7 @@ impl RemoteActor {
     /// Whether calls can be sent to the actor now.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        matches!(self.inner.lock().core.place(), ActorStatus::Alive { .. })
+        self.inner.lock().core.is_alive()
     }
 
     /// `false` for a moment after the first handle has arrived in this process.

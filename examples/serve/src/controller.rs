@@ -140,14 +140,15 @@ async fn serve<Q: Data, R: Data>(
     }
     let (period, patience) = router.settings.health_check;
     loop {
-        let (own, replica) = (router.clone(), replica.clone());
-        let checked = match spawn_blocking(move || own.entered(|| replica.check())).await {
+        let (own, checked) = (router.clone(), replica.clone());
+        let checked = match spawn_blocking(move || own.entered(|| checked.check())).await {
             Ok(Some(check)) => check.timeout(patience).await,
             Ok(None) => Ok(()),
             Err(_) => return "the closure of the health check has panicked".to_owned(),
         };
         // A drain of the runtime refuses the check, and a full mailbox is no fault. The watch reports a death.
-        if let Some(error) = checked.err().filter(|error| !error.is_safe_to_retry()) {
+        let is_held_by_move = |error: &actinic::TaskError| error.is_timeout() && !replica.is_alive();
+        if let Some(error) = checked.err().filter(|error| !error.is_safe_to_retry() && !is_held_by_move(error)) {
             return format!("a replica has failed its health check: {error}");
         }
         router.decide(|state, now, effects| state.core.on_running(now, id, effects));

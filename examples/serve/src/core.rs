@@ -306,6 +306,11 @@ impl<T> RouterCore<T> {
         }
     }
 
+    /// Whether a replica has ended, or is being ended.
+    pub(crate) fn is_gone(&self, id: ReplicaId) -> bool {
+        self.replicas.get(&id).is_none_or(|replica| replica.phase == Phase::Stopping)
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed
     }

@@ -129,7 +129,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
-    /// A request goes to a replica that has its model. If those are busy for 20 ms, it goes to the one with the fewest models. A batch has
+    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest models. A batch has
     /// requests for one model only.
     pub fn multiplex(
         mut self,

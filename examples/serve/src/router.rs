@@ -44,6 +44,7 @@ pub(crate) type WeakCall<R> = WeakShared<BoxFuture<'static, Answers<R>>>;
 /// The place of a request in a call.
 pub(crate) struct Seat<R> {
     call: Shared<BoxFuture<'static, Answers<R>>>,
+    replica: ReplicaId,
     index: usize,
     is_shared: bool,
 }
@@ -190,12 +191,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Ok(answers) => Err(router.fault(format!("a batch of {count} requests got {} answers", answers.len()))),
                 Err(error) => {
                     // Before the requests are repeated, and before the place of this call is free.
-                    if replica.is_dead()
-                        || matches!(
-                            error.kind(),
-                            TaskErrorKind::ActorDied { .. } | TaskErrorKind::ActorUnavailable { .. }
-                        )
-                    {
+                    if replica.is_lost_by(&error) {
                         router.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
                     }
                     Err(error)
@@ -205,7 +201,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let (call, is_shared) = (call.boxed().shared(), senders.len() > 1);
         self.calls.lock()[key] = call.downgrade();
         for (index, sender) in senders.into_iter().enumerate() {
-            drop(sender.send(Seat { call: call.clone(), index, is_shared }));
+            drop(sender.send(Seat { call: call.clone(), replica: id, index, is_shared }));
         }
     }
 
@@ -271,7 +267,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Err(error) => error,
             };
             match error.kind() {
-                TaskErrorKind::ActorDied { .. } if refusals < REFUSALS_MAX => refusals += 1,
+                TaskErrorKind::ActorDied { .. }
+                    if refusals < REFUSALS_MAX && self.state.lock().core.is_gone(seat.replica) =>
+                {
+                    refusals += 1
+                }
+                TaskErrorKind::ActorDied { .. } if seat.is_shared => is_alone = true,
                 _ if error.is_exception() && seat.is_shared => (may_have_run, is_alone) = (Some(error), true),
                 _ if is_loss(&error) && losses < retries => {
                     (may_have_run, is_alone, losses) = (Some(error), true, losses + 1)

@@ -2,7 +2,7 @@
 
 use std::{future::IntoFuture, sync::Arc, time::Duration};
 
-use actinic::{supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
+use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
 use futures::{future::BoxFuture, FutureExt};
 
 use crate::core::Intake;
@@ -32,7 +32,8 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     /// `None` if the version has no health check. Runs user code.
     fn check(&self) -> Option<ObjectRef<()>>;
     fn is_alive(&self) -> bool;
-    fn is_dead(&self) -> bool;
+    /// Whether the replica is dead after this error. The error may also come from another actor, by way of an argument.
+    fn is_lost_by(&self, error: &TaskError) -> bool;
     fn watch(&self) -> ObjectRef<Exit>;
     fn stop(&self) -> ObjectRef<Exit>;
     fn kill(&self);
@@ -60,8 +61,12 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
         self.handle.raw().is_alive()
     }
 
-    fn is_dead(&self) -> bool {
+    fn is_lost_by(&self, error: &TaskError) -> bool {
+        use actinic::TaskErrorKind::{ActorDied, ActorUnavailable};
+        // On a cluster, the error can arrive before the report of the death.
+        let is_of_class = |actor: &str| actor.split(" '").next() == Some(H::Actor::NAME);
         self.handle.raw().is_dead()
+            || matches!(error.kind(), ActorDied { actor, .. } | ActorUnavailable { actor, .. } if is_of_class(actor))
     }
 
     fn watch(&self) -> ObjectRef<Exit> {

@@ -389,6 +389,31 @@ fn a_slow_and_steady_reader_keeps_its_stream() {
     assert!(items.map(Result::unwrap).inspect(work).eq(0..70));
 }
 
+#[remote]
+struct Helper;
+
+#[remote]
+impl Helper {
+    fn new() -> Self {
+        Self
+    }
+
+    fn pass(&self, number: u32) -> u32 {
+        number
+    }
+}
+
+both! {
+    fn the_death_of_another_actor_costs_no_replica(_rt: Runtime) {
+        let helper = Helper::remote();
+        helper.kill();
+        let version = Version::new(|| Model::remote(1), move |replica, request: Request| helper.pass(replica.answer(request)));
+        let model = Deployment::builder("model", version).start().unwrap();
+        assert!(model.call_blocking(Request::Answer).unwrap_err().to_string().contains("Helper"));
+        assert_eq!(model.status().last_failure, None);
+    }
+}
+
 #[test]
 fn each_model_is_loaded_by_one_replica() {
     let _rt = Runtime::init().unwrap();

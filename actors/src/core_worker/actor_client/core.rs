@@ -456,6 +456,12 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.ending.is_some() || matches!(self.place, ActorStatus::Dead { .. })
     }
 
+    /// Whether the actor runs, and is not about to move.
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        matches!(self.place, ActorStatus::Alive { .. }) && self.moving.is_none()
+    }
+
     /// The numbers of waiting calls and of calls in flight.
     #[must_use]
     pub fn load(&self) -> (usize, usize) {
