@@ -108,6 +108,26 @@ fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
     }
 }
 
+#[test]
+fn free_fractions_of_several_gpus_do_not_add_up() {
+    let node = [("CPU", 1.0), ("GPU", 2.0)];
+    let mut cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0)], &node]).unwrap();
+    for (builder, can_grow) in
+        [(Runtime::builder().num_gpus(2), false), (Runtime::builder().address(cluster.address()), true)]
+    {
+        let (_rt, with) =
+            (builder.init().unwrap(), |gpus: f64| Parent::options().num_gpus(gpus).remote(PathBuf::new()));
+        let holders = [with(0.8), with(0.8)];
+        wait_until("both have started", || holders.iter().all(|holder| holder.is_alive()));
+        let waiting = [with(0.4).awaits_child(), one.options().num_gpus(0.4).remote()];
+        assert_eq!(one.options().num_gpus(0.2).remote().get_timeout(PATIENCE), Ok(1));
+        if can_grow {
+            cluster.add_node(&node).unwrap();
+            waiting.iter().for_each(|answer| assert_eq!(answer.get_timeout(PATIENCE), Ok(1)));
+        }
+    }
+}
+
 fn cpus_of(rt: &Runtime) -> usize {
     rt.cluster_resources().of("CPU").units() as usize
 }

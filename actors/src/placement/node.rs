@@ -128,6 +128,14 @@ impl NodeResources {
         self.devices.get(resource).map_or(&[], Vec::as_slice)
     }
 
+    /// The largest demand for the devices of `resource` that fits now. `None` if it has none.
+    #[must_use]
+    pub fn largest_free(&self, resource: &str) -> Option<Quantity> {
+        let free = self.devices(resource).iter().map(|device| device.free);
+        let whole = free.clone().filter(|free| *free == Quantity::ONE).count() as u64;
+        Some(free.max()?.max(Quantity(whole * Quantity::UNIT)))
+    }
+
     /// This pool without any allocations.
     #[must_use]
     pub fn emptied(&self) -> Self {

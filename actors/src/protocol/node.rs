@@ -15,6 +15,10 @@ pub struct NodeLoad {
     pub recallable: ResourceSet,
     /// Leases that were requested from it and not granted.
     pub waiting: u32,
+    /// Some placed demands for tasks that have waited long without any lease.
+    pub unserved: Vec<(super::ProcessId, super::ClassId)>,
+    /// The largest demand for GPUs that fits, since free fractions of several do not add up. `None` if unknown.
+    pub gpus_max: Option<actinic_gcs::Quantity>,
     /// Tasks behind those leases.
     pub tasks: u64,
     /// Average duration of a task in microseconds, over the owners that wait for leases; 0 if unknown.

@@ -12,6 +12,7 @@
 //!   wait as long again, so that it does not starve.
 //! - Demands with the spread strategy go to all nodes in turn.
 //! - Leases that queue on a full node move to nodes with free resources, unless they queue for large inputs.
+//! - If a node reports that it has long granted no lease of a demand, these move in any case.
 //! - Hard label constraints exclude nodes; soft ones prefer nodes with free resources.
 //! - If no node meets the labels of a demand, its first fallback applies that a node meets.
 //! - Leases for which no node is faster also queue where other jobs hold resources to which their job has a claim.
@@ -192,6 +193,7 @@ impl GlobalSchedulerCore {
                 leave_full_node(asked, &self.nodes);
                 if std::mem::take(&mut asked.may_shift) {
                     place::shift(asked, &mut self.nodes);
+                    place::move_unserved(asked, &mut self.nodes);
                 }
                 place::grow(now, asked, &mut self.nodes, &mut kinds, None);
                 place::claim(

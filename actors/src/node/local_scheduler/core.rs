@@ -176,6 +176,8 @@ struct ClassDemand {
     ticket: u64,
     /// `None` while the demand is met.
     unmet_since: Option<Millis>,
+    /// Whether it has waited so long without a lease that another node should serve it.
+    is_unserved: bool,
     /// What was last requested from other nodes.
     spilled: SpillRecord,
     /// Expiry of a placed demand.
@@ -343,6 +345,7 @@ impl LocalSchedulerCore {
             awaited: 0,
             ticket,
             unmet_since: None,
+            is_unserved: false,
             spilled: SpillRecord::new(now),
             until,
             recalled: false,

@@ -464,6 +464,9 @@ impl<T> SchedulerCore<T> {
     fn cpus_that_tasks_lack(&self) -> u32 {
         let Some(waiting) = self.waiting.get(&Pool::Node) else { return 0 };
         let (mut left, free) = (self.free(), self.free_cpus());
+        // Free fractions of several GPUs do not add up.
+        let gpus_max = self.placement.node(self.node).and_then(|node| node.largest_free(GPU));
+        gpus_max.into_iter().for_each(|largest| left.set(GPU, largest));
         let (mut ticket, mut asked) = (0, Quantity::default());
         while let Some(next) = waiting.first_within(ticket + 1, Some(&left)) {
             let Some(demand) = waiting.demand(next) else { break };

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use actinic_gcs::{spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
+use actinic_gcs::{resources::GPU, spec::NodeSpec, JobId, NodeId, Quantity, ResourceSet};
 
 use crate::protocol::{
     workload::{InputBytes, Workload},
@@ -86,13 +86,21 @@ impl NodeEstimate {
     /// How many times `demand` fits into the free resources.
     #[must_use]
     pub fn free_slots(&self, demand: &ResourceSet) -> u64 {
-        slots(|name| self.free_of(name), demand)
+        if self.are_gpus_scattered(demand) {
+            0
+        } else {
+            slots(|name| self.free_of(name), demand)
+        }
+    }
+
+    fn are_gpus_scattered(&self, demand: &ResourceSet) -> bool {
+        self.load.gpus_max.is_some_and(|largest| largest < demand.of(GPU))
     }
 
     /// Whether `demand` fits into the resources that were free in the node's last load report, ignoring later placements.
     #[must_use]
     pub fn has_room(&self, demand: &ResourceSet) -> bool {
-        slots(|name| self.load.free.of(name), demand) > 0
+        slots(|name| self.load.free.of(name), demand) > 0 && !self.are_gpus_scattered(demand)
     }
 
     /// Waiting time of a new task in microseconds; `None` if durations are unknown.

@@ -100,6 +100,28 @@ pub(super) fn shift(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, Node
     }
 }
 
+/// Moves leases away from nodes that grant none of them. Actors may keep such a node full for ever.
+pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut BTreeMap<NodeId, NodeEstimate>) {
+    let SpilledDemand { owner, code, class, spec, work, .. } = &asked.last;
+    let is_unserved =
+        |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.unserved.contains(&(*owner, *class)));
+    let donors: Vec<_> = asked.placed.keys().copied().filter(is_unserved).collect();
+    let may_be_own = spec.strategy == SchedulingStrategy::Spread || asked.has_fallen_back;
+    let is_other = |node: NodeId| !donors.contains(&node) && (may_be_own || node != owner.node);
+    let mut able =
+        nodes.values_mut().filter(|known| is_other(known.id()) && known.can_hold(spec) && known.is_fit(code.job));
+    for donor in &donors {
+        if asked.placed[donor] == 0 {
+            continue;
+        }
+        let Some(known) = able.find(|known| known.free_slots(&spec.demand) > 0) else { return };
+        let moved = u64::from(asked.placed[donor]).min(known.free_slots(&spec.demand)) as u32;
+        asked.placed.entry(*donor).and_modify(|placed| *placed -= moved);
+        *asked.placed.entry(known.id()).or_insert(0) += moved;
+        (0..moved).for_each(|_| known.promise(&spec.demand, work.task_us));
+    }
+}
+
 /// An estimate of how many of the leases that are placed on a node wait there. The last one stays, since it may be granted.
 fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
     let beyond_total = u64::from(placed).saturating_sub(known.slots(&spec.demand)) as u32;

@@ -96,6 +96,18 @@ fn queued_leases_move_to_a_node_that_joins() {
 }
 
 #[test]
+fn the_only_lease_of_a_demand_leaves_a_node_that_does_not_grant_it() {
+    let (mut core, demand) = (core(&[(1, 0.0), (2, 2.0)]), spilled(1, 1.0, SchedulingStrategy::Default, 1));
+    core.on_spilled(Millis(0), demand.clone());
+    assert_eq!(placed(&mut core, 0), [(2, 1)]);
+    let unserved = vec![(demand.owner, demand.class)];
+    core.on_load(NodeId(2), NodeLoad { waiting: 1, unserved, revision: 1, ..NodeLoad::default() });
+    core.on_node(node(3, 3.0));
+    core.on_spilled(Millis(1), demand);
+    assert_eq!(placed(&mut core, 1), [(2, 0), (3, 1)]);
+}
+
+#[test]
 fn no_node_is_assigned_more_than_its_resources() {
     let mut core = core(&[(1, 2.0), (2, 2.0)]);
     core.on_spilled(Millis(0), spilled(100, 1.0, SchedulingStrategy::Default, 1));

@@ -21,6 +21,10 @@ use crate::{
     protocol::{ClassSpec, SpilledDemand},
 };
 
+/// A demand without a lease is reported as unserved after this time, and the time for a slow transfer of its inputs.
+const UNSERVED_MS: u64 = 1_000;
+const UNSERVED_BYTES_PER_MS: u64 = 100_000;
+
 /// A shorter transfer is not worth a request to the node that stores the inputs.
 const FETCH_US_MIN: u64 = 900;
 
@@ -159,6 +163,9 @@ impl LocalSchedulerCore {
             } else if wanted.unmet_since.is_none() {
                 wanted.unmet_since = Some(now);
             }
+            let patience_ms = UNSERVED_MS + wanted.work.inputs.total / UNSERVED_BYTES_PER_MS;
+            wanted.is_unserved =
+                wanted.held == 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= patience_ms);
         }
         let due: Vec<(DemandKey, u32)> =
             self.wanted.active().filter_map(|(key, wanted)| Some((*key, self.abroad(now, key, wanted)?))).collect();

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use actinic_gcs::{JobId, ResourceSet};
+use actinic_gcs::{resources::GPU, JobId, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
 const UNFIT_TOLD_MAX: usize = 32;
+/// The number of unserved demands in a load report.
+const UNSERVED_MAX: usize = 64;
 
 impl LocalSchedulerCore {
     /// The load of the node, for global schedulers.
@@ -33,7 +35,12 @@ impl LocalSchedulerCore {
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
         let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
         let draining = self.is_draining().then(Vec::new);
+        let unserved = self.wanted.active().filter(|(key, wanted)| {
+            wanted.is_unserved && key.placed && !key.owner.is_manager() && group_of(wanted).is_none()
+        });
         NodeLoad {
+            unserved: unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect(),
+            gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
             draining,
             free,
