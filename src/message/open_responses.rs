@@ -62,7 +62,7 @@ impl OpenResponses {
         if self.are_over() || self.is_awaited.replace(true) {
             return;
         }
-        let this = self.clone();
+        let (this, remains) = (self.clone(), self.lives.node.upgrade().map(|node| node.actors.port.hold_remains()));
         actix::spawn(async move {
             let all_ended = async {
                 while !this.are_over() {
@@ -72,7 +72,7 @@ impl OpenResponses {
             this.is_overdue.set(tokio::time::timeout(WAIT_MAX, all_ended).await.is_err());
             this.is_awaited.set(false);
             this.lives.host.wake();
-            drop(thread);
+            drop((thread, remains));
         });
     }
 }

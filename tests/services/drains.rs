@@ -84,6 +84,23 @@ impl Handler<Item> for PlainStage {
     }
 }
 
+#[derive(Message)]
+#[rtype(result = "()")]
+struct WriteLater;
+
+#[remote_message]
+impl Handler<WriteLater> for PlainStage {
+    type Result = actix::ResponseFuture<()>;
+
+    fn handle(&mut self, WriteLater: WriteLater, _ctx: &mut Context<Self>) -> Self::Result {
+        let (work, file) = (self.work, self.file.clone());
+        Box::pin(async move {
+            actix::clock::sleep(work).await;
+            append(&file, "written");
+        })
+    }
+}
+
 /// The work for one item at a slow stage. All items take longer than any fixed wait of a drain.
 const SLOW_WORK: Duration = Duration::from_millis(7_000 / ITEMS);
 
@@ -116,6 +133,15 @@ fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
 }
 
 both! {
+    fn a_drain_waits_for_the_response_of_an_actor_without_a_reference(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (path, work) = (file.path().to_owned(), Duration::from_millis(300));
+        let stage = move || PlainStage { items: 0, work, next: None, file: path.clone() };
+        let _ = actinic::spawn_actor(stage).unwrap().do_send(WriteLater);
+        assert!(rt.drain(PATIENCE));
+        assert!(lines(file.path()).contains(&"written".to_owned()));
+    }
+
     fn the_stop_of_a_supervisor_lets_a_call_and_the_hook_end(rt: Runtime) {
         let (file, supervisor) = (tempfile::NamedTempFile::new().unwrap(), rt.supervisor().start().unwrap());
         let stage = Stage::options().num_cpus(0.1).supervisor(&supervisor).remote(0_u64, None, file.path().to_owned());

@@ -45,8 +45,7 @@ pub struct ServicePort {
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
-    /// Each dead actor of a worker has a clone until its state is dropped. Its end may be reported earlier.
-    pub(crate) dead_states: Arc<()>,
+    remains: Arc<()>,
 }
 
 impl ServicePort {
@@ -72,6 +71,16 @@ impl ServicePort {
             }
             self.deferred.lock().pop_if(|call| call.ptr_eq(&last));
         }
+    }
+
+    /// Code of an ended actor may still run while the result exists: its `Drop`, or its response futures. A drain waits for that.
+    #[must_use]
+    pub fn hold_remains(&self) -> impl Send + use<> {
+        self.remains.clone()
+    }
+
+    pub(crate) fn has_remains(&self) -> bool {
+        Arc::strong_count(&self.remains) > 1
     }
 
     /// Whether the shutdown has begun.

@@ -119,7 +119,8 @@ pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
         let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));
         // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
         let submitted_if_idle = || {
-            let is_idle = have_ended() && !(own.is_empty() && node.actors.has_ending());
+            let is_idle =
+                have_ended() && !(own.is_empty() && (node.actors.has_ending() || node.actors.port.has_remains()));
             // Also while this process is busy: its calls may wait until the workers have learned of the drain.
             let cluster = node.config.cluster.clone();
             let submitted =

@@ -541,10 +541,8 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
     node.call_back("drop", move |node| {
         cell.clone().die(&reason);
         let (node, id) = (node.clone(), cell.id());
-        if hosted.is_some() {
-            let state = node.actors.port.dead_states.clone();
-            cell.after_drop(Box::new(move || drop(state)));
-        }
+        let state = node.actors.port.hold_remains();
+        cell.after_drop(Box::new(move || drop(state)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
         let report = Box::new(move || {
             node.actors.on_dropped(dropping);
