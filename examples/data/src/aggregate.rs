@@ -17,7 +17,7 @@ use crate::{
     col,
     expr::column,
     tasks::{table_of, Op},
-    types::{cast, value_type, with_canonical_floats},
+    types::{cast, plain_type, with_canonical_floats},
     Error, Result, Table,
 };
 
@@ -138,7 +138,7 @@ pub(crate) fn aggregate(table: &Table, keys: &[String], reductions: &[Reduction]
     }
     let (first_rows, mut columns) = (UInt32Array::from(first_rows), Vec::new());
     for (name, key) in keys.iter().zip(&key_columns) {
-        columns.push((name.clone(), cast(&take(key, &first_rows, None)?, value_type(key.data_type()))?));
+        columns.push((name.clone(), cast(&take(key, &first_rows, None)?, &plain_type(key.data_type()))?));
     }
     for Reduction(function, input, name) in reductions {
         let values = input.as_ref().map(|input| column(table, input)).transpose()?;
@@ -164,7 +164,7 @@ fn reduce(
         present.for_each(|(_, group)| counts[group] += 1);
         return Ok(Arc::new(Int64Array::from(counts)));
     };
-    let of = value_type(values.data_type());
+    let of = &plain_type(values.data_type());
     Ok(match (function, of) {
         (Function::Min | Function::Max, _) => {
             let options = SortOptions { descending: function == Function::Max, nulls_first: false };

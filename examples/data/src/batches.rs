@@ -28,11 +28,9 @@ impl Batches {
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         let mut rows: usize = self.pending.iter().map(Table::num_rows).sum();
         while rows < self.rows {
-            let Some(block) = self.blocks.next().transpose()? else { break };
-            if block.stats.rows > 0 {
-                self.pending.push_back(block.batch.get()?.into_inner());
-                rows += block.stats.rows as usize;
-            }
+            let Some(table) = self.blocks.next_table().transpose()? else { break };
+            rows += table.num_rows();
+            self.pending.extend((table.num_rows() > 0).then_some(table));
         }
         let Some(last) = self.pending.pop_back() else { return Ok(None) };
         let over = rows.saturating_sub(self.rows);

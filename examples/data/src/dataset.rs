@@ -272,8 +272,8 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::materialize`].
     pub fn collect(&self) -> Result<RecordBatch> {
-        let blocks = Blocks::new(self.plan(None, false)?, self.limits, false)?;
-        let tables = blocks.map(|block| Ok(block?.batch.get()?.into_inner())).collect::<Result<Vec<_>>>()?;
+        let mut blocks = Blocks::new(self.plan(None, false)?, self.limits, false)?;
+        let tables = std::iter::from_fn(|| blocks.next_table()).collect::<Result<Vec<_>>>()?;
         Ok(concat(&tables)?.into())
     }
 

@@ -2,15 +2,18 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use actinic::{resources::CPU, ObjectRef, Runtime};
+use actinic::{resources::CPU, ObjectRef, Runtime, TaskError, TaskErrorKind};
 
 use crate::{
     dataset::Limits,
     read::Split,
     tasks::{measure, transform, Job, Op, Stats},
     window::Window,
-    RecordBatch, Result,
+    RecordBatch, Result, Table,
 };
+
+/// How often a chain starts again after the loss of a block.
+const RESTARTS_MAX: u32 = 3;
 
 pub(crate) type BlockRef = ObjectRef<RecordBatch>;
 /// Submits a function of the program for the block with this number.
@@ -25,7 +28,7 @@ pub(crate) enum Step {
 }
 
 /// The arguments of the next task of a chain.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Input {
     pub(crate) split: Option<Split>,
     pub(crate) blocks: Vec<BlockRef>,
@@ -56,6 +59,8 @@ struct Chain {
     stats: Vec<ObjectRef<Stats>>,
     /// The results of the program's functions. Unlike `batch`, none is a block of the source, which others may need.
     mapped: Vec<BlockRef>,
+    /// The arguments of [`Blocks::start`].
+    origin: (u64, Input, Option<Op>),
 }
 
 /// The blocks of a plan in their order. It ends after an error, and its drop cancels the started ones.
@@ -103,6 +108,7 @@ impl Blocks {
     }
 
     fn start(&self, index: u64, mut input: Input, last: Option<Op>) -> Chain {
+        let origin = (index, input.clone(), last.clone());
         let (mut stats, mut mapped) = (Vec::new(), Vec::new());
         for step in &self.plan.steps {
             match step {
@@ -122,7 +128,7 @@ impl Blocks {
             }
         }
         input.ops.extend(last);
-        Chain { batch: input.submit(&mut stats, self.needs_digest), stats, mapped }
+        Chain { batch: input.submit(&mut stats, self.needs_digest), stats, mapped, origin }
     }
 
     fn fill(&mut self) {
@@ -151,27 +157,50 @@ impl Blocks {
             chains.iter().for_each(|chain| drop(chain.batch.get()));
         }
     }
-}
 
-impl Iterator for Blocks {
-    type Item = Result<Block>;
+    /// Waits for a chain, and reads its block. The runtime cannot compute a lost result of an actor again, so the chain restarts then.
+    fn finish<T>(&mut self, mut chain: Chain, read: impl Fn(Block) -> Result<T, TaskError>) -> Result<T> {
+        let mut restarts = 0;
+        loop {
+            let Chain { batch, stats, mapped, origin: (index, input, last) } = chain;
+            drop(mapped);
+            let block = self.rt.get(stats).and_then(|stats| {
+                self.window.on_block(stats.iter().map(|stats| stats.footprint).sum());
+                read(Block { batch, stats: stats.last().copied().unwrap_or_default() })
+            });
+            if restarts == RESTARTS_MAX
+                || !block.as_ref().is_err_and(|error| matches!(error.kind(), TaskErrorKind::ObjectLost { .. }))
+            {
+                return Ok(block?);
+            }
+            (chain, restarts) = (self.start(index, input, last), restarts + 1);
+        }
+    }
 
-    fn next(&mut self) -> Option<Result<Block>> {
+    fn next_with<T>(&mut self, read: impl Fn(Block) -> Result<T, TaskError>) -> Option<Result<T>> {
         let rt = self.rt.clone();
         let _entered = rt.enter();
         self.fill();
-        let block = self.started.pop_front()?.and_then(|Chain { batch, stats, mapped }| {
-            drop(mapped);
-            let stats = rt.get(stats)?;
-            self.window.on_block(stats.iter().map(|stats| stats.footprint).sum());
-            Ok(Block { batch, stats: stats.last().copied().unwrap_or_default() })
-        });
+        let block = self.started.pop_front()?.and_then(|chain| self.finish(chain, read));
         match block {
             // The next blocks run while the reader works.
             Ok(_) => self.fill(),
             Err(_) => self.cancel(),
         }
         Some(block)
+    }
+
+    /// The rows of the next block, in this process.
+    pub(crate) fn next_table(&mut self) -> Option<Result<Table>> {
+        self.next_with(|block| Ok(block.batch.get()?.into_inner()))
+    }
+}
+
+impl Iterator for Blocks {
+    type Item = Result<Block>;
+
+    fn next(&mut self) -> Option<Result<Block>> {
+        self.next_with(Ok)
     }
 }
 

@@ -431,6 +431,22 @@ fn the_year_9999_of_spark_does_not_wrap_around() {
 }
 
 #[test]
+fn a_reader_gets_the_blocks_of_an_actor_on_a_lost_node() {
+    let (mut cluster, node) = (Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap(), [("model", 1.0), ("CPU", 2.0)]);
+    cluster.add_node_apart(&node).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let actor = Doubler::options().resource("model", 1).max_restarts(1).max_task_retries(1).remote();
+    let blocks = vec![rt.put(batch_of(&numbers(100_000))).unwrap(); 8];
+    let doubled = Dataset::from_blocks(blocks).map_batches_on(vec![actor], |actor, block| actor.double(block));
+    let mut batches = doubled.batches(200_000).unwrap().map(Result::unwrap);
+    batches.next();
+    wait_until("the next blocks are ready", || rt.graph().tasks.iter().all(|task| !task.name.contains("measure")));
+    cluster.nodes()[1].kill().unwrap();
+    cluster.add_node_apart(&node).unwrap();
+    assert_eq!(batches.count(), 7);
+}
+
+#[test]
 fn later_rows_are_never_cut_to_the_inferred_types() {
     let _rt = Runtime::init().unwrap();
     let read = |read: fn(PathBuf) -> Dataset, texts: [&str; 2]| {
