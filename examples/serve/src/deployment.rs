@@ -114,7 +114,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The time that a replica has to get its resources and to run its constructor. The default is ten minutes.
+    /// The time that a replica has to get its resources and to run its constructor. The default is ten minutes. It begins anew while
+    /// an old replica completes its requests.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.limits.start_timeout = timeout;
         self
@@ -287,11 +288,11 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     }
 
     /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until all
-    /// new ones run.
+    /// new ones run. The deployment does not grow meanwhile.
     ///
     /// # Errors
-    /// If the version fails to start three times in a row; the deployment then returns to the former version. If there is a canary or
-    /// another change.
+    /// If the version fails to start three times in a row, or once by `start_timeout`. The deployment then returns to the former
+    /// version. If there is a canary or another change.
     pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
         let new = check_intake(version.intake)?;
         self.change(Some((new, version.into_factory())), |core, now, effects| core.on_update(now, Some(new), effects))

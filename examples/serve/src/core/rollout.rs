@@ -18,13 +18,14 @@ enum Change {
     Start,
     Update {
         former: VersionId,
-        /// Without a surge, there may be no resources for more replicas than ran before.
+        /// There may be no resources for more replicas than before.
         replicas_max: usize,
     },
     Canary,
-    /// An update has failed, and its replicas are replaced.
+    /// An update has failed, and its replicas are replaced without a surge: a lack of resources may be the cause.
     Rollback {
         failed: VersionId,
+        replicas_max: usize,
     },
 }
 
@@ -96,7 +97,8 @@ impl<T> RouterCore<T> {
         let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
             return;
         };
-        let replicas_max = if self.limits.surge_max == 0 { self.running(&self.live(|_| true)) } else { usize::MAX };
+        let replicas_max =
+            if self.limits.surge_max == 0 { self.running(&self.live(|_| true)) } else { self.autoscaler.target() };
         self.rollout.change =
             Some(Change::Update { replicas_max, former: std::mem::replace(&mut self.rollout.main, main) });
         self.on_pools_changed(now, effects);
@@ -213,7 +215,12 @@ impl<T> RouterCore<T> {
         }
     }
 
-    pub(super) fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+    /// The time for a start begins anew while another replica completes its calls, since that may have the resources.
+    fn fail_late_starts(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        if self.replicas.values().any(|replica| replica.phase == Phase::Draining) {
+            let starting = self.replicas.values_mut().filter(|replica| matches!(replica.phase, Phase::Starting { .. }));
+            starting.for_each(|replica| replica.phase = Phase::Starting { since: now });
+        }
         let timeout = self.limits.start_timeout;
         let is_late = |replica: &Replica| matches!(replica.phase, Phase::Starting { since } if now.saturating_sub(since) > timeout);
         let late: Vec<_> = self
@@ -227,6 +234,10 @@ impl<T> RouterCore<T> {
             self.fail(now, id, &reason, effects);
             self.rollout.versions.get_mut(&version).into_iter().for_each(|version| version.failures += FAILURES_MAX);
         }
+    }
+
+    pub(super) fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.fail_late_starts(now, effects);
         self.give_up_if_failing(effects);
         if self.is_closed {
             return self.wind_down(effects);
@@ -234,7 +245,9 @@ impl<T> RouterCore<T> {
         let (main, canary) = (self.rollout.main, self.rollout.canary);
         let target = match self.rollout.change {
             None => self.autoscaler.target(),
-            Some(Change::Update { replicas_max, .. }) => self.autoscaler.target().min(replicas_max).max(1),
+            Some(Change::Update { replicas_max, .. } | Change::Rollback { replicas_max, .. }) => {
+                self.autoscaler.target().min(replicas_max).max(1)
+            }
             Some(_) => self.autoscaler.target().max(1),
         };
         let is_main_ready = self.roll(now, target, effects);
@@ -247,7 +260,7 @@ impl<T> RouterCore<T> {
         let result = self.rollout.change.and_then(|change| match change {
             Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),
             Change::Canary => is_canary_ready.then_some(Ok(())),
-            Change::Rollback { failed } => {
+            Change::Rollback { failed, .. } => {
                 self.live(|version| version == failed).is_empty().then(|| self.rollout.failure())
             }
         });
@@ -262,7 +275,8 @@ impl<T> RouterCore<T> {
 
     /// One step towards `target` replicas of the main version. Returns whether they run, and no older one gets calls.
     fn roll(&mut self, now: Duration, target: usize, effects: &mut Vec<Effect<T>>) -> bool {
-        let (main, surge) = (self.rollout.main, self.limits.surge_max);
+        let is_rollback = matches!(self.rollout.change, Some(Change::Rollback { .. }));
+        let (main, surge) = (self.rollout.main, if is_rollback { 0 } else { self.limits.surge_max });
         let new = self.live(|version| version == main);
         let old = self.live(|version| version != main && self.rollout.pool_of(version) == 0);
         let ending =
@@ -281,6 +295,7 @@ impl<T> RouterCore<T> {
     }
 
     fn give_up_if_failing(&mut self, effects: &mut Vec<Effect<T>>) {
+        let replicas_max = self.status().running_replicas;
         let rollout = &mut self.rollout;
         let tried = match (rollout.change, rollout.canary) {
             (None, _) => return,
@@ -292,7 +307,7 @@ impl<T> RouterCore<T> {
         }
         match rollout.change.take() {
             Some(Change::Update { former, .. }) => {
-                (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried }));
+                (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried, replicas_max }));
                 return;
             }
             Some(Change::Rollback { .. }) => {}

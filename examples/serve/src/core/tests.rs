@@ -258,6 +258,38 @@ fn an_update_without_a_surge_needs_no_more_replicas_than_ran_before() {
 }
 
 #[test]
+fn one_version_remains_after_an_update_with_few_resources() {
+    for seed in 0..300 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (count, surge_max) = (random.usize(1..4), random.usize(..3));
+        let (seats, mut good_starts) = (count + random.usize(..2), random.usize(..5));
+        let can_succeed = good_starts >= count && (surge_max == 0 || seats > count);
+        let limits = Limits { surge_max, start_timeout: 20 * TICK, ..limits(Autoscaling::fixed(count)) };
+        let mut kit = Kit::new(limits, intake(1, 1));
+        (0..random.u32(..=count as u32)).for_each(|n| _ = kit.request(n, None));
+        kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+        kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(count + random.usize(..3)), effects));
+        for round in 1..1_000 {
+            let has_seat = kit.core.replicas.len() - kit.starting.len() < seats;
+            match kit.starting.front() {
+                _ if !kit.settled.is_empty() => break,
+                _ if round % 100 == 0 => drop(kit.end_call()),
+                _ if !kit.stopping.is_empty() => kit.step(|_| true),
+                Some(next) if has_seat => {
+                    let is_new = kit.versions[next] == 1;
+                    kit.step(|_| !is_new || good_starts > 0);
+                    good_starts = good_starts.saturating_sub(is_new.into());
+                }
+                _ => kit.tick(),
+            }
+        }
+        assert_eq!(kit.settled.first().map(Result::is_ok), Some(can_succeed), "seed {seed}");
+        let mut running = kit.core.replicas.values().filter(|replica| replica.phase == Phase::Running);
+        assert!(running.all(|replica| replica.version == VersionId(can_succeed.into())), "seed {seed}");
+    }
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
