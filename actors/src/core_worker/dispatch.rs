@@ -326,6 +326,15 @@ impl CoreWorker {
         }
     }
 
+    fn on_actor_unschedulable(&self, actor: actinic_gcs::ActorId, reason: String) {
+        tracing::warn!("{reason}");
+        self.log_output.say(format!("(actinic) {reason}\n"));
+        if let Some(actor) = self.actors.find(actor) {
+            actor.on_unschedulable(reason);
+        }
+        self.actors.on_start_over(actor);
+    }
+
     fn processes_of_node_died(self: &Arc<Self>, node: NodeId, reason: &str) {
         self.submitter.on_node_died(node);
         self.objects.node_died(node);
@@ -369,8 +378,14 @@ struct NodeHandler {
 impl FrameHandler for NodeHandler {
     fn frames(&mut self, frames: Vec<Bytes>) -> Result<(), FrameError> {
         let core = &self.core;
-        for frame in frames {
-            match decode::<NodeToWorker>(&frame)? {
+        for (at, frame) in frames.iter().enumerate() {
+            // The node repeats a loss for each message to the lost process, and each report causes a search of all references.
+            let is_repeated = || frames.get(at + 1) == Some(frame);
+            match decode::<NodeToWorker>(frame)? {
+                NodeToWorker::ProcessDied { .. } if is_repeated() => {}
+                NodeToWorker::NodeDied { node, .. } if is_repeated() => {
+                    core.to_node(&WorkerToNode::LossConfirmed(node))
+                }
                 NodeToWorker::Granted { class, lease, worker, endpoints, gpus, are_cpus_lent } => {
                     core.submitter.on_cpus_lent(class, are_cpus_lent);
                     let later = || DeferredEvent::Granted { class, lease, gpus: gpus.clone() };
@@ -403,14 +418,7 @@ impl FrameHandler for NodeHandler {
                     core.log_output.say(format!("(actinic) {reason}\n"));
                     core.submitter.on_unschedulable(class, reason);
                 }
-                NodeToWorker::ActorUnschedulable { actor, reason } => {
-                    tracing::warn!("{reason}");
-                    core.log_output.say(format!("(actinic) {reason}\n"));
-                    if let Some(actor) = core.actors.find(actor) {
-                        actor.on_unschedulable(reason);
-                    }
-                    core.actors.on_start_over(actor);
-                }
+                NodeToWorker::ActorUnschedulable { actor, reason } => core.on_actor_unschedulable(actor, reason),
                 NodeToWorker::ProcessDied { process, reason } => {
                     core.references.on_ended(process);
                     core.on_end_reported(process, reason, false);
