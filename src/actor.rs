@@ -493,7 +493,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Err(error) => {
                 let exit = Exit::Failed(error.to_string());
                 // Without a runtime there is no worker thread.
-                let _ = context::with_thread(|thread| thread.node.call_back("on_death", move |_| on_death(exit)));
+                let _ = context::with_thread(|thread| thread.node.call_program("on_death", move |_| on_death(exit)));
             }
         }
     }
@@ -611,7 +611,7 @@ type OnExit = Box<dyn FnOnce(Exit) + Send>;
 fn after_orderly_end(node: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnExit) -> OnExit {
     let node = Arc::downgrade(node);
     Box::new(move |exit| match cell.upgrade().zip(node.upgrade()).filter(|_| exit == Exit::Normal) {
-        Some((cell, node)) => cell.after_drop(Box::new(move || node.call_back("on_death", move |_| on_death(exit)))),
+        Some((cell, node)) => cell.after_drop(Box::new(move || node.call_program("on_death", move |_| on_death(exit)))),
         None => on_death(exit),
     })
 }

@@ -260,7 +260,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             hosting: self.hosting.clone(),
             life: self.hosting.restarts(),
             proxy: self.hosting.lives.proxy().as_ref().map(Arc::downgrade),
-            responses: (!self.has_one_life).then(|| self.responses.clone()),
+            responses: self.responses.clone(),
+            has_one_life: self.has_one_life,
             is_empty: taking,
         });
     }
@@ -473,8 +474,9 @@ struct TakeMessages<A: Actor<Context = Context<A>>> {
     hosting: Arc<Hosting<A>>,
     life: u32,
     proxy: Option<Weak<dyn AnyActor>>,
-    /// `None` for an actor from a value.
-    responses: Option<Rc<OpenResponses>>,
+    responses: Rc<OpenResponses>,
+    /// Whether it is an actor from a value.
+    has_one_life: bool,
     is_empty: Rc<Cell<bool>>,
 }
 
@@ -484,8 +486,8 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
         // An actor from a value is closed after the end of its proxy, and then handles its own messages.
-        let proxy = proxy.filter(|_| self.responses.is_some() || !self.hosting.lives.is_closing());
-        let _entered = self.responses.as_ref().map(OpenResponses::enter);
+        let proxy = proxy.filter(|_| !self.has_one_life || !self.hosting.lives.is_closing());
+        let _entered = self.responses.enter();
         self.is_empty.set(false);
         while mailbox.budget > 0 {
             // The proxy is taken down at once. The change of its permit follows, and wakes the host.

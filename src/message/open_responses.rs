@@ -1,4 +1,4 @@
-//! Counts the response futures of a plain actor from a factory, so that a stop and a drain wait for them.
+//! Counts the response futures of a plain actor, so that a stop and a drain wait for them.
 //!
 //! The messages of an `Addr` or a `Recipient` have no [envelope](super::Guarded). So `#[remote_message]` passes the result of each handler
 //! through [`track`].
@@ -62,7 +62,8 @@ impl OpenResponses {
         if self.are_over() || self.is_awaited.replace(true) {
             return;
         }
-        let (this, remains) = (self.clone(), self.lives.node.upgrade().map(|node| node.actors.port.hold_remains()));
+        let (this, side_work) =
+            (self.clone(), self.lives.node.upgrade().map(|node| node.actors.port.begin_side_work()));
         actix::spawn(async move {
             let all_ended = async {
                 while !this.are_over() {
@@ -72,7 +73,7 @@ impl OpenResponses {
             this.is_overdue.set(tokio::time::timeout(WAIT_MAX, all_ended).await.is_err());
             this.is_awaited.set(false);
             this.lives.host.wake();
-            drop((thread, remains));
+            drop((thread, side_work));
         });
     }
 }

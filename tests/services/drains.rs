@@ -133,6 +133,27 @@ fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
 }
 
 both! {
+    fn a_drain_waits_for_a_running_callback(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (stage, path) = (Stage::remote(0_u64, None, file.path().to_owned()), file.path().to_owned());
+        stage.after(Duration::ZERO, move |stage| {
+            append(&path, "began");
+            std::thread::sleep(Duration::from_millis(300));
+            drop(stage.add());
+        });
+        crate::wait_until("the callback runs", || !lines(file.path()).is_empty());
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()), ["began", "1"]);
+    }
+
+    fn a_callback_can_drain_its_runtime(rt: Runtime) {
+        let (file, (sender, drained)) = (tempfile::NamedTempFile::new().unwrap(), std::sync::mpsc::channel());
+        let (stage, own) = (Stage::remote(0_u64, None, file.path().to_owned()), rt.clone());
+        stage.on_death(move |_| sender.send(own.drain(PATIENCE)).unwrap());
+        stage.kill();
+        assert_eq!(drained.recv(), Ok(true));
+    }
+
     fn a_drain_waits_for_the_response_of_an_actor_without_a_reference(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (path, work) = (file.path().to_owned(), Duration::from_millis(300));

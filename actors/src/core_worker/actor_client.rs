@@ -697,7 +697,7 @@ impl CoreWorker {
         let Some(node) = self.engine() else { return };
         for on_death in callbacks {
             let exit = exit.clone();
-            node.call_back("on_death", move |_| on_death(exit));
+            node.call_program("on_death", move |_| on_death(exit));
         }
     }
 }

@@ -275,7 +275,7 @@ impl CoreWorker {
             has_state: self.hosted.has_any_state(),
             questions: self.hosted.on_exit_asked(),
         };
-        let is_dropping = self.engine().is_some_and(|node| node.actors.port.has_remains());
+        let is_dropping = self.engine().is_some_and(|node| node.actors.port.has_side_work());
         if process.has_vacated(is_dropping || self.hosted.is_starting_any()) {
             self.to_node(&WorkerToNode::Vacated);
         }

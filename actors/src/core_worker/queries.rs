@@ -173,7 +173,8 @@ impl CoreWorker {
         let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
             || task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
             || self.actors.has_ending()
-            || node.actors.has_ending();
+            || node.actors.has_ending()
+            || port.has_side_work();
         // There is no connection to the host of an actor that was never called.
         let known = [self.peers.processes(), self.actors.hosts_of_owned()].concat();
         WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known }

@@ -3,7 +3,7 @@
 //! User code may block, panic or call the runtime. On a system actor's thread it would delay all other work of that actor, or
 //! deadlock. So each callback runs in a turn of its own on a worker thread, without a CPU permit.
 
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 use parking_lot::Mutex;
 
@@ -13,6 +13,22 @@ use crate::{
 };
 
 type Body = Box<dyn FnOnce(&Arc<Engine>) + Send>;
+
+thread_local! {
+    /// Whether this thread runs a callback of the program. A drain in that callback cannot wait for it.
+    static IS_IN_CALLBACK: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn is_running() -> bool {
+    IS_IN_CALLBACK.get()
+}
+
+/// Runs a callback of the program. A panic is logged.
+pub(crate) fn run_marked(name: &'static str, body: impl FnOnce()) {
+    let before = IS_IN_CALLBACK.replace(true);
+    panics::contain(name, body);
+    IS_IN_CALLBACK.set(before);
+}
 
 struct Callback {
     /// The name in the log.
@@ -34,6 +50,15 @@ impl Turn for Callback {
 }
 
 impl Engine {
+    /// As [`Engine::call_back`], for a callback of the program. A drain waits for it.
+    pub fn call_program(&self, name: &'static str, body: impl FnOnce(&Arc<Engine>) + Send + 'static) {
+        let side_work = self.actors.port.begin_side_work();
+        self.call_back(name, move |node| {
+            run_marked(name, || body(node));
+            drop(side_work);
+        });
+    }
+
     /// Runs `body` on a worker thread. After a shutdown it is dropped.
     pub fn call_back(&self, name: &'static str, body: impl FnOnce(&Arc<Engine>) + Send + 'static) {
         if self.is_down() {

@@ -45,7 +45,7 @@ pub struct ServicePort {
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
-    remains: Arc<()>,
+    side_work: Arc<()>,
 }
 
 impl ServicePort {
@@ -73,14 +73,15 @@ impl ServicePort {
         }
     }
 
-    /// Code of an ended actor may still run while the result exists: its `Drop`, or its response futures. A drain waits for that.
+    /// *Side work* is user code outside of tasks: a callback, or the `Drop` and the futures of an ended actor. A drain waits until the result
+    /// is dropped.
     #[must_use]
-    pub fn hold_remains(&self) -> impl Send + use<> {
-        self.remains.clone()
+    pub fn begin_side_work(&self) -> impl Send + use<> {
+        self.side_work.clone()
     }
 
-    pub(crate) fn has_remains(&self) -> bool {
-        Arc::strong_count(&self.remains) > 1
+    pub(crate) fn has_side_work(&self) -> bool {
+        Arc::strong_count(&self.side_work) > 1
     }
 
     /// Whether the shutdown has begun.

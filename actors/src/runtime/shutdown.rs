@@ -15,7 +15,7 @@ use actinic_gcs::TaskId;
 use crate::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        context,
+        callback, context,
         engine::Engine,
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         task_registry,
@@ -116,11 +116,11 @@ pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
 pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     wait_until(until, || {
+        let has_side_work = || node.actors.port.has_side_work() && !callback::is_running();
         let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));
         // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
         let submitted_if_idle = || {
-            let is_idle =
-                have_ended() && !(own.is_empty() && (node.actors.has_ending() || node.actors.port.has_remains()));
+            let is_idle = have_ended() && !(own.is_empty() && (node.actors.has_ending() || has_side_work()));
             // Also while this process is busy: its calls may wait until the workers have learned of the drain.
             let cluster = node.config.cluster.clone();
             let submitted =

@@ -425,13 +425,13 @@ impl NodeSupervisor {
 
     fn notify(&mut self, watcher: ActorId, exit: Exit) {
         if let Some(on_death) = self.watchers.remove(&watcher) {
-            self.node.call_back("on_death", move |_| on_death(exit));
+            self.node.call_program("on_death", move |_| on_death(exit));
         }
     }
 
     fn tell_of_failure(&self, supervisor: SupervisorId, failure: SupervisorFailure) {
         if let Some(on_failure) = self.on_failure.get(&supervisor).cloned() {
-            self.node.call_back("on_failure", move |_| on_failure(failure));
+            self.node.call_program("on_failure", move |_| on_failure(failure));
         }
     }
 
@@ -541,7 +541,7 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
     node.call_back("drop", move |node| {
         cell.clone().die(&reason);
         let (node, id) = (node.clone(), cell.id());
-        let state = node.actors.port.hold_remains();
+        let state = node.actors.port.begin_side_work();
         cell.after_drop(Box::new(move || drop(state)));
         let waits_for_drop = hosted.is_some() && exit == Exit::Normal;
         let report = Box::new(move || {

@@ -28,6 +28,7 @@ use tokio::{
 use crate::{
     panics::{self, Panic},
     runtime::{
+        callback,
         context::{self, Cpu, Frame},
         engine::Engine,
         run_queue::Turn,
@@ -73,7 +74,7 @@ struct Calls {
 struct Timer {
     flags: Arc<Flags>,
     repeat: bool,
-    /// Whether an essential call has set it, such as that of another single timer.
+    /// Whether a callback or an essential call has set it, such as that of another single timer.
     is_chained: bool,
     /// The number of ticks that a drain has delayed it.
     delays: AtomicU32,
@@ -134,7 +135,8 @@ impl Timers {
         let timer = Arc::new(Timer {
             flags: Arc::default(),
             repeat,
-            is_chained: context::current_task().is_some_and(|task| task.head().is_essential()),
+            is_chained: callback::is_running()
+                || context::current_task().is_some_and(|task| task.head().is_essential()),
             delays: AtomicU32::new(0),
             tick,
             id,
@@ -254,7 +256,8 @@ impl Turn for Timer {
                     && self.delays.fetch_add(1, Ordering::Relaxed) < DELAYS_MAX
             };
             if !(port.is_draining() && (self.repeat || is_delayed())) {
-                self.tick();
+                let _side_work = port.begin_side_work();
+                callback::run_marked("timer", || self.tick());
             }
             self.flags.busy.store(false, Ordering::Release);
         }
