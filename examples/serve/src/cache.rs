@@ -22,7 +22,7 @@ impl<M> ModelCache<M> {
     }
 
     /// The model with this name. If it is missing, the least recently used one is dropped before `load` runs. Concurrent calls for one model
-    /// load it once.
+    /// load it once. If more models load at a time than the capacity, the next call drops the excess.
     ///
     /// # Errors
     /// Those of `load`. The next call tries again.
@@ -31,7 +31,11 @@ impl<M> ModelCache<M> {
         let known = slots.iter().position(|(other, _)| other == name).and_then(|at| slots.remove(at));
         let (name, slot) = known.unwrap_or_else(|| (name.to_owned(), Slot::default()));
         slots.push_front((name, slot.clone()));
-        let evicted = (slots.len() > self.capacity).then(|| slots.pop_back());
+        let mut evicted = Vec::new();
+        while slots.len() > self.capacity {
+            let Some(at) = slots.iter().rposition(|(_, other)| Arc::strong_count(other) == 1) else { break };
+            evicted.push(slots.remove(at));
+        }
         drop((slots, evicted));
         let mut model = slot.lock();
         match &*model {
@@ -42,5 +46,18 @@ impl<M> ModelCache<M> {
                 Ok(model.insert(Arc::new(loaded)).clone())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_is_not_evicted_during_its_load() {
+        let cache = ModelCache::new(1);
+        cache.get_or_load("a", || cache.get_or_load("b", || Ok::<_, ()>(2)).map(|_| 1)).unwrap();
+        assert_eq!(cache.get_or_load("a", || Err(())), Ok(Arc::new(1)));
+        assert_eq!(cache.get_or_load("b", || Err(())), Err(()));
     }
 }

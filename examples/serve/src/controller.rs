@@ -40,7 +40,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
     let ongoing = gauge("serve_ongoing_requests", "Requests at replicas.");
     let queued = gauge("serve_queued_requests", "Requests that wait for a replica.");
     tokio::spawn(poll_calls(router.clone()));
-    while !router.state.lock().core.is_over() || Arc::strong_count(&router.streams) > 1 {
+    while !router.state.lock().core.is_over() || Arc::strong_count(&router.open) > 1 {
         tokio::select! {
             Some(command) = commands.recv() => match command {
                 Command::Start(id, factory) => {

@@ -156,7 +156,7 @@ impl<T> RouterCore<T> {
             Some(id) => self.call(id, &ticket.lane, vec![request.request], effects),
             None => self.queue.insert(ticket, request),
         }
-        if self.autoscaler.on_request() {
+        if self.autoscaler.on_request() || self.is_closed {
             self.reconcile(now, effects);
         }
         self.dispatch(now, effects);
@@ -226,9 +226,6 @@ impl<T> RouterCore<T> {
             let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
             self.call(id, &head.ticket.lane, requests, effects);
         }
-        if self.is_closed && self.replicas.is_empty() && self.queue.len() > 0 {
-            effects.push(Effect::Refuse(self.queue.take_all()));
-        }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
     }
 
@@ -269,9 +266,10 @@ impl<T> RouterCore<T> {
                 .filter(move |(_, replica)| replica.phase == Phase::Running && is_in_pool(replica))
                 .filter(|(_, replica)| replica.models.contains(model))
         };
+        let is_patient = waited < MODEL_PATIENCE && self.queue.len() < self.limits.queued_max.div_ceil(2);
         match holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls) {
             Some((id, _)) => Some(*id),
-            None if waited < MODEL_PATIENCE && holders().next().is_some() => None,
+            None if is_patient && holders().next().is_some() => None,
             None => open
                 .iter()
                 .copied()

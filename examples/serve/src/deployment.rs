@@ -122,7 +122,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The time between two [health checks](Version::health_check), and for the answer to one. The defaults are 10 s and 30 s. A check waits
-    /// behind the calls of its replica. A new replica gets requests after its first check.
+    /// behind the calls of its replica. So its timeout must exceed the time for
+    /// `max_ongoing_calls` of them. A new replica gets requests after its first check.
     pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
         self.settings.health_check = (period, timeout);
         self
@@ -130,7 +131,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
-    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest models. A batch has
+    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, or the queue is half full,
+    /// it goes to the one with the fewest models. A batch has
     /// requests for one model only.
     pub fn multiplex(
         mut self,
@@ -172,7 +174,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             began: Instant::now(),
             calls: Mutex::default(),
             suspects: tokio::sync::Mutex::default(),
-            streams: Arc::default(),
+            open: Arc::default(),
         });
         let own = router.clone();
         std::thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(move || {
@@ -314,7 +316,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// Changes the share of the canary, and blocks until it has its replicas.
     ///
     /// # Errors
-    /// If there is no canary, another change runs, or its replicas fail to start.
+    /// If there is no canary, another change runs, or its replicas fail to start. A failed start removes the canary.
     pub fn set_canary_share(&self, share: f64) -> Result<()> {
         require((0.0..=1.0).contains(&share), "the share of a canary must be from 0 to 1")?;
         self.change(None, |core, now, effects| core.on_canary(now, None, share, effects))

@@ -82,8 +82,8 @@ pub(crate) struct Router<Q, R> {
     pub(crate) timers: tokio::runtime::Handle,
     pub(crate) rt: Runtime,
     pub(crate) began: Instant,
-    /// Each open stream has a clone. Its reader needs the executor of the controller.
-    pub(crate) streams: Arc<()>,
+    /// Each open request and stream has a clone, since it needs the controller.
+    pub(crate) open: Arc<()>,
     /// An entry for each ongoing call. It is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
     /// Requests that were lost twice take turns. So one that ends each replica does not use up the retries of the others.
@@ -241,7 +241,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Answers a request. It is sent again up to `retries` times if it may have run at a lost replica.
     pub(crate) async fn request(self: &Arc<Self>, request: Q, retries: u32) -> Result<R, TaskError> {
-        let _accepted = self.rt.accept_work()?;
+        let _accepted = (self.rt.accept_work()?, self.open.clone());
         let model = self.model_of.as_ref().map(|model_of| model_of(&request).into());
         let ticket = self.decide(|state, _, _| state.core.ticket(model).ok_or(state.core.is_closed()));
         let ticket = ticket.map_err(|is_closed| {

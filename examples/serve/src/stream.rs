@@ -188,7 +188,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             };
             let router = Arc::clone(router);
             Attempt {
-                _open: router.streams.clone(),
+                _open: router.open.clone(),
                 pipe,
                 call: Either::Left(async move { router.request(request, 0).await }.boxed()),
             }

@@ -58,6 +58,11 @@ impl Rollout {
         self.versions.insert(version, Version { intake, failures: 0, next_start: Duration::ZERO });
     }
 
+    /// Whether another start of the main version is worth a try.
+    fn can_start(&self) -> bool {
+        self.versions.get(&self.main).is_some_and(|version| version.failures < FAILURES_MAX)
+    }
+
     fn failure(&self) -> Result<(), String> {
         Err(self.last_failure.clone().unwrap_or_default())
     }
@@ -240,7 +245,7 @@ impl<T> RouterCore<T> {
         self.fail_late_starts(now, effects);
         self.give_up_if_failing(effects);
         if self.is_closed {
-            return self.wind_down(effects);
+            return self.wind_down(now, effects);
         }
         let (main, canary) = (self.rollout.main, self.rollout.canary);
         let target = match self.rollout.change {
@@ -320,13 +325,18 @@ impl<T> RouterCore<T> {
         effects.push(Effect::Settled(self.rollout.failure()));
     }
 
-    fn wind_down(&mut self, effects: &mut Vec<Effect<T>>) {
+    fn wind_down(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         if self.rollout.change.take().is_some() {
             effects.push(Effect::Settled(Err("the deployment was shut down".to_owned())));
         }
         // The request of a lost replica needs another one.
         if self.queue.len() + self.ongoing == 0 {
             self.live(|_| true).into_iter().for_each(|id| self.drain(id, effects));
+        } else if self.live(|version| self.rollout.pool_of(version) == 0).is_empty() {
+            match self.rollout.can_start() {
+                true => self.scale(now, self.rollout.main, 1, effects),
+                false => effects.push(Effect::Refuse(self.queue.take_all())),
+            }
         }
     }
 }

@@ -290,6 +290,27 @@ fn one_version_remains_after_an_update_with_few_resources() {
 }
 
 #[test]
+fn a_shutdown_replaces_the_last_replica_for_its_accepted_requests() {
+    for can_start in [true, false] {
+        let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+        (0..2).for_each(|n| _ = kit.request(n, None));
+        kit.event(RouterCore::on_close);
+        kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
+        kit.end_call();
+        kit.settle(|_| can_start);
+        assert_eq!((kit.end_call().is_some(), kit.refused.is_empty()), (can_start, can_start));
+        kit.settle(|_| can_start);
+        assert!(kit.core.is_over());
+    }
+}
+
+#[test]
+fn a_model_spreads_before_the_queue_is_full() {
+    let mut kit = Kit::new(Limits { queued_max: 3, ..limits(Autoscaling::fixed(2)) }, intake(5, 1));
+    assert!((0..13).all(|n| kit.request(n, Some("hot"))));
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
