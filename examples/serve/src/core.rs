@@ -249,7 +249,8 @@ impl<T> RouterCore<T> {
     /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two
     /// Choices in Randomized Load Balancing*, 2001).
     fn choose(&mut self, lane: &Lane, waited: Duration) -> Option<ReplicaId> {
-        let pool = usize::from(lane.is_canary && self.has_running_canary());
+        let is_for_canary = lane.is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
+        let pool = usize::from(is_for_canary && self.has_running(1));
         let (open, replicas) = (&self.open[pool], &self.replicas);
         if open.is_empty() {
             return None;
@@ -277,10 +278,10 @@ impl<T> RouterCore<T> {
         }
     }
 
-    fn has_running_canary(&self) -> bool {
-        let is_canary = |replica: &Replica| self.rollout.pool_of(replica.version) == 1;
-        !self.open[1].is_empty()
-            || self.replicas.values().any(|replica| replica.phase == Phase::Running && is_canary(replica))
+    /// Whether a main replica runs (pool 0), or one of the canary (pool 1).
+    fn has_running(&self, pool: usize) -> bool {
+        let runs = |replica: &Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == pool;
+        !self.open[pool].is_empty() || self.replicas.values().any(runs)
     }
 
     /// A replica has changed. Stops it if it is drained, and corrects [`RouterCore::open`].

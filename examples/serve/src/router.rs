@@ -273,7 +273,9 @@ impl<Q: Data, R: Data> Router<Q, R> {
                     refusals += 1
                 }
                 TaskErrorKind::ActorDied { .. } if seat.is_shared => is_alone = true,
-                _ if error.is_exception() && seat.is_shared => (may_have_run, is_alone) = (Some(error), true),
+                kind if seat.is_shared && (error.is_exception() || matches!(kind, TaskErrorKind::Codec { .. })) => {
+                    (may_have_run, is_alone) = (Some(error), true)
+                }
                 _ if is_loss(&error) && losses < retries => {
                     (may_have_run, is_alone, losses) = (Some(error), true, losses + 1)
                 }

@@ -43,13 +43,23 @@ pub(super) struct Rollout {
     pub(super) canary: Option<(VersionId, f64)>,
     change: Option<Change>,
     pub(super) last_failure: Option<String>,
+    /// Whether no main replica has run since one has failed. The canary then takes all requests, and does not grow.
+    pub(super) is_main_lost: bool,
     next_replica: u64,
 }
 
 impl Rollout {
     pub(super) fn new(first: (VersionId, Intake)) -> Self {
         let (versions, change) = (BTreeMap::new(), Some(Change::Start));
-        let mut rollout = Self { versions, main: first.0, canary: None, change, last_failure: None, next_replica: 0 };
+        let mut rollout = Self {
+            versions,
+            main: first.0,
+            canary: None,
+            change,
+            last_failure: None,
+            is_main_lost: false,
+            next_replica: 0,
+        };
         rollout.add(first);
         rollout
     }
@@ -136,6 +146,9 @@ impl<T> RouterCore<T> {
     }
 
     fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        // Earlier failures do not count against this change.
+        self.rollout.versions.values_mut().for_each(|version| version.failures = 0);
+        self.rollout.is_main_lost &= !self.has_running(0);
         self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
         self.reconcile(now, effects);
         self.dispatch(now, effects);
@@ -146,6 +159,7 @@ impl<T> RouterCore<T> {
         let is_starting = |replica: &&mut Replica| matches!(replica.phase, Phase::Starting { .. });
         let Some(replica) = self.replicas.get_mut(&id).filter(is_starting) else { return };
         replica.phase = Phase::Running;
+        self.rollout.is_main_lost &= self.rollout.pool_of(replica.version) != 0;
         self.rollout.versions.get_mut(&replica.version).into_iter().for_each(|version| version.failures = 0);
         self.update(id, effects);
         self.reconcile(now, effects);
@@ -175,9 +189,11 @@ impl<T> RouterCore<T> {
             version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
             version.failures += 1;
         }
+        let is_main = self.rollout.pool_of(replica.version) == 0;
         self.rollout.last_failure = Some(reason.to_owned());
         effects.push(Effect::Stop(id));
         self.update(id, effects);
+        self.rollout.is_main_lost |= is_main && !self.has_running(0);
     }
 
     /// The replicas of these versions that start or run, the most dispensable first.
@@ -259,8 +275,10 @@ impl<T> RouterCore<T> {
         let is_canary_ready = canary.is_none_or(|(version, share)| {
             // Also without load, since a canary that starts gets no requests.
             let count = ((target as f64 * share).ceil() as usize).max(1);
+            let running = self.running(&self.live(|other| other == version));
+            let count = if self.rollout.is_main_lost { count.min(running.max(1)) } else { count };
             self.scale(now, version, count, effects);
-            self.running(&self.live(|other| other == version)) >= count
+            running >= count
         });
         let result = self.rollout.change.and_then(|change| match change {
             Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),

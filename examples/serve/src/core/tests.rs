@@ -311,6 +311,31 @@ fn a_model_spreads_before_the_queue_is_full() {
 }
 
 #[test]
+fn a_canary_takes_all_requests_while_the_main_version_is_lost() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.25, effects));
+    kit.settle(|_| true);
+    kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
+    for expected in [8, 2] {
+        let served: Vec<_> = (0..8).map(|n| kit.request(n, None).then(|| kit.end_call().unwrap().0).unwrap()).collect();
+        assert_eq!(served.iter().map(|replica| kit.versions[replica]).sum::<u64>(), expected);
+        kit.settle(|_| true);
+    }
+}
+
+#[test]
+fn failed_starts_during_an_earlier_peak_do_not_fail_a_promotion() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.5, effects));
+    for count in [1, 4, 1] {
+        kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(count), effects));
+        kit.settle(|_| count == 1);
+    }
+    kit.event(|core, now, effects| core.on_update(now, None, effects));
+    assert_eq!(kit.settled, [Ok(()), Ok(())]);
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
