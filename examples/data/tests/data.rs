@@ -440,7 +440,9 @@ fn a_reader_gets_the_blocks_of_an_actor_on_a_lost_node() {
     let doubled = Dataset::from_blocks(blocks).map_batches_on(vec![actor], |actor, block| actor.double(block));
     let mut batches = doubled.batches(200_000).unwrap().map(Result::unwrap);
     batches.next();
-    wait_until("the next blocks are ready", || rt.graph().tasks.iter().all(|task| !task.name.contains("measure")));
+    wait_until("the next blocks are ready", || {
+        rt.graph().tasks.iter().all(|task| !task.name.contains("measure") || task.state == "Done")
+    });
     cluster.nodes()[1].kill().unwrap();
     cluster.add_node_apart(&node).unwrap();
     assert_eq!(batches.count(), 7);
