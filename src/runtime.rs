@@ -555,10 +555,10 @@ impl Runtime {
         actors.map(|actor| u64::from(actor.incarnation)).sum()
     }
 
-    /// Whether [`Runtime::drain`] has begun, or the runtime has ended.
+    /// Whether [`Runtime::drain`] or a shutdown has begun.
     #[must_use]
     pub fn is_draining(&self) -> bool {
-        self.node.actors.port.is_draining() || self.node.is_down()
+        self.node.actors.port.is_draining() || self.node.actors.port.is_ending() || self.node.is_down()
     }
 
     /// Ends the runtime now. Dropping the last clone has the same effect.

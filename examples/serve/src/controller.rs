@@ -97,19 +97,27 @@ async fn attend<Q: Data, R: Data>(
     factory: Factory<Q, R>,
     stopped: oneshot::Receiver<()>,
 ) {
+    // The runtime ends the replicas itself, and only accepted requests need new ones.
+    if router.rt.is_draining() && Arc::strong_count(&router.open) == 1 {
+        return router.decide(|state, now, effects| state.core.on_ended(now, id, "the runtime is ending", effects));
+    }
     let own = router.clone();
     let Ok(replica) = spawn_blocking(move || own.entered(|| factory())).await else {
         let reason = "the closure that creates a replica has panicked";
         return router.decide(|state, now, effects| state.core.on_ended(now, id, reason, effects));
     };
     router.state.lock().replicas.insert(id, replica.clone());
+    let mut is_left_to_runtime = false;
     let failure = tokio::select! {
         biased;
         _ = stopped => None,
         exit = replica.watch().into_future() => Some(match exit {
             Ok(Exit::Failed(reason)) => reason,
             Ok(_) => "a replica was stopped, killed or lost".to_owned(),
-            Err(error) => error.to_string(),
+            Err(error) => {
+                is_left_to_runtime = router.rt.is_draining();
+                error.to_string()
+            }
         }),
         reason = serve(&router, id, &replica) => Some(reason),
     };
@@ -117,7 +125,9 @@ async fn attend<Q: Data, R: Data>(
         tracing::warn!(deployment = router.settings.name, reason, "a replica has failed");
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
-    if failure.is_some() || !replica.is_alive() || timeout(STOP_TIMEOUT, replica.stop()).await.is_err() {
+    let must_end = failure.is_some() || !replica.is_alive() || timeout(STOP_TIMEOUT, replica.stop()).await.is_err();
+    // A runtime that ends waits for the drops of its actors, but not of killed ones.
+    if must_end && !is_left_to_runtime {
         let killed = replica.clone();
         let _ = spawn_blocking(move || killed.kill()).await;
     }

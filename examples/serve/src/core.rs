@@ -139,7 +139,13 @@ impl<T> RouterCore<T> {
         self.canary_credit += self.rollout.canary_share();
         let is_canary = self.canary_credit >= 1.0;
         self.canary_credit -= f64::from(u8::from(is_canary));
-        Some(self.queue.ticket(Lane { is_canary, model }))
+        // A slow canary must not fill the queue while other replicas have room.
+        let is_behind = self.is_half_full() && self.open[1].is_empty() && !self.open[0].is_empty();
+        Some(self.queue.ticket(Lane { is_canary: is_canary && !is_behind, model }))
+    }
+
+    fn is_half_full(&self) -> bool {
+        self.queue.len() >= self.limits.queued_max.div_ceil(2)
     }
 
     /// A request arrives, or is repeated with its former ticket, which keeps its place.
@@ -267,7 +273,7 @@ impl<T> RouterCore<T> {
                 .filter(move |(_, replica)| replica.phase == Phase::Running && is_in_pool(replica))
                 .filter(|(_, replica)| replica.models.contains(model))
         };
-        let is_patient = waited < MODEL_PATIENCE && self.queue.len() < self.limits.queued_max.div_ceil(2);
+        let is_patient = waited < MODEL_PATIENCE && !self.is_half_full();
         match holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls) {
             Some((id, _)) => Some(*id),
             None if is_patient && holders().next().is_some() => None,

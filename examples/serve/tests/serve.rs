@@ -403,7 +403,37 @@ impl Helper {
     }
 }
 
+/// Has a file in a folder until its drop, which takes some time.
+#[remote]
+struct Buffer(tempfile::NamedTempFile);
+
+#[remote]
+impl Buffer {
+    fn new(folder: PathBuf) -> Self {
+        Self(tempfile::NamedTempFile::new_in(folder).unwrap())
+    }
+
+    fn append(&mut self, byte: u8) {
+        self.0.write_all(&[byte]).unwrap();
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
 both! {
+    fn the_end_of_the_runtime_drops_each_replica(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().to_owned();
+        let version = Version::new(move || Buffer::remote(path.clone()), |replica, byte: u8| replica.append(byte));
+        let _buffers = Deployment::builder("buffers", version).replicas(2).start().unwrap();
+        assert!(rt.drain(Duration::from_secs(100)));
+        assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    }
+
     fn the_death_of_another_actor_costs_no_replica(_rt: Runtime) {
         let helper = Helper::remote();
         helper.kill();

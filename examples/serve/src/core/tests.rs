@@ -336,6 +336,14 @@ fn failed_starts_during_an_earlier_peak_do_not_fail_a_promotion() {
 }
 
 #[test]
+fn a_slow_canary_does_not_fill_the_queue() {
+    let mut kit = Kit::new(Limits { queued_max: 4, ..limits(Autoscaling::fixed(1)) }, intake(100, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.25, effects));
+    kit.settle(|_| true);
+    assert!((0..100).all(|n| kit.request(n, None)));
+}
+
+#[test]
 fn random_events_lose_no_request_and_leave_no_replica() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
