@@ -158,7 +158,7 @@ both! {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (path, work) = (file.path().to_owned(), Duration::from_millis(300));
         let stage = move || PlainStage { items: 0, work, next: None, file: path.clone() };
-        let _ = actinic::spawn_actor(stage).unwrap().do_send(WriteLater);
+        actinic::spawn_actor(stage).unwrap().do_send(WriteLater);
         assert!(rt.drain(PATIENCE));
         assert!(lines(file.path()).contains(&"written".to_owned()));
     }

@@ -349,7 +349,8 @@ fn columns_of_other_tools_behave_alike() {
 #[test]
 fn a_sparse_column_has_the_type_of_its_first_values() {
     let _rt = Runtime::init().unwrap();
-    let formats: [(&str, fn(&str) -> String, &str); 2] = [
+    type WriteRow = fn(&str) -> String;
+    let formats: [(&str, WriteRow, &str); 2] = [
         ("key,value\n", |value| format!("1,{value}\n"), ""),
         ("", |value| format!("{{\"key\":1,\"value\":{value}}}\n"), "null"),
     ];
