@@ -1,11 +1,14 @@
 //! Utilities known from Ray: [`ActorPool`], [`Queue`], [`map`] and [`map_unordered`].
 
+mod file_lock;
 mod map;
 mod pool;
 pub(crate) mod presence;
 mod queue;
 mod under_way;
 
+#[doc(hidden)]
+pub use self::file_lock::FileLock;
 pub use self::{
     map::{map, map_unordered, Progress},
     pool::ActorPool,

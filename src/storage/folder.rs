@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rusqlite::{params, Connection, OpenFlags, TransactionBehavior};
 
 use super::{Batch, Location, Page, Role, Storage, StorageError};
+use crate::util::FileLock;
 
 /// The longest wait for the write lock, which other processes of a cluster may hold.
 const BUSY_MAX: Duration = Duration::from_secs(10);
@@ -39,7 +40,7 @@ pub(super) struct Folder {
     readers: [Mutex<Option<Connection>>; READERS_MAX],
     writer: Mutex<Connection>,
     /// Locked while the store is open: exclusively by an embedded runtime.
-    _lock: File,
+    _lock: FileLock,
 }
 
 fn failed(database: &Path, error: impl std::fmt::Display) -> StorageError {
@@ -101,7 +102,8 @@ impl Folder {
             return Err(failed(&"this machine does not have the driver's folder; use `control-store` or PostgreSQL"));
         }
         create_folder(folder).map_err(|error| failed(&error))?;
-        let lock = private_file(&database.with_extension("lock")).map_err(|error| failed(&error))?;
+        let lock =
+            private_file(&database.with_extension("lock")).map(FileLock::from).map_err(|error| failed(&error))?;
         match if location.role == Role::Embedded { lock.try_lock() } else { lock.try_lock_shared() } {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

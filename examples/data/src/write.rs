@@ -10,6 +10,7 @@ use std::{
     sync::LazyLock,
 };
 
+use actinic::util::FileLock;
 use arrow::datatypes::{DataType, TimeUnit};
 use parquet::{arrow::ArrowWriter, basic::Compression, file::properties::WriterProperties};
 use serde::{Deserialize, Serialize};
@@ -135,7 +136,7 @@ pub(crate) fn check_complete(folder: &Path) -> Result<()> {
 /// An output folder that this run has locked.
 struct Output {
     folder: PathBuf,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Output {
@@ -146,8 +147,12 @@ impl Output {
         if !folder.join(PLAN).exists() && !names(&folder)?.iter().all(is_own) {
             return refuse("it has other files; choose an empty folder");
         }
-        let lock =
-            File::options().create(true).append(true).open(folder.join(LOCK)).map_err(Error::of_file(&folder))?;
+        let lock = File::options()
+            .create(true)
+            .append(true)
+            .open(folder.join(LOCK))
+            .map(FileLock::from)
+            .map_err(Error::of_file(&folder))?;
         if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
             return refuse("another run writes to it");
         }

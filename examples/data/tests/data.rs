@@ -227,12 +227,15 @@ both! {
         let path = fault.path().to_owned();
         let source = from_rows(&numbers(1_000)).map_batches(move |block| fail_at.remote(block, 999, path.clone()));
         let dataset = |times: usize| source.clone().map_batches(move |block| repeat.remote(block, times));
-        let error = |times| dataset(times).write_csv(&out).unwrap_err().to_string();
-        assert!(error(1).contains("on purpose"));
+        let fails = |times, expected| {
+            let error = dataset(times).write_csv(&out).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        };
+        fails(1, "on purpose");
         drop(fault);
-        assert!(error(2).contains("gives other rows"));
+        fails(2, "gives other rows");
         fs::write(out.path().join("_program"), "0").unwrap();
-        assert!(error(1).contains("another build"));
+        fails(1, "another build");
         assert_eq!(dataset(1).resume_unchecked().write_csv(&out).unwrap().rows, 100);
         assert_eq!(rows_of(&Dataset::read_csv(&out).collect().unwrap()), numbers(1_000));
     }

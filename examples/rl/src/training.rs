@@ -254,12 +254,12 @@ impl Training {
 }
 
 /// Creates the folder, and keeps other trainings out of it.
-fn lock(folder: &Path) -> Result<fs::File> {
+fn lock(folder: &Path) -> Result<actinic::util::FileLock> {
     let opened = fs::create_dir_all(folder).and_then(|()| fs::File::open(folder));
     let opened = opened.map_err(|error| file_error(folder, error))?;
     match opened.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(file_error(folder, "another training is running in it")),
-        _ => Ok(opened),
+        _ => Ok(opened.into()),
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Checkpoint {
 pub(crate) struct Folder {
     path: PathBuf,
     /// Locked while the search runs.
-    journal: File,
+    journal: actinic::util::FileLock,
 }
 
 fn error(path: &Path, reason: impl fmt::Display) -> Error {
@@ -59,7 +59,7 @@ impl Folder {
         if matches!(journal.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(error(path, "another search is running in it"));
         }
-        let mut folder = Self { path: path.to_owned(), journal };
+        let mut folder = Self { path: path.to_owned(), journal: journal.into() };
         let settings = serde_json::to_vec_pretty(study).map_err(|failure| error(path, failure))?;
         let trials = folder.ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
         match read(&path.join("study.json"))?.map(|saved| serde_json::from_slice::<Study>(&saved)) {
