@@ -54,6 +54,12 @@ impl Runtime {
         Ok(work)
     }
 
+    /// Whether any [accepted work](Runtime::accept_work) or web request has not ended.
+    #[must_use]
+    pub fn has_accepted_work(&self) -> bool {
+        !Services::of(&self.node).accepted.are_zero()
+    }
+
     /// Runs `submit` in this runtime. A drain does not refuse its tasks and calls, so they must belong to [accepted work](Runtime::accept_work).
     pub fn continue_work<R>(&self, submit: impl FnOnce() -> R) -> R {
         struct Restore(bool);

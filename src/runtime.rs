@@ -561,6 +561,12 @@ impl Runtime {
         self.node.actors.port.is_draining() || self.node.actors.port.is_ending() || self.node.is_down()
     }
 
+    /// Whether the runtime was shut down, or has lost its cluster for good.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.is_gone())
+    }
+
     /// Ends the runtime now. Dropping the last clone has the same effect.
     ///
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that

@@ -51,7 +51,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::core_worker::CoreWorker;
 use actix_web::{
     dev::Server,
     http::{header, StatusCode},
@@ -80,7 +79,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | the method or function returned `Err` | 422 | that of its error |
 /// | no actor has the name | 404 | fixed |
 /// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
-/// | the call may have run: its actor or worker was lost | 502 | fixed |
+/// | the call may have run: its actor, worker or result was lost | 502 | fixed |
 /// | a timeout | 504 | fixed |
 /// | a panic, and all others | 500 | fixed |
 ///
@@ -115,7 +114,9 @@ impl Error {
                 K::TimedOut { .. } => {
                     fixed(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect")
                 }
-                K::ActorUnavailable { .. } | K::WorkerLost { .. } => lost(),
+                K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
+                    lost()
+                }
                 _ => fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
             },
             E::Ask(error) if error.is_safe_to_retry() => not_run(),
@@ -164,7 +165,7 @@ pub async fn json<T: Data>(value: ObjectRef<T>) -> Result<Json<T>> {
 /// # Errors
 /// If the runtime is not ready.
 pub async fn ready(rt: Runtime) -> Result<&'static str> {
-    match rt.is_draining() || CoreWorker::of(&rt.node).is_some_and(|core| core.is_gone()) {
+    match rt.is_draining() || rt.has_ended() {
         true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
         false => Ok("ready\n"),
     }

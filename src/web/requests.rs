@@ -34,7 +34,7 @@ static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
 /// - Each request is a caller of its own. So a call that waits for an argument delays no call of another request.
 /// - After its timeout a request gets status 504. Its handler is dropped, which cancels the tasks that it awaits with
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
-///   `Request-Timeout`, in seconds.
+///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
 ///
 /// A call from another thread, as in `web::block`, is not part of its request, so a drain refuses it.

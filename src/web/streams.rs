@@ -57,14 +57,17 @@ fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, Strin
 }
 
 /// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
-/// The stream is dropped when the client leaves, or the runtime ends.
+/// The stream is dropped when the client leaves, or the runtime ends. The latter is a `failure`, too.
 ///
 /// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
 pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
-    let events = stream::unfold(Box::pin(until_shutdown(values)), |mut values| async move {
+    // `None` marks the proper end.
+    let texts = until_shutdown(values.map(|item| Some(text(item))).chain(stream::iter([None])));
+    let cut_off = Err(serde_json::json!({ "error": "the server has ended before the stream" }).to_string());
+    let events = stream::unfold(Box::pin(texts.chain(stream::iter([Some(cut_off)]))), |mut values| async move {
         let event = match tokio::time::timeout(KEEP_ALIVE, values.next()).await {
             Err(_) => ":\n\n".to_owned(),
-            Ok(item) => text(item?).map_or_else(
+            Ok(text) => text??.map_or_else(
                 |error| format!("event: failure\ndata: {error}\n\n"),
                 |value| format!("data: {value}\n\n"),
             ),

@@ -200,7 +200,8 @@ both! {
         let connection = service.send("/silence", "");
         connection.peek(&mut [0]).unwrap();
         drop(service.stop.take());
-        assert!(response(connection).2.ends_with("0\r\n\r\n"), "the body is complete");
+        let body = response(connection).2;
+        assert!(body.contains("event: failure") && body.ends_with("0\r\n\r\n"), "{body}");
         assert!(service.thread.take().unwrap().join().unwrap());
     }
 
