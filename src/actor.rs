@@ -12,7 +12,7 @@ pub(crate) mod timers;
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
 
 use std::{
-    collections::btree_map::Entry,
+    collections::{btree_map::Entry, BTreeSet},
     fmt,
     hash::{Hash, Hasher},
     sync::{Arc, OnceLock, Weak},
@@ -34,6 +34,7 @@ use actinic_actors::{
         cluster_port::disconnected,
         context,
         engine::Engine,
+        shutdown,
         task::TaskKind,
     },
     supervision::Exit,
@@ -408,6 +409,20 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
     }
 
+    /// The stop in a drain. An actor without calls does not wait for its resources, since their holder may stop only after it.
+    fn stop_for_drain(&self) -> ObjectRef<Exit> {
+        const REASON: &str = "the runtime was drained before its start";
+        let (has_calls, exit) = (self.load() != Ok((0, 0)), self.stop());
+        match self.place() {
+            _ if has_calls => {}
+            Ok(Place::Here(cell)) if shutdown::lacks_resources(cell.clone().creation().head()) => cell.kill(REASON),
+            // If it has a host, it still ends in order.
+            Ok(Place::There(remote)) if remote.is_pending() => remote.end(REASON, true),
+            _ => {}
+        }
+        exit
+    }
+
     /// As [`ActorHandle::watch`], but ready only once the state is dropped.
     pub(crate) fn exit_after_drop(&self, cell: &Arc<ActorCell<A>>) -> ObjectRef<Exit> {
         let object = ObjectCell::<Exit>::pending(context::next_put(cell.node()).1);
@@ -432,6 +447,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. The hook `stopping`
     /// of a class does not run. No effect while the actor is down or starting.
     pub fn restart(&self) {
+        remote::wait_for_status([self]);
         match self.place() {
             Ok(Place::Here(cell)) => cell.crash(RESTARTED.to_owned()),
             Ok(Place::There(remote)) => remote.restart(RESTARTED),
@@ -555,7 +571,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ) -> TimerHandle {
         let weak = self.downgrade();
         let tick = move || match weak.try_upgrade() {
-            Ok(Some(handle)) => tick(&handle) && repeat,
+            Ok(Some(handle)) => !handle.is_dead() && tick(&handle) && repeat,
             // Without a handle the actor answers its remaining calls, and may get a new handle meanwhile.
             Ok(None) => repeat,
             Err(NoAnswer) => true,
@@ -723,7 +739,7 @@ impl Runtime {
         Ok(H::from_raw(handle.raw().clone()))
     }
 
-    /// The names of living actors in `namespace`. In a cluster the list is empty if the control store cannot be reached.
+    /// The names of living actors in `namespace`. If the control store of a cluster cannot be reached, it has only in-process ones.
     #[must_use]
     pub fn actor_names(&self, namespace: &str) -> Vec<String> {
         let Some(core) = CoreWorker::of(&self.node) else { return self.node.actors.names(namespace) };
@@ -733,7 +749,13 @@ impl Runtime {
             let is_here = lives && &*info.spec.namespace == namespace;
             info.spec.name.filter(|_| is_here).map(|name| name.to_string())
         };
-        self.list_actors().unwrap_or_default().into_iter().filter_map(named).collect()
+        let is_in_process = |name: &String| {
+            self.node.actors.find(namespace, name).is_some_and(|actor| self.node.managing_worker(actor.id()).is_none())
+        };
+        let in_process = self.node.actors.names(namespace).into_iter().filter(is_in_process);
+        let all: BTreeSet<_> =
+            self.list_actors().unwrap_or_default().into_iter().filter_map(named).chain(in_process).collect();
+        all.into_iter().collect()
     }
 
     /// The number of living actors in this process.

@@ -104,8 +104,8 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
             }
         }
         let is_supervised = creation.options.supervisor.is_some();
-        let stops_in_order =
-            creation.options.lifetime == Lifetime::Job && (is_supervised || A::HOOKS.stopping.is_some());
+        let ends_with_job = creation.options.lifetime == Lifetime::Job || node.config.cluster.is_none();
+        let stops_in_order = ends_with_job && (is_supervised || A::HOOKS.stopping.is_some());
         let (parent, task) = context::next_child(node);
         let handle = match CoreWorker::of(node).filter(|_| !creation.is_in_process && !A::IS_IN_PROCESS) {
             Some(core) => remote::create::<A>(&core, thread, (parent, task), args, &creation)?,
@@ -158,7 +158,7 @@ fn on_created<A: ActorClass>(
             node,
             id,
             is_supervised,
-            Arc::new(move || Some(weak.upgrade()?.stop())),
+            Arc::new(move || Some(weak.upgrade()?.stop_for_drain())),
         ));
     }
 }

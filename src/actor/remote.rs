@@ -481,3 +481,14 @@ fn hosted(spec: &spec::ActorSpec, options: ActorOptions, restarts_left: Option<u
         ..options
     }
 }
+
+/// Waits briefly for the status of actors that are new to this process. Until then, they count as starting.
+pub(crate) fn wait_for_status<'a, A: Send + Sync + 'static>(actors: impl IntoIterator<Item = &'a ActorHandle<A>>) {
+    const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
+    let until = Instant::now() + STATUS_WAIT_MAX;
+    for actor in actors {
+        if let Ok(Place::There(remote)) = actor.place() {
+            actinic_actors::runtime::shutdown::wait_until(Some(until), || remote.has_status());
+        }
+    }
+}

@@ -3,13 +3,10 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     iter::Fuse,
-    time::Duration,
 };
 
-use actinic_actors::runtime::{blocking, shutdown::wait_until};
-
 use crate::{
-    actor::{Handle, Place},
+    actor::{remote::wait_for_status, Handle},
     as_completed::Completions,
     data::Data,
     error::{TaskError, TaskErrorKind},
@@ -18,9 +15,6 @@ use crate::{
 
 /// The maximum number of results that wait for the one of an earlier input.
 const EARLY_MAX: usize = 10_000;
-
-/// The longest wait for the status of actors that are new to this process.
-const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A pool of actors. Each gets a new call when its previous one has ended (Ray's `ActorPool`). An actor that has died leaves the pool.
 ///
@@ -50,13 +44,13 @@ impl<H: Handle> ActorPool<H> {
     /// Creates a pool of these actors. If a handle has just arrived from another process, this waits for its status, for a second at most.
     #[must_use]
     pub fn new(actors: Vec<H>) -> Self {
-        wait_for_status(&actors);
+        wait_for_status(actors.iter().map(Handle::raw));
         Self { idle: actors.into() }
     }
 
     /// Adds an actor.
     pub fn push(&mut self, actor: H) {
-        wait_for_status(std::slice::from_ref(&actor));
+        wait_for_status([actor.raw()]);
         self.idle.push_back(actor);
     }
 
@@ -177,10 +171,4 @@ impl<H, I, R, F> Drop for Results<'_, H, I, R, F> {
     fn drop(&mut self) {
         self.pool.idle.extend(self.under_way.drain().map(|(_, actor)| actor));
     }
-}
-
-/// Without a status, an actor that has died long ago would count as alive.
-fn wait_for_status<H: Handle>(actors: &[H]) {
-    let is_unknown = |actor: &H| matches!(actor.raw().place(), Ok(Place::There(remote)) if !remote.has_status());
-    wait_until(blocking::deadline_after(STATUS_WAIT_MAX), || !actors.iter().any(is_unknown));
 }

@@ -132,7 +132,27 @@ fn an_actor_that_loses_its_last_handle_during_a_move_stops_once() {
     }
 }
 
+#[test]
+fn an_embedded_drain_stops_detached_actors_in_order() {
+    let (rt, file) = (crate::embedded(), tempfile::NamedTempFile::new().unwrap());
+    let last = Stage::remote(0_u64, None, file.path().to_owned());
+    let detached = Stage::options().name("first").lifetime(actinic::options::Lifetime::Detached);
+    drop(detached.remote(ITEMS, Some(last), file.path().to_owned()));
+    assert!(rt.drain(PATIENCE));
+    assert_eq!(lines(file.path()), [ITEMS.to_string()]);
+}
+
 both! {
+    fn a_drain_does_not_wait_for_a_standby(rt: Runtime) {
+        let (file, cpus) = (tempfile::NamedTempFile::new().unwrap(), rt.cluster_resources().of("CPU").units() as usize);
+        let stage = || Stage::options().num_cpus(1).remote(0_u64, None, file.path().to_owned());
+        let active: Vec<_> = (0..cpus).map(|_| stage()).collect();
+        active.iter().for_each(|stage| stage.add().get().unwrap());
+        let _standby = stage();
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()), vec!["1"; cpus]);
+    }
+
     fn a_drain_waits_for_a_running_callback(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (stage, path) = (Stage::remote(0_u64, None, file.path().to_owned()), file.path().to_owned());

@@ -40,9 +40,32 @@ impl Chained {
         }
     }
 
+    fn answer_at_interval(&mut self, reply: Reply<()>) {
+        self.waiting = Some((reply, 0));
+        ChainedHandle::current().unwrap().start_interval("answer", 300 * PAUSE, |me| me.answer());
+    }
+
+    fn answer(&mut self) {
+        self.waiting.take().into_iter().for_each(|(reply, _)| reply.send(()));
+    }
+
+    fn take_own_name(&mut self) -> bool {
+        drop(ChainedHandle::current().unwrap().stop());
+        Self::options().name("own").try_remote().is_ok()
+    }
+
+    fn wait_for_note(&mut self, notes: NotesHandle) {
+        notes.wait_for(1);
+    }
+
     fn answer_after(&mut self, ticks: u32, reply: Reply<()>) {
         self.waiting = Some((reply, ticks));
     }
+}
+
+#[remote]
+fn restart_actor(actor: ChainedHandle) {
+    actor.restart();
 }
 
 struct Flushing(mpsc::Sender<&'static str>, bool);
@@ -102,6 +125,38 @@ both! {
         let answer = chained.answer_after(10);
         assert!(rt.drain(Duration::from_secs(20)));
         answer.get().unwrap();
+    }
+
+    fn a_repeating_timer_can_answer_during_a_drain(rt: Runtime) {
+        let chained = Chained::remote();
+        let answer = chained.answer_at_interval();
+        assert!(rt.drain(Duration::from_secs(20)));
+        answer.get().unwrap();
+    }
+
+    fn a_handle_that_has_just_arrived_can_restart(_rt: Runtime) {
+        let chained = Chained::options().num_cpus(0.1).remote();
+        chained.answer().get().unwrap();
+        restart_actor.remote(&chained).get().unwrap();
+        chained.watch().get_timeout(Duration::from_secs(20)).unwrap();
+    }
+
+    fn a_stopped_actor_does_not_hang_on_its_own_name(_rt: Runtime) {
+        Chained::options().name("own").remote().take_own_name().get_timeout(Duration::from_secs(60)).unwrap();
+    }
+
+    fn a_stop_ends_timers_before_the_calls(_rt: Runtime) {
+        let (chained, notes) = (Chained::remote(), Notes::remote());
+        let (timer, call) = (chained.raw().timer(PAUSE, true, |_| true), chained.wait_for_note(&notes));
+        drop(chained.stop());
+        crate::wait_until("the timer ends", || timer.has_ended());
+        drop(notes.add("ended"));
+        call.get().unwrap();
+    }
+
+    fn the_names_include_in_process_actors(rt: Runtime) {
+        let _actors = [("b", false), ("a", true)].map(|(name, is_here)| Chained::options().name(name).in_process(is_here).remote());
+        assert_eq!(rt.actor_names(rt.namespace()), ["a", "b"]);
     }
 
     fn a_plain_actor_can_flush_while_it_is_stopping(rt: Runtime) {

@@ -444,6 +444,12 @@ impl RemoteActor {
         self.has_status.load(Ordering::Acquire)
     }
 
+    /// Whether the actor has not started yet.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        matches!(self.inner.lock().core.place(), ActorStatus::Pending)
+    }
+
     /// The last known status.
     pub(crate) fn place(&self) -> ActorStatus {
         self.inner.lock().core.place().clone()

@@ -710,8 +710,9 @@ impl CoreWorker {
     fn answer_running_calls(&self, actor: ActorId, reason: &str) {
         let Some(core) = self.engine().and_then(|node| Self::of(&node)) else { return };
         for (owner, call) in self.receiver.take_calls(actor) {
-            let (actor_name, method) = (actor.to_string(), call.head().name.to_owned());
-            let error = TaskErrorKind::ActorUnavailable { actor: actor_name, method, reason: reason.to_owned() };
+            let method = call.head().name.to_owned();
+            let class = method.split_once('.').map_or_else(|| actor.to_string(), |(class, _)| class.to_owned());
+            let error = TaskErrorKind::ActorUnavailable { actor: class, method, reason: reason.to_owned() };
             let answer = WorkerToWorker::Answer { actor, task: call.head().id, outcomes: vec![Err(error.into())] };
             let _: Result<(), SendError> = core.to_process(owner, &answer);
         }

@@ -4,6 +4,7 @@
 //! No other task starts any more. An error says that a task has not run only if that is certain.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     thread,
@@ -25,6 +26,8 @@ use crate::{
 /// The first interval of the checks for unfinished tasks. It doubles each time.
 const LOOK_FIRST: Duration = Duration::from_micros(100);
 const LOOK_MAX: Duration = Duration::from_millis(10);
+/// How long a drain waits for actors without their resources, once no other work is left.
+const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Why a started task has no result.
 pub(crate) const SHUT_DOWN: &str = "the runtime was shut down while it ran";
 
@@ -112,12 +115,28 @@ pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
     }
 }
 
+/// Whether this is the creation of an actor that waits for its resources.
+#[must_use]
+pub fn lacks_resources(head: &TaskHead) -> bool {
+    let is_queued = matches!(head.kind, TaskKind::Creation(_)) && head.state() == TaskState::Queued;
+    is_queued && head.options.is_some() && head.grant().is_none()
+}
+
 /// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
 pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
+    let busy_at = Cell::new(Instant::now());
     wait_until(until, || {
         let has_side_work = || node.actors.port.has_side_work() && !callback::is_running();
-        let have_ended = || unfinished(node).iter().all(|task| own.contains(&task.head().id));
+        let have_ended = || {
+            let mut tasks = unfinished(node);
+            tasks.retain(|task| !own.contains(&task.head().id));
+            if !tasks.iter().all(|task| lacks_resources(task.head())) {
+                busy_at.set(Instant::now());
+                return false;
+            }
+            tasks.is_empty() || busy_at.get().elapsed() > RESOURCES_WAIT_MAX
+        };
         // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
         let submitted_if_idle = || {
             let is_idle = have_ended() && !(own.is_empty() && (node.actors.has_ending() || has_side_work()));

@@ -25,6 +25,8 @@ use crate::{
 
 /// The longest wait for an actor that has no handle, but still runs calls or its constructor.
 const CALLS_MAX: Duration = Duration::from_secs(1);
+/// The longest wait for a stopped actor that still runs calls. One of them may be the caller.
+const STOPPED_MAX: Duration = Duration::from_secs(10);
 /// The longest wait if all calls are answered. User code may still run: the drop of their arguments, or a checkpoint.
 const ANSWERED_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for the drop of an actor's state.
@@ -103,7 +105,10 @@ impl Engine {
     pub fn wait_for_end(self: &Arc<Self>, actor: &dyn AnyActor) -> bool {
         let goes_on = |waited: Duration| {
             let is_busy = || waited >= ANSWERED_MAX || (waited >= CALLS_MAX && self.has_unfinished_calls(actor.id()));
-            !actor.is_ending() && (actor.is_held() || is_busy())
+            match actor.is_ending() {
+                true => waited >= STOPPED_MAX && !actor.is_taken_down() && is_busy(),
+                false => actor.is_held() || is_busy(),
+            }
         };
         if !self.has_ended(actor) && goes_on(Duration::ZERO) {
             return false;

@@ -41,7 +41,8 @@ const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The time until a single timer ticks again, if it is unknown whether its actor has a handle.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// A drain delays each timer of a chain by this number of ticks. It ends in such a pause, unless other work waits for the chain.
-const DELAYS_MAX: u32 = 10;
+/// A repeating timer gets as many further ticks while a reply is unanswered.
+const DRAIN_TICKS_MAX: u32 = 10;
 
 /// The actor that a timer calls.
 pub trait Timed: Send + Sync {
@@ -76,8 +77,8 @@ struct Timer {
     repeat: bool,
     /// Whether a callback or an essential call has set it, such as that of another single timer.
     is_chained: bool,
-    /// The number of ticks that a drain has delayed it.
-    delays: AtomicU32,
+    /// The ticks that count towards [`DRAIN_TICKS_MAX`].
+    drain_ticks: AtomicU32,
     tick: Tick,
     id: TaskId,
     calls: Mutex<Calls>,
@@ -137,7 +138,7 @@ impl Timers {
             repeat,
             is_chained: callback::is_running()
                 || context::current_task().is_some_and(|task| task.head().is_essential()),
-            delays: AtomicU32::new(0),
+            drain_ticks: AtomicU32::new(0),
             tick,
             id,
             calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0 }),
@@ -248,14 +249,14 @@ impl Turn for Timer {
 
     fn run(self: Arc<Self>, node: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
-            // A repeating timer would keep a drain from ending. A chain may be needed for a reply.
+            // A repeating timer or a chain would keep a drain from ending, but a reply may need it.
             let port = &node.actors.port;
-            let is_delayed = || {
-                self.is_chained
-                    && !port.has_deferred_calls()
-                    && self.delays.fetch_add(1, Ordering::Relaxed) < DELAYS_MAX
+            let is_early = || self.drain_ticks.fetch_add(1, Ordering::Relaxed) < DRAIN_TICKS_MAX;
+            let is_skipped = || match self.repeat {
+                true => !(port.has_deferred_calls() && is_early()),
+                false => self.is_chained && !port.has_deferred_calls() && is_early(),
             };
-            if !(port.is_draining() && (self.repeat || is_delayed())) {
+            if !(port.is_draining() && is_skipped()) {
                 let _side_work = port.begin_side_work();
                 callback::run_marked("timer", || self.tick());
             }

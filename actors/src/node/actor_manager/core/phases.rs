@@ -48,6 +48,13 @@ impl HostingPhase {
     }
 }
 
+/// The node for which an actor counts. Helpers without a demand that are pinned to a node must not keep all other actors from it.
+fn counted_node(record: &Record) -> Option<NodeId> {
+    let ClassSpec { demand, strategy, .. } = &record.requirements;
+    let is_helper = demand.is_empty() && matches!(strategy, crate::options::SchedulingStrategy::NodeAffinity { .. });
+    record.phase.node().filter(|_| !is_helper)
+}
+
 impl Phases {
     pub(super) fn new(me: NodeId) -> Self {
         let mut new = Self {
@@ -140,7 +147,7 @@ impl Phases {
             HostingPhase::Held(held) => drop(self.leases.remove(&held.lease)),
             HostingPhase::Declared => {}
         }
-        if let Some(node) = record.phase.node() {
+        if let Some(node) = counted_node(record) {
             self.count(node, |count| count.saturating_sub(1));
         }
     }
@@ -153,7 +160,7 @@ impl Phases {
             HostingPhase::Held(held) => drop(self.leases.insert(held.lease, actor)),
             HostingPhase::Declared => {}
         }
-        if let Some(node) = record.phase.node() {
+        if let Some(node) = counted_node(record) {
             self.count(node, |count| count + 1);
         }
     }
@@ -188,7 +195,7 @@ impl Phases {
                 }
                 HostingPhase::Declared => {}
             }
-            record.phase.node().iter().for_each(|node| *counts.entry(*node).or_insert(0) += 1);
+            counted_node(record).iter().for_each(|node| *counts.entry(*node).or_insert(0) += 1);
         }
         assert_eq!(
             (&queues, &waiting, &leases, &counts),
