@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, future::IntoFuture, sync::Arc, time::Duration};
 
-use actinic::{metrics::Gauge, supervision::Exit, Data, Runtime};
+use actinic::{metrics::Gauge, supervision::Exit, Data};
 use futures::{channel::oneshot, FutureExt};
 use tokio::{
     sync::mpsc::UnboundedReceiver,
@@ -25,6 +25,11 @@ const POLL_TICK: Duration = Duration::from_millis(10);
 const START_CHECK: Duration = Duration::from_millis(1);
 /// The time that a replica has for cancelled calls and for its hook `stopping`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The ticks for which a call waits for the move of its replica.
+const MOVE_TICKS_MAX: u32 = 20;
+
+const RUNTIME_ENDS: &str = "the runtime is ending";
 
 pub(crate) enum Command<Q, R> {
     Start(ReplicaId, Factory<Q, R>),
@@ -51,8 +56,8 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                 Command::Stop(id) => drop(stops.remove(&id)),
             },
             _ = ticks.tick() => {
-                let has_ended = !Runtime::current().is_ok_and(|rt| rt.node_id() == router.rt.node_id());
-                let (status, _unused) = router.decide(|state, now, effects| {
+                let has_ended = router.rt.has_ended();
+                let (status, unused) = router.decide(|state, now, effects| {
                     match has_ended {
                         true => state.core.on_runtime_ended(now, effects),
                         false => state.core.on_time(now, effects),
@@ -62,6 +67,9 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                     state.factories = needed;
                     (state.core.status(), unused)
                 });
+                if !unused.is_empty() {
+                    spawn_blocking(move || drop(unused));
+                }
                 if !has_ended {
                     replicas.set(status.running_replicas as f64);
                     ongoing.set(status.ongoing_requests as f64);
@@ -97,9 +105,8 @@ async fn attend<Q: Data, R: Data>(
     factory: Factory<Q, R>,
     stopped: oneshot::Receiver<()>,
 ) {
-    // The runtime ends the replicas itself, and only accepted requests need new ones.
-    if router.rt.is_draining() && Arc::strong_count(&router.open) == 1 {
-        return router.decide(|state, now, effects| state.core.on_ended(now, id, "the runtime is ending", effects));
+    if router.is_drained() {
+        return router.decide(|state, now, effects| state.core.on_ended(now, id, RUNTIME_ENDS, effects));
     }
     let own = router.clone();
     let Ok(replica) = spawn_blocking(move || own.entered(|| factory())).await else {
@@ -135,9 +142,10 @@ async fn attend<Q: Data, R: Data>(
         state.core.on_ended(now, id, "", effects);
         state.replicas.remove(&id)
     });
+    spawn_blocking(move || drop(replica));
 }
 
-/// Checks the health of a replica, and reports its start after the first check. Returns why a check has failed.
+/// Checks the health of a replica, and reports its start after the first check. Returns why it must be replaced.
 async fn serve<Q: Data, R: Data>(
     router: &Arc<Router<Q, R>>,
     id: ReplicaId,
@@ -145,23 +153,57 @@ async fn serve<Q: Data, R: Data>(
 ) -> String {
     let mut wait = START_CHECK;
     while !replica.is_alive() {
+        if router.is_drained() {
+            return RUNTIME_ENDS.to_owned();
+        }
         sleep(wait).await;
         wait = (wait * 2).min(TICK);
     }
-    let (period, patience) = router.settings.health_check;
-    loop {
-        let (own, checked) = (router.clone(), replica.clone());
-        let checked = match spawn_blocking(move || own.entered(|| checked.check())).await {
-            Ok(Some(check)) => check.timeout(patience).await,
-            Ok(None) => Ok(()),
-            Err(_) => return "the closure of the health check has panicked".to_owned(),
-        };
-        // A drain of the runtime refuses the check, and a full mailbox is no fault. The watch reports a death.
-        let is_held_by_move = |error: &actinic::TaskError| error.is_timeout() && !replica.is_alive();
-        if let Some(error) = checked.err().filter(|error| !error.is_safe_to_retry() && !is_held_by_move(error)) {
-            return format!("a replica has failed its health check: {error}");
+    if let Some(failure) = check(router, replica).await {
+        return failure;
+    }
+    let checks = async {
+        loop {
+            sleep(router.settings.health_check.0).await;
+            if let Some(failure) = check(router, replica).await {
+                return failure;
+            }
         }
-        router.decide(|state, now, effects| state.core.on_running(now, id, effects));
-        sleep(period).await;
+    };
+    tokio::select! {
+        failure = checks => failure,
+        () = follow_moves(router, id, &**replica) => "a replica has not completed its move to another node".to_owned(),
+    }
+}
+
+/// Returns why a health check has failed.
+async fn check<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, replica: &Arc<dyn Replica<Q, R>>) -> Option<String> {
+    while router.is_drained() {
+        sleep(TICK).await;
+    }
+    let (own, checked) = (router.clone(), replica.clone());
+    let Ok(check) = spawn_blocking(move || own.entered(|| checked.check())).await else {
+        return Some("the closure of the health check has panicked".to_owned());
+    };
+    let error = check?.timeout(router.settings.health_check.1).await.err()?;
+    // A full mailbox and a move are no faults. The watch reports a death.
+    let is_excused = error.is_safe_to_retry() || (error.is_timeout() && !replica.is_alive());
+    (!is_excused).then(|| format!("a replica has failed its health check: {error}"))
+}
+
+/// Tells the core whether a replica runs or moves. Returns if a call waits too long for a move, which may lack resources for ever.
+async fn follow_moves<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) {
+    let mut waited_ticks = 0;
+    while waited_ticks < MOVE_TICKS_MAX {
+        let is_moving = replica.is_moving();
+        let has_calls = router.decide(|state, now, effects| {
+            match is_moving {
+                true => state.core.on_moving(now, id, effects),
+                false => state.core.on_running(now, id, effects),
+            }
+            state.core.has_calls(id)
+        });
+        waited_ticks = if is_moving && has_calls && !replica.is_busy() { waited_ticks + 1 } else { 0 };
+        sleep(TICK).await;
     }
 }

@@ -9,6 +9,7 @@
 
 mod autoscaler;
 mod queue;
+mod retries;
 mod rollout;
 #[cfg(test)]
 mod tests;
@@ -19,14 +20,27 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::queue::{Lane, Queued, Ticket};
-use self::{autoscaler::Autoscaler, queue::Queue};
+use self::{
+    autoscaler::Autoscaler,
+    queue::{Head, Queue},
+};
+pub(crate) use self::{
+    queue::{Lane, Queued, Ticket},
+    retries::{FailedCall, Retries},
+};
 use crate::{Autoscaling, Status};
 
 /// The number of lanes that one dispatch skips because their requests must wait.
 const SKIPPED_MAX: usize = 64;
 /// How long a request waits for a busy replica that has its model, before another replica loads the model.
-pub(crate) const MODEL_PATIENCE: Duration = Duration::from_millis(20);
+const MODEL_PATIENCE: Duration = Duration::from_millis(20);
+
+/// The same wait if that load would evict a model in use. Otherwise each load would delay further requests, and so cause the next one.
+const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
+/// A model is in use for this time after a call.
+const MODEL_IN_USE: Duration = Duration::from_secs(1);
+/// A replica prefers a request for one of its models to another one that is up to this much older.
+const MODEL_LEAD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReplicaId(pub(crate) u64);
@@ -81,8 +95,10 @@ struct Replica {
     intake: Intake,
     phase: Phase,
     calls: usize,
-    /// The models of its latest requests, the latest first.
-    models: VecDeque<Arc<str>>,
+    /// Whether a call without a caller has run for a further timeout, and the replica was not idle since.
+    may_hang: bool,
+    /// The models of its latest calls with their times, the latest first.
+    models: VecDeque<(Arc<str>, Duration)>,
     /// The value of [`RouterCore::loads`] at its last new model. So new models go to full replicas in turn.
     last_load: u64,
     /// Its place in [`RouterCore::open`].
@@ -90,6 +106,10 @@ struct Replica {
 }
 
 impl Replica {
+    fn has_model(&self, model: &Arc<str>) -> bool {
+        self.models.iter().any(|(other, _)| other == model)
+    }
+
     fn has_room(&self) -> bool {
         self.phase == Phase::Running && self.calls < self.intake.ongoing_max
     }
@@ -105,6 +125,8 @@ pub(crate) struct RouterCore<T> {
     autoscaler: Autoscaler,
     /// Requests in calls.
     ongoing: usize,
+    /// Failed calls with requests that may be sent again.
+    failed_calls: usize,
     /// The fraction of a request that the canary is owed.
     canary_credit: f64,
     /// The number of calls with a model that was new to their replica.
@@ -124,6 +146,7 @@ impl<T> RouterCore<T> {
             queue: Queue::default(),
             rollout: rollout::Rollout::new(first),
             ongoing: 0,
+            failed_calls: 0,
             canary_credit: 0.0,
             loads: 0,
             random: seed,
@@ -131,9 +154,19 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// The ticket of a new request. `None` if the queue is full, or the deployment has ended.
-    pub(crate) fn ticket(&mut self, model: Option<Arc<str>>) -> Option<Ticket> {
-        if self.is_closed || self.queue.len() >= self.limits.queued_max {
+    /// Whether a new request is accepted. It is not if the queue is full, or the deployment has ended.
+    pub(crate) fn admits(&mut self, now: Duration) -> bool {
+        if self.is_refusing() {
+            let is_main =
+                |replica: &&Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == 0;
+            self.autoscaler.on_refused(now, || self.replicas.values().filter(is_main).count());
+        }
+        !self.is_refusing()
+    }
+
+    /// The ticket of a new request, if it is accepted.
+    pub(crate) fn ticket(&mut self, now: Duration, model: Option<Arc<str>>) -> Option<Ticket> {
+        if !self.admits(now) {
             return None;
         }
         self.canary_credit += self.rollout.canary_share();
@@ -142,6 +175,16 @@ impl<T> RouterCore<T> {
         // A slow canary must not fill the queue while other replicas have room.
         let is_behind = self.is_half_full() && self.open[1].is_empty() && !self.open[0].is_empty();
         Some(self.queue.ticket(Lane { is_canary: is_canary && !is_behind, model }))
+    }
+
+    fn is_refusing(&self) -> bool {
+        self.is_closed || self.queue.len() >= self.limits.queued_max
+    }
+
+    /// How much longer a request may wait for its batch or its model. [`RouterCore::dispatch`] is due then, since the ticks are too rare.
+    pub(crate) fn patience(&self, ticket: &Ticket, waited: Duration) -> Option<Duration> {
+        let waits = self.rollout.batch_waits().chain(ticket.lane.model.as_ref().map(|_| MODEL_PATIENCE));
+        waits.filter(|wait| *wait > waited).min().map(|wait| wait - waited)
     }
 
     fn is_half_full(&self) -> bool {
@@ -157,9 +200,9 @@ impl<T> RouterCore<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         // Usually no other request waits, and this one need not pass through the queue.
-        let chosen = (self.queue.len() == 0).then(|| self.choose(&ticket.lane, Duration::ZERO)).flatten();
+        let chosen = (self.queue.len() == 0).then(|| self.choose(now, &ticket.lane, now)).flatten();
         match chosen.filter(|id| self.replicas[id].intake.batch_wait.is_zero()) {
-            Some(id) => self.call(id, &ticket.lane, vec![request.request], effects),
+            Some(id) => self.call(now, id, &ticket.lane, vec![request.request], effects),
             None => self.queue.insert(ticket, request),
         }
         if self.autoscaler.on_request() || self.is_closed {
@@ -188,7 +231,7 @@ impl<T> RouterCore<T> {
     ) {
         self.ongoing -= requests;
         if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.calls -= 1;
+            (replica.calls, replica.may_hang) = (replica.calls - 1, replica.may_hang && replica.calls > 1);
             self.update(id, effects);
         }
         self.dispatch(now, effects);
@@ -197,9 +240,29 @@ impl<T> RouterCore<T> {
         }
     }
 
+    /// A call is about to end with an error. A shutdown keeps the replicas until [`RouterCore::on_failure_handled`].
+    pub(crate) fn on_call_failed(&mut self) {
+        self.failed_calls += 1;
+    }
+
+    /// No request of a failed call needs a replica any more.
+    pub(crate) fn on_failure_handled(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.failed_calls -= 1;
+        if self.is_closed {
+            self.reconcile(now, effects);
+        }
+    }
+
+    /// A call without a caller has run for a further timeout. Returns whether it keeps its place. It does unless its replica has to end.
+    pub(crate) fn on_overdue(&mut self, id: ReplicaId) -> bool {
+        let Some(replica) = self.replicas.get_mut(&id) else { return false };
+        replica.may_hang = true;
+        replica.phase == Phase::Running && !self.is_closed
+    }
+
     /// A periodic tick.
     pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        self.autoscaler.on_time(now);
+        self.autoscaler.on_time(now, self.is_cold_start());
         self.reconcile(now, effects);
         self.dispatch(now, effects);
     }
@@ -219,31 +282,54 @@ impl<T> RouterCore<T> {
     /// Makes calls while requests wait and replicas have room, the oldest request first.
     pub(crate) fn dispatch(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         let (mut from, mut skipped) = (0, 0);
-        while skipped < SKIPPED_MAX && self.open.iter().any(|open| !open.is_empty()) {
-            let Some(head) = self.queue.head_from(from) else { break };
-            let waited = now.saturating_sub(head.since);
-            let is_due = |intake: &Intake| head.len >= intake.batch_max || head.is_alone || waited >= intake.batch_wait;
-            let chosen =
-                self.choose(&head.ticket.lane, waited).and_then(|id| Some((id, self.replicas.get(&id)?.intake)));
-            let Some((id, intake)) = chosen.filter(|(_, intake)| is_due(intake)) else {
-                (from, skipped) = (head.ticket.number + 1, skipped + 1);
+        while skipped < SKIPPED_MAX && self.queue.len() > 0 && self.open.iter().any(|open| !open.is_empty()) {
+            let has_room = [false, true].map(|is_canary| !self.open[self.pool_for(is_canary)].is_empty());
+            let Some(head) = self.queue.head_from(from, has_room) else { break };
+            let next = head.ticket.number + 1;
+            let chosen = self.choose(now, &head.ticket.lane, head.since);
+            let chosen = chosen.map(|id| (id, self.replicas[&id].intake, self.own_head(id, &head).unwrap_or(head)));
+            let Some((id, intake, head)) = chosen.filter(|(_, intake, head)| self.is_due(now, intake, head)) else {
+                (from, skipped) = (next, skipped + 1);
                 continue;
             };
             let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
-            self.call(id, &head.ticket.lane, requests, effects);
+            self.call(now, id, &head.ticket.lane, requests, effects);
         }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
     }
 
-    fn call(&mut self, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
+    /// Whether a lane waits no longer for further requests.
+    fn is_due(&self, now: Duration, intake: &Intake, head: &Head) -> bool {
+        let can_grow = head.len < intake.batch_max && !head.is_alone && !self.is_refusing();
+        !can_grow || now.saturating_sub(head.since) >= intake.batch_wait
+    }
+
+    /// The request that a replica takes before `head`, so that it need not load a model that another one has.
+    fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
+        let (Lane { is_canary, model }, replica) = (&head.ticket.lane, &self.replicas[&id]);
+        let model = model.as_ref().filter(|model| !replica.has_model(model))?;
+        self.holders(self.rollout.pool_of(replica.version), model).next()?;
+        let lanes = replica.models.iter().map(|(model, _)| Lane { is_canary: *is_canary, model: Some(model.clone()) });
+        let own = lanes.filter_map(|lane| self.queue.head_of(&lane)).min_by_key(|own| own.ticket.number);
+        own.filter(|own| own.since < head.since + MODEL_LEAD_MAX)
+    }
+
+    /// The running replicas of a pool that have a model.
+    fn holders<'a>(&'a self, pool: usize, model: &'a Arc<str>) -> impl Iterator<Item = (&'a ReplicaId, &'a Replica)> {
+        let runs =
+            move |replica: &Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == pool;
+        self.replicas.iter().filter(move |(_, replica)| runs(replica) && replica.has_model(model))
+    }
+
+    fn call(&mut self, now: Duration, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
         let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
         if let Some(model) = &lane.model {
-            if !replica.models.contains(model) {
+            if !replica.has_model(model) {
                 self.loads += 1;
                 replica.last_load = self.loads;
             }
-            replica.models.retain(|other| other != model);
-            replica.models.push_front(model.clone());
+            replica.models.retain(|(other, _)| other != model);
+            replica.models.push_front((model.clone(), now));
             replica.models.truncate(self.limits.models_max);
         }
         replica.calls += 1;
@@ -254,9 +340,8 @@ impl<T> RouterCore<T> {
 
     /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two
     /// Choices in Randomized Load Balancing*, 2001).
-    fn choose(&mut self, lane: &Lane, waited: Duration) -> Option<ReplicaId> {
-        let is_for_canary = lane.is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
-        let pool = usize::from(is_for_canary && self.has_running(1));
+    fn choose(&mut self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
+        let pool = self.pool_for(lane.is_canary);
         let (open, replicas) = (&self.open[pool], &self.replicas);
         if open.is_empty() {
             return None;
@@ -267,21 +352,28 @@ impl<T> RouterCore<T> {
             let second = (first + 1 + (self.random >> 24) as usize % (open.len() - 1).max(1)) % open.len();
             return [open[first], open[second]].into_iter().min_by_key(|id| replicas[id].calls);
         };
-        let holders = || {
-            let is_in_pool = |replica: &Replica| self.rollout.pool_of(replica.version) == pool;
-            (replicas.iter())
-                .filter(move |(_, replica)| replica.phase == Phase::Running && is_in_pool(replica))
-                .filter(|(_, replica)| replica.models.contains(model))
-        };
-        let is_patient = waited < MODEL_PATIENCE && !self.is_half_full();
-        match holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls) {
-            Some((id, _)) => Some(*id),
-            None if is_patient && holders().next().is_some() => None,
-            None => open
-                .iter()
-                .copied()
-                .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load)),
+        let holders = || self.holders(pool, model);
+        if let Some((id, _)) =
+            holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls)
+        {
+            return Some(*id);
         }
+        let (must_load, waited) = (holders().next().is_none() || self.is_half_full(), now.saturating_sub(since));
+        let may_load = |id: &ReplicaId| {
+            let evicted = replicas[id].models.get(self.limits.models_max - 1);
+            let is_in_use = evicted.is_some_and(|(_, used_at)| since < *used_at + MODEL_IN_USE);
+            must_load || waited >= if is_in_use { EVICTION_PATIENCE } else { MODEL_PATIENCE }
+        };
+        open.iter()
+            .copied()
+            .filter(may_load)
+            .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load))
+    }
+
+    /// The pool that takes the requests for the canary, or the others.
+    fn pool_for(&self, is_canary: bool) -> usize {
+        let is_for_canary = is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
+        usize::from(is_for_canary && self.has_canary() && self.has_running(1))
     }
 
     /// Whether a main replica runs (pool 0), or one of the canary (pool 1).
@@ -314,6 +406,10 @@ impl<T> RouterCore<T> {
     /// Whether a replica has ended, or is being ended.
     pub(crate) fn is_gone(&self, id: ReplicaId) -> bool {
         self.replicas.get(&id).is_none_or(|replica| replica.phase == Phase::Stopping)
+    }
+
+    pub(crate) fn has_calls(&self, id: ReplicaId) -> bool {
+        self.replicas.get(&id).is_some_and(|replica| replica.calls > 0)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

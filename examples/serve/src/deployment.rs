@@ -108,7 +108,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The additional replicas during an update. The default is 1. With 0, an old replica ends before each new one starts; this suits
-    /// replicas that take all GPUs.
+    /// replicas that take all GPUs. Otherwise, old replicas that only complete their requests do not count.
     pub fn max_surge(mut self, replicas: usize) -> Self {
         self.limits.surge_max = replicas;
         self
@@ -131,9 +131,10 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
-    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, or the queue is half full,
-    /// it goes to the one with the fewest models. A batch has
-    /// requests for one model only.
+    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest
+    /// models. It waits for 5 s instead if that would evict a model that was used in the last second. It does not wait if the queue is half full.
+    ///
+    /// A replica prefers the requests for its own models. A batch has requests for one model only.
     pub fn multiplex(
         mut self,
         models_per_replica: usize,
@@ -159,7 +160,6 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             replicas: BTreeMap::new(),
             factories: BTreeMap::from([(first.0, factory)]),
             on_settled: Some(on_settled),
-            batch_wait: intake.batch_wait,
         });
         let executor = tokio::runtime::Builder::new_current_thread().thread_name(THREAD_NAME).enable_time().build()?;
         let ((controller, commands), (on_end, ended)) = (tokio::sync::mpsc::unbounded_channel(), oneshot::channel());
@@ -275,7 +275,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     ) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
         let owner = self.owner.clone();
         async move {
-            let answer = pin!(owner.router.request(request, owner.router.settings.retries_max));
+            let mut admission = owner.router.admit()?;
+            let answer = pin!(owner.router.request(&mut admission, request, owner.router.settings.retries_max));
             let timed_out = || Err(TaskErrorKind::TimedOut { waited: timeout }.into());
             owner.router.within(timeout, answer).await.unwrap_or_else(timed_out)
         }
@@ -293,15 +294,15 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// new ones run. The deployment does not grow meanwhile.
     ///
     /// # Errors
-    /// If the version fails to start three times in a row, or once by `start_timeout`. The deployment then returns to the former
-    /// version. If there is a canary or another change.
+    /// If the version fails to start three times in a row, or once by `start_timeout`, or keeps losing replicas before all run. The
+    /// deployment then returns to the former version. If there is a canary or another change.
     pub fn update<H: Handle>(&self, version: Version<H, Q, R>) -> Result<()> {
         let new = check_intake(version.intake)?;
         self.change(Some((new, version.into_factory())), |core, now, effects| core.on_update(now, Some(new), effects))
     }
 
     /// Sends a share of the requests, from 0 to 1, to another version. That gets the same share of replicas in addition, one at least. It
-    /// blocks until they run.
+    /// blocks until they run. The deployment does not grow meanwhile.
     ///
     /// # Errors
     /// As [`Deployment::update`].
@@ -357,9 +358,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 (false, false) => return conflict("it has no canary"),
                 _ => {}
             }
-            if let Some(((version, intake), factory)) = new.take() {
+            if let Some(((version, _), factory)) = new.take() {
                 state.factories.insert(version, factory);
-                state.batch_wait = state.batch_wait.max(intake.batch_wait);
             }
             state.on_settled = Some(on_settled);
             event(&mut state.core, now, effects);
@@ -376,11 +376,13 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// Changes the number of replicas, and returns at once. A replica that is no longer needed completes its requests.
     ///
     /// # Errors
-    /// If the numbers are invalid.
+    /// If the numbers are invalid, or the deployment was shut down.
     pub fn scale(&self, scaling: Autoscaling) -> Result<()> {
         check_scaling(&scaling)?;
-        self.router().decide(|state, now, effects| state.core.on_scaling(now, scaling, effects));
-        Ok(())
+        let scaled = self.router().decide(|State { core, .. }, now, effects| {
+            (!core.is_closed()).then(|| core.on_scaling(now, scaling, effects))
+        });
+        scaled.ok_or_else(|| Error::Conflict { deployment: self.name().to_owned(), reason: "it was shut down" })
     }
 
     /// The numbers of replicas and requests at this moment.

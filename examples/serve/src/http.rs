@@ -10,13 +10,16 @@ use actix_web::{
     dev::Server,
     error::{InternalError, JsonPayloadError},
     web::{get, post, resource, Json, JsonConfig, ServiceConfig},
-    App, HttpResponse, HttpServer, ResponseError, Route,
+    App, HttpRequest, HttpResponse, HttpServer, ResponseError, Route,
 };
 use futures::{stream, StreamExt};
 use schemars::{generate::SchemaSettings, JsonSchema, Schema, SchemaGenerator};
 use serde_json::{json, Map, Value};
 
 use crate::{Deployment, StreamingDeployment};
+
+const SCHEMAS: &str = "#/components/schemas/";
+const DESCRIPTION_PATH: &str = "/openapi.json";
 
 /// The statuses of errors, as in [`actinic::web::Error`].
 const ERRORS: [(u16, &str); 7] = [
@@ -35,11 +38,11 @@ struct Endpoint {
     deployment: String,
     route: Arc<dyn Fn() -> Route + Send + Sync>,
     /// The schemas of the request and of the answer.
-    schemas: fn(&mut SchemaGenerator) -> [Schema; 2],
+    schemas: fn(&mut [SchemaGenerator; 2]) -> [Schema; 2],
     is_stream: bool,
 }
 
-/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them.
+/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. Of two routes with one path, the first counts.
 ///
 /// Errors have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
 /// to your own `App`, and use [`Api::configure`].
@@ -51,8 +54,18 @@ pub struct Api {
     body_bytes_max: usize,
 }
 
-fn schemas<Q: JsonSchema, R: JsonSchema>(generator: &mut SchemaGenerator) -> [Schema; 2] {
-    [generator.subschema_for::<Q>(), generator.subschema_for::<R>()]
+fn schemas<Q: JsonSchema, R: JsonSchema>([requests, answers]: &mut [SchemaGenerator; 2]) -> [Schema; 2] {
+    [requests.subschema_for::<Q>(), answers.subschema_for::<R>()]
+}
+
+/// Puts `prefix` before the name in each reference of a schema.
+fn prefix_references(schema: &mut Value, prefix: &str) {
+    match schema {
+        Value::String(text) if text.starts_with(SCHEMAS) => text.insert_str(SCHEMAS.len(), prefix),
+        Value::Array(all) => all.iter_mut().for_each(|inner| prefix_references(inner, prefix)),
+        Value::Object(all) => all.values_mut().for_each(|inner| prefix_references(inner, prefix)),
+        _ => {}
+    }
 }
 
 impl Api {
@@ -120,11 +133,22 @@ impl Api {
     pub fn openapi(&self) -> Value {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
-        let mut generator = settings.into_generator();
+        let mut generators = [settings.clone(), settings.for_serialize()].map(SchemaSettings::into_generator);
+        let endpoints: Vec<_> =
+            self.endpoints.iter().map(|endpoint| (endpoint, (endpoint.schemas)(&mut generators))).collect();
+        let [mut schemas, of_answers] = generators.map(|mut generator| generator.take_definitions(true));
+        // A type can have other required fields in an answer than in a request.
+        let have_conflict =
+            of_answers.iter().any(|(name, schema)| schemas.get(name).is_some_and(|other| other != schema));
+        let prefix = if have_conflict { "Answer." } else { "" };
+        let of_answer = |mut schema| {
+            prefix_references(&mut schema, prefix);
+            schema
+        };
+        schemas.extend(of_answers.into_iter().map(|(name, schema)| (format!("{prefix}{name}"), of_answer(schema))));
         let error = json!({ "type": "object", "required": ["error"], "properties": { "error": { "type": "string" } } });
         let mut paths = Map::new();
-        for Endpoint { path, deployment, schemas, is_stream, .. } in &self.endpoints {
-            let [request, answer] = schemas(&mut generator);
+        for (Endpoint { path, deployment, is_stream, .. }, [request, answer]) in endpoints.into_iter().rev() {
             let response = |text: &str, kind: &str, schema: Value| json!({ "description": text, "content": { kind: { "schema": schema } } });
             let mut responses: Map<_, _> = ERRORS
                 .iter()
@@ -134,14 +158,14 @@ impl Api {
                 true => ("Events, each with one item as its data.", "text/event-stream"),
                 false => ("The answer.", "application/json"),
             };
-            responses.insert("200".to_owned(), response(text, kind, answer.to_value()));
+            responses.insert("200".to_owned(), response(text, kind, of_answer(answer.to_value())));
             let body = json!({ "required": true, "content": { "application/json": { "schema": request } } });
             paths.insert(
                 path.clone(),
                 json!({ "post": { "summary": deployment, "requestBody": body, "responses": responses } }),
             );
         }
-        json!({ "openapi": "3.1.0", "info": self.info, "paths": paths, "components": { "schemas": generator.take_definitions(true) } })
+        json!({ "openapi": "3.1.0", "info": self.info, "paths": paths, "components": { "schemas": schemas } })
     }
 
     /// Adds the routes to an `App` or a scope. Wrap that in [`Requests`], and build the server with `h1_allow_half_closed(false)`, so that a
@@ -156,7 +180,14 @@ impl Api {
             config.service(resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)()));
         }
         let description = self.openapi();
-        config.route("/openapi.json", get().to(move || std::future::ready(Json(description.clone()))));
+        let describe = move |request: HttpRequest| {
+            let mut description = description.clone();
+            if let Some(scope) = request.path().strip_suffix(DESCRIPTION_PATH).filter(|scope| !scope.is_empty()) {
+                description["servers"] = json!([{ "url": scope }]);
+            }
+            std::future::ready(Json(description))
+        };
+        config.route(DESCRIPTION_PATH, get().to(describe));
     }
 
     /// A server with these routes and the probe `GET /ready`. Run it with [`actinic::web::serve`].

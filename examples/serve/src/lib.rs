@@ -92,14 +92,16 @@ impl std::fmt::Debug for Error {
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The number of replicas: the requests that wait or run, divided by `target_requests`, within the bounds.
+/// The number of replicas: the requests that wait or run, divided by `target_requests`, within the bounds. While a full queue refuses
+/// requests, one more replica is needed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Autoscaling {
     /// With 0, an idle deployment has no replica, and the next request waits for the start of one.
     pub min_replicas: usize,
     /// Updates and canaries can add to it.
     pub max_replicas: usize,
-    /// The intended mean number of requests for each replica. With batches, set it to their size or more.
+    /// The intended mean number of requests for each replica. With batches, set it to their size or more. With long requests, keep it
+    /// within `max_ongoing_calls`.
     pub target_requests: f64,
     /// How long more replicas must be needed before they start.
     pub upscale_delay: Duration,

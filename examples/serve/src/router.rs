@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    future::Future,
+    future::{Future, IntoFuture},
     panic::AssertUnwindSafe,
     pin::pin,
     sync::Arc,
@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::{Data, Runtime, TaskError, TaskErrorKind};
+use actinic::{AcceptedWork, Data, Runtime, TaskError, TaskErrorKind};
 use futures::{
     channel::oneshot,
     future::{select, BoxFuture, Either, Shared, WeakShared},
@@ -26,27 +26,37 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::{
     controller::Command,
-    core::{Effect, Queued, ReplicaId, RouterCore, Ticket, VersionId, MODEL_PATIENCE},
+    core::{Effect, FailedCall, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
     version::{Answer, Factory, Replica},
 };
 
-/// How often a request is sent again although it has not run, each time to another replica.
-const REFUSALS_MAX: u32 = 100;
+/// The longest wait for the report of a death, after a call has failed with it.
+const DEATH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The longest wait for [`Router::suspects`].
 const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The answers of a call. Each request takes its own.
-pub(crate) type Answers<R> = Result<Arc<Mutex<Vec<Option<R>>>>, TaskError>;
+pub(crate) type Answers<R> = Result<Arc<Mutex<Vec<Option<R>>>>, Failure>;
+
+/// A failed call, and its [`Unhandled`].
+type Failure = (FailedCall, Arc<dyn Send + Sync>);
+
+/// An accepted request, over all its attempts.
+pub(crate) struct Admission {
+    _work: AcceptedWork,
+    _open: Arc<()>,
+    /// `None` before the first attempt.
+    ticket: Option<Ticket>,
+    last_failure: Option<Arc<dyn Send + Sync>>,
+}
 
 pub(crate) type WeakCall<R> = WeakShared<BoxFuture<'static, Answers<R>>>;
 
 /// The place of a request in a call.
 pub(crate) struct Seat<R> {
     call: Shared<BoxFuture<'static, Answers<R>>>,
-    replica: ReplicaId,
     index: usize,
-    is_shared: bool,
 }
 
 pub(crate) type Waiter<Q, R> = (Q, oneshot::Sender<Seat<R>>);
@@ -59,8 +69,6 @@ pub(crate) struct State<Q, R> {
     pub(crate) factories: BTreeMap<VersionId, Factory<Q, R>>,
     /// Gets the end of the current start, update or canary.
     pub(crate) on_settled: Option<oneshot::Sender<Result<(), String>>>,
-    /// The longest `batch_wait` of all versions.
-    pub(crate) batch_wait: Duration,
 }
 
 #[derive(Clone)]
@@ -106,7 +114,16 @@ impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     }
 }
 
-/// Cancels a call at its drop. A synchronous method runs on, so the call keeps its place until it has ended, or for the timeout of a request.
+/// A failed call with requests that may be sent again. Its drop tells the core.
+struct Unhandled<Q: Data, R: Data>(Arc<Router<Q, R>>);
+
+impl<Q: Data, R: Data> Drop for Unhandled<Q, R> {
+    fn drop(&mut self) {
+        self.0.decide(|state, now, effects| state.core.on_failure_handled(now, effects));
+    }
+}
+
+/// Cancels a call at its drop. A synchronous method runs on, so the call keeps its place until it has ended.
 struct Unanswered<Q: Data, R: Data>(Option<OpenRequest<Q, R>>);
 
 type OpenRequest<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
@@ -117,7 +134,10 @@ impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
         let router = ongoing.router.clone();
         router.entered(|| answer.cancel(&router.rt));
         router.timers.spawn(async move {
-            let _ = tokio::time::timeout(ongoing.router.settings.timeout, answer.get()).await;
+            let (router, mut ended) = (&ongoing.router, answer.get());
+            while tokio::time::timeout(router.settings.timeout, &mut ended).await.is_err()
+                && router.state.lock().core.on_overdue(ongoing.replica)
+            {}
             drop(ongoing);
         });
     }
@@ -130,15 +150,6 @@ impl<Q: Data, R: Data> Drop for Waiting<'_, Q, R> {
     fn drop(&mut self) {
         self.0.decide(|state, now, effects| state.core.on_withdrawn(now, self.1, effects));
     }
-}
-
-/// Whether the replica was lost, so that another one may succeed.
-pub(crate) fn is_loss(error: &TaskError) -> bool {
-    use TaskErrorKind as K;
-    matches!(
-        error.kind(),
-        K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. }
-    )
 }
 
 impl<Q: Data, R: Data> Router<Q, R> {
@@ -173,35 +184,61 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let key = self.calls.lock().insert(None);
         let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key };
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
-        let call = async move {
-            let (router, count) = (ongoing.router.clone(), ongoing.requests);
-            let replica = replica.ok_or_else(|| router.ended())?;
-            let answer =
-                std::panic::catch_unwind(AssertUnwindSafe(|| router.rt.continue_work(|| replica.call(requests))));
-            let answer = answer.map_err(|_| router.fault("the closure of its version has panicked".to_owned()))?;
-            let (answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
-            let answers = AssertUnwindSafe(answers).catch_unwind().await;
-            let _ongoing = unanswered.0.take();
-            let answers =
-                answers.unwrap_or_else(|_| Err(router.fault("the clone of its answer has panicked".to_owned())));
-            match answers {
-                Ok(answers) if answers.len() == count => {
-                    Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
-                }
-                Ok(answers) => Err(router.fault(format!("a batch of {count} requests got {} answers", answers.len()))),
-                Err(error) => {
-                    // Before the requests are repeated, and before the place of this call is free.
-                    if replica.is_lost_by(&error) {
-                        router.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
-                    }
-                    Err(error)
-                }
-            }
-        };
-        let (call, is_shared) = (call.boxed().shared(), senders.len() > 1);
+        let call = Self::call(ongoing, replica, requests).boxed().shared();
         self.calls.lock()[key] = call.downgrade();
         for (index, sender) in senders.into_iter().enumerate() {
-            drop(sender.send(Seat { call: call.clone(), replica: id, index, is_shared }));
+            drop(sender.send(Seat { call: call.clone(), index }));
+        }
+    }
+
+    async fn call(ongoing: Ongoing<Q, R>, replica: Option<Arc<dyn Replica<Q, R>>>, requests: Vec<Q>) -> Answers<R> {
+        let (router, id, count) = (ongoing.router.clone(), ongoing.replica, ongoing.requests);
+        let fail = |error, is_moving: bool| -> Failure {
+            let core = &mut router.state.lock().core;
+            core.on_call_failed();
+            let call = FailedCall { error, is_shared: count > 1, is_replica_gone: is_moving || core.is_gone(id) };
+            (call, Arc::new(Unhandled(router.clone())))
+        };
+        let Some(replica) = replica.filter(|replica| !replica.is_moving()) else {
+            router.decide(|state, now, effects| state.core.on_moving(now, id, effects));
+            return Err(fail(router.ended(), true));
+        };
+        let submit = || router.rt.continue_work(|| replica.call(requests));
+        let answer = router.guarded("the closure of its version", submit).map_err(|error| fail(error, false))?;
+        let (answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
+        let answers = AssertUnwindSafe(answers).catch_unwind().await;
+        let _ongoing = unanswered.0.take();
+        let error = match answers {
+            Ok(Ok(answers)) if answers.len() == count => {
+                return Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
+            }
+            Ok(Ok(answers)) => router.fault(format!("a batch of {count} requests got {} answers", answers.len())),
+            Ok(Err(error)) => error,
+            Err(_) => router.fault("the clone of its answer has panicked".to_owned()),
+        };
+        // Before the requests are repeated, and before the place of this call is free.
+        if router.is_lost(&*replica, &error).boxed().await {
+            router.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
+        }
+        Err(fail(error, false))
+    }
+
+    /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay its end.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.rt.is_draining() && Arc::strong_count(&self.open) == 1 && !self.rt.has_accepted_work()
+    }
+
+    /// Whether the replica is dead after this error. The error may also come from another actor, by way of an argument.
+    async fn is_lost(&self, replica: &dyn Replica<Q, R>, error: &TaskError) -> bool {
+        use TaskErrorKind::{ActorDied, ActorUnavailable};
+        let is_of_class = |actor: &str| actor.split(" '").next() == Some(replica.class());
+        match error.kind() {
+            _ if replica.is_dead() => true,
+            ActorUnavailable { actor, .. } => is_of_class(actor),
+            ActorDied { actor, .. } if is_of_class(actor) => {
+                self.within(DEATH_WAIT_MAX, replica.watch().into_future()).await.is_some() || replica.is_dead()
+            }
+            _ => false,
         }
     }
 
@@ -212,9 +249,22 @@ impl<Q: Data, R: Data> Router<Q, R> {
         f()
     }
 
+    /// Runs user code. Its panic fails only the request.
+    pub(crate) fn guarded<V>(&self, what: &str, code: impl FnOnce() -> V) -> Result<V, TaskError> {
+        std::panic::catch_unwind(AssertUnwindSafe(code)).map_err(|_| self.fault(format!("{what} has panicked")))
+    }
+
     fn fault(&self, message: String) -> TaskError {
         let (task, node) = (self.settings.name.clone(), self.rt.node_id().short());
         TaskErrorKind::Panicked { task, node, message, location: "its deployment".to_owned() }.into()
+    }
+
+    fn refusal(&self, is_closed: bool) -> TaskError {
+        if is_closed {
+            return self.ended();
+        }
+        let (actor, method, limit) = (self.settings.name.clone(), "a request".to_owned(), self.settings.queued_max);
+        TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into()
     }
 
     pub(crate) fn ended(&self) -> TaskError {
@@ -239,70 +289,75 @@ impl<Q: Data, R: Data> Router<Q, R> {
         }
     }
 
+    /// Fails if a drain of the runtime refuses a new request.
+    pub(crate) fn admit(&self) -> Result<Admission, TaskError> {
+        Ok(Admission { _work: self.rt.accept_work()?, _open: self.open.clone(), ticket: None, last_failure: None })
+    }
+
+    /// Fails if the queue would refuse a new request now.
+    pub(crate) fn check_room(self: &Arc<Self>) -> Result<(), TaskError> {
+        let room = self.decide(|State { core, .. }, now, _| core.admits(now).then_some(()).ok_or(core.is_closed()));
+        room.map_err(|is_closed| self.refusal(is_closed))
+    }
+
+    /// Waits for [`Router::suspects`], if the request needs it.
+    pub(crate) async fn turn(&self, retries: &Retries) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        self.within(SUSPECT_WAIT_MAX, retries.is_suspect().then(|| self.suspects.lock().boxed())?).await
+    }
+
     /// Answers a request. It is sent again up to `retries` times if it may have run at a lost replica.
-    pub(crate) async fn request(self: &Arc<Self>, request: Q, retries: u32) -> Result<R, TaskError> {
-        let _accepted = (self.rt.accept_work()?, self.open.clone());
-        let model = self.model_of.as_ref().map(|model_of| model_of(&request).into());
-        let ticket = self.decide(|state, _, _| state.core.ticket(model).ok_or(state.core.is_closed()));
-        let ticket = ticket.map_err(|is_closed| {
-            let (actor, method, limit) = (self.settings.name.clone(), "a request".to_owned(), self.settings.queued_max);
-            if is_closed {
-                self.ended()
-            } else {
-                TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into()
-            }
-        })?;
-        // The error of an attempt that may have had an effect. A later error must not deny that.
-        let (mut may_have_run, mut is_alone, mut refusals, mut losses) = (None, false, 0, 0);
+    pub(crate) async fn request(
+        self: &Arc<Self>,
+        admission: &mut Admission,
+        request: Q,
+        retries: u32,
+    ) -> Result<R, TaskError> {
+        let mut retries = Retries::new(retries);
         loop {
-            let _turn = match losses {
-                0 | 1 => None,
-                _ => self.within(SUSPECT_WAIT_MAX, self.suspects.lock().boxed()).await,
-            };
-            let Some(seat) = self.wait_for_seat(&ticket, request.clone(), is_alone).await else {
-                return Err(may_have_run.unwrap_or_else(|| self.ended()));
-            };
-            let error = match seat.call.await {
+            let _turn = self.turn(&retries).await;
+            let seat = self.wait_for_seat(&mut admission.ticket, &request, retries.is_alone).await;
+            let seat = seat.map_err(|error| retries.final_error(error))?;
+            let (call, unhandled) = match seat.call.await {
                 Ok(answers) => return answers.lock()[seat.index].take().ok_or_else(|| self.ended()),
-                Err(error) => error,
+                Err(failure) => failure,
             };
-            match error.kind() {
-                TaskErrorKind::ActorDied { .. }
-                    if refusals < REFUSALS_MAX && self.state.lock().core.is_gone(seat.replica) =>
-                {
-                    refusals += 1
-                }
-                TaskErrorKind::ActorDied { .. } if seat.is_shared => is_alone = true,
-                kind if seat.is_shared && (error.is_exception() || matches!(kind, TaskErrorKind::Codec { .. })) => {
-                    (may_have_run, is_alone) = (Some(error), true)
-                }
-                _ if is_loss(&error) && losses < retries => {
-                    (may_have_run, is_alone, losses) = (Some(error), true, losses + 1)
-                }
-                _ => return Err(may_have_run.filter(|_| error.is_safe_to_retry()).unwrap_or(error)),
-            }
+            admission.last_failure = Some(unhandled);
+            retries.on_failed(call)?;
         }
     }
 
-    /// `None` if the deployment has ended.
-    async fn wait_for_seat(self: &Arc<Self>, ticket: &Ticket, request: Q, is_alone: bool) -> Option<Seat<R>> {
+    /// A new request gets its `ticket` here.
+    async fn wait_for_seat(
+        self: &Arc<Self>,
+        ticket: &mut Option<Ticket>,
+        request: &Q,
+        is_alone: bool,
+    ) -> Result<Seat<R>, TaskError> {
+        let model_of = self.model_of.as_ref().filter(|_| ticket.is_none());
+        let model = self.guarded("the closure of `multiplex`", || model_of.map(|model_of| model_of(request).into()))?;
         let (sender, mut seat) = oneshot::channel();
-        let batch_wait = self.decide(|state, now, effects| {
-            state.core.on_request(now, ticket, Queued { request: (request, sender), since: now, is_alone }, effects);
-            state.batch_wait
+        let waiter = (self.guarded("the clone of its request", || request.clone())?, sender);
+        let admitted = self.decide(|State { core, .. }, now, effects| {
+            // A refused request is dropped outside of the lock.
+            let Some(ticket) = ticket.take().or_else(|| core.ticket(now, model)) else {
+                return Err((core.is_closed(), waiter));
+            };
+            core.on_request(now, &ticket, Queued { request: waiter, since: now, is_alone }, effects);
+            Ok((core.patience(&ticket, Duration::ZERO), ticket, now))
         });
-        let waiting = Waiting(self, ticket);
-        // The times at which the request stops waiting for others. The ticks of the controller are too rare for them.
-        let patience = [batch_wait, if self.model_of.is_some() { MODEL_PATIENCE } else { Duration::ZERO }];
-        let mut patience = patience.into_iter().filter(|wait| !wait.is_zero());
+        let (mut patience, issued, since) = admitted.map_err(|(is_closed, _)| self.refusal(is_closed))?;
+        let waiting = Waiting(self, ticket.insert(issued));
         let seat = loop {
-            let Some(wait) = patience.next() else { break seat.await };
-            match self.within(wait, &mut seat).await {
-                Some(seat) => break seat,
-                None => self.decide(|state, now, effects| state.core.dispatch(now, effects)),
+            let Some(wait) = patience else { break seat.await };
+            if let Some(seat) = self.within(wait, &mut seat).await {
+                break seat;
             }
+            patience = self.decide(|state, now, effects| {
+                state.core.dispatch(now, effects);
+                state.core.patience(waiting.1, now - since)
+            });
         };
         std::mem::forget(waiting);
-        seat.ok()
+        seat.map_err(|_| self.ended())
     }
 }

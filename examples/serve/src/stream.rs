@@ -10,7 +10,11 @@ use futures::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{router::is_loss, Deployment, Version};
+use crate::{
+    core::{FailedCall, Retries},
+    router::Admission,
+    Deployment, Version,
+};
 
 /// The items that wait in a pipe before its sender does.
 const BUFFERED_MAX: usize = 16;
@@ -91,7 +95,10 @@ fn codec<T>(error: impl ToString) -> TaskError {
 
 impl<T: Data> Sink<T> {
     fn push(&self, item: &T) -> Result<ObjectRef<()>, TaskError> {
-        Ok(self.pipe.push(Bytes::from(rmp_serde::to_vec_named(item).map_err(codec::<T>)?)))
+        // The settings of the runtime's codec. Tagged and flattened types need them.
+        let mut encoder = rmp_serde::Serializer::new(Vec::new()).with_struct_map().with_human_readable();
+        item.serialize(&mut encoder).map_err(codec::<T>)?;
+        Ok(self.pipe.push(Bytes::from(encoder.into_inner())))
     }
 
     /// A late reader must get an error, even if the method ignores it.
@@ -170,29 +177,58 @@ struct Reader<Q: Data, T: Data> {
     items: VecDeque<Bytes>,
     /// When the pipe has last passed on items.
     pulled_at: Instant,
-    /// Zero once an item was read.
-    retries: u32,
 }
 
 impl<Q: Data, T: Data> Reader<Q, T> {
+    fn begin_attempt(&mut self, admission: Arc<tokio::sync::Mutex<Admission>>) -> Result<(), TaskError> {
+        let router = self.deployment.router().clone();
+        let request = router.guarded("the clone of its request", || self.request.clone())?;
+        let here = SchedulingStrategy::NodeAffinity { node: router.rt.node_id(), soft: true };
+        let pipe = router.rt.continue_work(|| Pipe::options().scheduling_strategy(here).remote());
+        router.rt.continue_work(|| pipe.hold());
+        let sink = Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData };
+        let _open = router.open.clone();
+        let call = async move { router.request(&mut *admission.lock().await, Streamed { request, sink }, 0).await };
+        self.attempt = Some(Attempt { _open, pipe, call: Either::Left(call.boxed()) });
+        Ok(())
+    }
+
+    /// The first items. Until they arrive, the request can be sent again.
+    async fn pull_first(&mut self) -> Result<Vec<Bytes>, TaskError> {
+        let router = self.deployment.router().clone();
+        let admission = Arc::new(tokio::sync::Mutex::new(router.admit()?));
+        // A refused request must not cost a pipe.
+        router.check_room()?;
+        let mut retries = Retries::new(router.settings.retries_max);
+        loop {
+            let _turn = router.turn(&retries).await;
+            self.begin_attempt(admission.clone())?;
+            match self.pull().await {
+                Ok(items) => return Ok(items),
+                Err(error) => retries.on_failed(FailedCall { error, is_shared: false, is_replica_gone: false })?,
+            }
+            self.attempt = None;
+        }
+    }
+
     /// The next items. None at the end of the stream.
     async fn pull(&mut self) -> Result<Vec<Bytes>, TaskError> {
-        let router = self.deployment.router();
-        let attempt = self.attempt.get_or_insert_with(|| {
-            let here = SchedulingStrategy::NodeAffinity { node: router.rt.node_id(), soft: true };
-            let pipe = router.entered(|| Pipe::options().scheduling_strategy(here).remote());
-            router.entered(|| pipe.hold());
-            let request = Streamed {
-                request: self.request.clone(),
-                sink: Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData },
-            };
-            let router = Arc::clone(router);
-            Attempt {
-                _open: router.open.clone(),
-                pipe,
-                call: Either::Left(async move { router.request(request, 0).await }.boxed()),
+        let pulled = self.pull_from_pipe().await;
+        match pulled {
+            // The error of the pipe would say that nothing has run.
+            Err(error) if self.attempt.as_ref().is_some_and(|attempt| attempt.pipe.raw().is_dead()) => {
+                let (actor, method) = (self.deployment.name().to_owned(), "a stream".to_owned());
+                let reason =
+                    format!("its reader has paused for longer than the timeout, or its buffer was lost: {error}");
+                Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
             }
-        });
+            pulled => pulled,
+        }
+    }
+
+    async fn pull_from_pipe(&mut self) -> Result<Vec<Bytes>, TaskError> {
+        let router = self.deployment.router();
+        let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;
         // A drain would refuse these calls on the reader's thread.
         let (pipe, closed) = (attempt.pipe.clone(), attempt.pipe.clone());
         let mut pulled = router
@@ -227,27 +263,15 @@ impl<Q: Data, T: Data> Reader<Q, T> {
     async fn next(&mut self) -> Result<Option<T>, TaskError> {
         let router = self.deployment.router().clone();
         self.make_room().await;
-        while self.items.is_empty() {
+        if self.items.is_empty() {
             let waited = router.settings.timeout;
-            let pulled = router.within(waited, self.pull().boxed()).await.ok_or(TaskErrorKind::TimedOut { waited })?;
-            let is_pipe_lost = self.attempt.as_ref().is_some_and(|attempt| attempt.pipe.raw().is_dead());
-            match pulled {
-                Ok(items) if items.is_empty() => return Ok(None),
-                Ok(items) => (self.items, self.retries, self.pulled_at) = (items.into(), 0, Instant::now()),
-                Err(error) if self.retries > 0 && (is_pipe_lost || is_loss(&error)) => {
-                    (self.attempt, self.retries) = (None, self.retries - 1)
-                }
-                // The error of the pipe would say that nothing has run.
-                Err(error) if is_pipe_lost => {
-                    let (actor, method) = (router.settings.name.clone(), "a stream".to_owned());
-                    let reason =
-                        format!("its reader has paused for longer than the timeout, or its buffer was lost: {error}");
-                    return Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
-                }
-                Err(error) => return Err(error),
-            }
+            let pull = if self.attempt.is_some() { self.pull().boxed() } else { self.pull_first().boxed() };
+            let items = router.within(waited, pull).await.ok_or(TaskErrorKind::TimedOut { waited })??;
+            (self.items, self.pulled_at) = (items.into(), Instant::now());
         }
-        self.items.pop_front().map(|item| rmp_serde::from_slice(&item).map_err(codec::<T>)).transpose()
+        let decode =
+            |item: Bytes| T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(&item).with_human_readable());
+        self.items.pop_front().map(decode).transpose().map_err(codec::<T>)
     }
 }
 
@@ -256,14 +280,12 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
     ///
     /// After the loss of its replica, a request is sent again only if no item has arrived.
     pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
-        let retries = self.router().settings.retries_max;
         let reader = Reader {
             deployment: self.clone(),
             request,
             attempt: None,
             items: VecDeque::new(),
             pulled_at: Instant::now(),
-            retries,
         };
         let items = stream::unfold(Some(reader), |reader| match reader {
             None => future::ready(None).left_future(),

@@ -1,6 +1,10 @@
 //! `Version`: how the replicas of a deployment are created and called.
 
-use std::{future::IntoFuture, sync::Arc, time::Duration};
+use std::{
+    future::IntoFuture,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
 use futures::{future::BoxFuture, FutureExt};
@@ -32,8 +36,14 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     /// `None` if the version has no health check. Runs user code.
     fn check(&self) -> Option<ObjectRef<()>>;
     fn is_alive(&self) -> bool;
-    /// Whether the replica is dead after this error. The error may also come from another actor, by way of an argument.
-    fn is_lost_by(&self, error: &TaskError) -> bool;
+    fn is_dead(&self) -> bool;
+    /// For a replica that has started: whether it moves to another node, or restarts.
+    fn is_moving(&self) -> bool {
+        !self.is_alive() && !self.is_dead()
+    }
+    /// Whether a call has reached the actor, and has no answer.
+    fn is_busy(&self) -> bool;
+    fn class(&self) -> &'static str;
     fn watch(&self) -> ObjectRef<Exit>;
     fn stop(&self) -> ObjectRef<Exit>;
     fn kill(&self);
@@ -44,6 +54,7 @@ type Check<H> = Arc<dyn Fn(&H) -> ObjectRef<()> + Send + Sync>;
 
 struct Typed<H, Q, R> {
     handle: H,
+    exit: OnceLock<ObjectRef<Exit>>,
     call: Call<H, Q, R>,
     check: Option<Check<H>>,
 }
@@ -61,16 +72,20 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
         self.handle.raw().is_alive()
     }
 
-    fn is_lost_by(&self, error: &TaskError) -> bool {
-        use actinic::TaskErrorKind::{ActorDied, ActorUnavailable};
-        // On a cluster, the error can arrive before the report of the death.
-        let is_of_class = |actor: &str| actor.split(" '").next() == Some(H::Actor::NAME);
+    fn is_dead(&self) -> bool {
         self.handle.raw().is_dead()
-            || matches!(error.kind(), ActorDied { actor, .. } | ActorUnavailable { actor, .. } if is_of_class(actor))
+    }
+
+    fn is_busy(&self) -> bool {
+        self.handle.raw().load().is_ok_and(|(_, running)| running > 0)
+    }
+
+    fn class(&self) -> &'static str {
+        H::Actor::NAME
     }
 
     fn watch(&self) -> ObjectRef<Exit> {
-        self.handle.raw().watch()
+        self.exit.get_or_init(|| self.handle.raw().watch()).clone()
     }
 
     fn stop(&self) -> ObjectRef<Exit> {
@@ -114,6 +129,7 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     /// A call takes up to `max_batch_size` of the requests that wait, and returns their answers in the same order.
     ///
     /// If the call returns an `Err` or panics, each of its requests is sent again alone. So only a bad request fails.
+    /// A panic also ends the replica, which costs its other running calls one of their `max_retries`.
     pub fn batched(
         max_batch_size: usize,
         create: impl Fn() -> H + Send + Sync + 'static,
@@ -148,6 +164,8 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
 
     pub(crate) fn into_factory(self) -> Factory<Q, R> {
         let Self { create, call, check, .. } = self;
-        Arc::new(move || Arc::new(Typed { handle: create(), call: call.clone(), check: check.clone() }))
+        Arc::new(move || {
+            Arc::new(Typed { handle: create(), exit: OnceLock::new(), call: call.clone(), check: check.clone() })
+        })
     }
 }

@@ -131,8 +131,18 @@ impl Model {
         is_blocked
     }
 
+    /// The first version sends nothing, and waits for ever.
+    async fn send_version(&self, file: PathBuf, sink: Sink<u32>) -> Result<(), TaskError> {
+        if self.version == 1 {
+            let _ = self.answer(Request::Hang(file)).await;
+        }
+        sink.send_async(self.version).await
+    }
+
+    /// Version 12 fails its first check, and version 13 its second.
     fn check(&self) -> Result<(), String> {
-        (self.version != 13).then_some(()).ok_or("sick".to_owned())
+        let is_first = self.loads.fetch_add(1, SeqCst) == 0;
+        (self.version != 12 && (self.version != 13 || is_first)).then_some(()).ok_or("sick".to_owned())
     }
 }
 
@@ -459,7 +469,7 @@ fn each_model_is_loaded_by_one_replica() {
 
 #[test]
 fn a_replica_that_fails_its_health_check_is_replaced() {
-    let (_rt, next) = (Runtime::init().unwrap(), AtomicU64::new(13));
+    let (_rt, next) = (Runtime::init().unwrap(), AtomicU64::new(12));
     let version = Version::new(
         move || Model::remote(next.fetch_add(1, SeqCst) as u32),
         |replica, request: Request| replica.answer(request),
@@ -533,4 +543,101 @@ both! {
         assert!(items.last().unwrap().is_err());
         drop(rt);
     }
+}
+
+both! {
+    fn a_replica_without_resources_delays_no_drain(rt: Runtime) {
+        let one_cpu = Version::new(|| Model::options().num_cpus(1).remote(1), |replica, request: Request| replica.answer(request));
+        let model = Deployment::builder("model", one_cpu).start().unwrap();
+        model.scale(Autoscaling::fixed(4)).unwrap();
+        wait_until("both CPUs are taken", || model.status().running_replicas == 2);
+        assert!(rt.drain(Duration::from_secs(100)));
+    }
+
+    fn a_lost_stream_is_sent_again_during_a_shutdown(_rt: Runtime) {
+        let (folder, first) = (tempfile::tempdir().unwrap(), Model::remote(1));
+        let (file, next) = (folder.path().join("runs"), Mutex::new(Some(first.clone())));
+        let create = move || next.lock().unwrap().take().unwrap_or_else(|| Model::remote(2));
+        let streaming = Version::streaming(create, |replica, file: PathBuf, sink| replica.send_version(file, sink));
+        let model = Deployment::builder("model", streaming).start().unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_eq!(block_on_stream(model.stream(file.clone())).collect::<Vec<_>>(), [Ok(2)]));
+            wait_until("it runs", || file.exists());
+            scope.spawn(|| model.shutdown());
+            wait_until("the shutdown begins", || model.scale(Autoscaling::fixed(1)).is_err());
+            first.kill();
+        });
+    }
+
+    fn a_dead_actor_of_the_same_class_costs_no_replica(_rt: Runtime) {
+        let dead = Helper::remote();
+        dead.kill();
+        let version = Version::new(Helper::remote, move |replica, number: u32| replica.pass(dead.pass(number)));
+        let model = Deployment::builder("model", version).start().unwrap();
+        assert!(model.call_blocking(1).is_err());
+        assert_eq!(model.status().last_failure, None);
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "type")]
+enum Event {
+    Visit {
+        from: std::net::IpAddr,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        page: String,
+    },
+}
+
+#[remote]
+fn send_event(event: Event, sink: Sink<Event>) -> Result<(), TaskError> {
+    sink.send(event)
+}
+
+#[test]
+fn items_and_schemas_follow_the_attributes_of_serde() {
+    let _rt = Runtime::init().unwrap();
+    let streaming = Version::streaming(Helper::remote, |_, event: Event, sink| send_event.remote(event, sink));
+    let (events, event) = (
+        Deployment::builder("events", streaming).start().unwrap(),
+        Event::Visit { from: [1; 4].into(), page: "/".into() },
+    );
+    assert_eq!(block_on_stream(events.stream(event.clone())).collect::<Vec<_>>(), [Ok(event)]);
+    let description = Api::new("test", "1").stream("/", &events).openapi();
+    let required = |name| description["components"]["schemas"][name]["oneOf"][0]["required"].as_array().unwrap().len();
+    assert_eq!(["Event", "Answer.Event"].map(required), [3, 2]);
+    assert!(description["paths"]["/"]["post"]["responses"].to_string().contains("/Answer.Event"));
+}
+
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Movable;
+
+#[remote]
+impl Movable {
+    fn new() -> Self {
+        Self
+    }
+
+    fn answer(&self) -> u32 {
+        1
+    }
+}
+
+#[test]
+fn no_request_waits_for_a_replica_that_cannot_move() {
+    let mut cluster = Cluster::with_resources(&[&[("GPU", 1.0)], &[("GPU", 1.0)]]).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let one_gpu = Version::new(|| Movable::options().num_gpus(1).remote(), |replica, _: Request| replica.answer());
+    let model = Deployment::builder("model", one_gpu).replicas(2).start().unwrap();
+    under_load(&model, &rt, |go_on| {
+        go_on();
+        cluster.nodes()[1].drain(Duration::from_secs(100)).unwrap();
+        wait_until("it counts as starting", || model.status().starting_replicas == 1);
+        go_on();
+    });
+    cluster.add_node(&[("GPU", 1.0)]).unwrap();
+    wait_until("it runs again", || model.status().running_replicas == 2);
+    cluster.nodes()[0].kill().unwrap();
+    wait_until("the deployment ends", || model.scale(Autoscaling::fixed(2)).is_err());
 }

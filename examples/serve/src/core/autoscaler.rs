@@ -18,17 +18,23 @@ pub(super) struct Autoscaler {
     window: (Duration, f64),
     /// Since when the need is on one side of the target, and the need that was closest to it.
     trend: Option<(Duration, usize)>,
+    /// When a request was last refused, and the number of replicas that ran then.
+    refusal: Option<(Duration, usize)>,
 }
 
 impl Autoscaler {
     pub(super) fn new(settings: Autoscaling) -> Self {
         // The first replica shows whether the version can start.
         let target = settings.min_replicas.max(1);
-        Self { settings, target, load: (0, Duration::ZERO), window: (Duration::ZERO, 0.0), trend: None }
+        Self { settings, target, load: (0, Duration::ZERO), window: (Duration::ZERO, 0.0), trend: None, refusal: None }
     }
 
     pub(super) fn target(&self) -> usize {
         self.target
+    }
+
+    pub(super) fn least(&self) -> usize {
+        self.settings.min_replicas
     }
 
     pub(super) fn set(&mut self, settings: Autoscaling) {
@@ -45,12 +51,20 @@ impl Autoscaler {
         is_first
     }
 
+    /// A short queue bounds the load, so a refusal counts as the need for one more replica.
+    pub(super) fn on_refused(&mut self, now: Duration, running: impl FnOnce() -> usize) {
+        if self.refusal.is_none_or(|(at, _)| now.saturating_sub(at) >= WINDOW) {
+            self.refusal = Some((now, running()));
+        }
+    }
+
     pub(super) fn on_load(&mut self, now: Duration, requests: usize) {
         self.window.1 += self.load.0 as f64 * now.saturating_sub(self.load.1).as_secs_f64();
         self.load = (requests, now.max(self.load.1));
     }
 
-    pub(super) fn on_time(&mut self, now: Duration) {
+    /// A cold start continues after its requests have timed out. Otherwise rare requests might never get a replica.
+    pub(super) fn on_time(&mut self, now: Duration, is_cold_start: bool) {
         self.on_load(now, self.load.0);
         let length = now.saturating_sub(self.window.0);
         if length < WINDOW {
@@ -58,9 +72,13 @@ impl Autoscaler {
         }
         let mean = std::mem::replace(&mut self.window, (now, 0.0)).1 / length.as_secs_f64();
         let Autoscaling { min_replicas, max_replicas, target_requests, upscale_delay, downscale_delay } = self.settings;
+        // One burst must not outlast the delay.
+        let remembered = (upscale_delay / 2).max(WINDOW + length);
+        self.refusal.take_if(|(at, _)| now.saturating_sub(*at) > remembered);
         // The factor absorbs the rounding of the integral.
         let need = ((mean / target_requests * (1.0 - 1e-9)).ceil() as usize)
-            .max(self.load.0.min(1))
+            .max(usize::from(is_cold_start || self.load.0 > 0))
+            .max(self.refusal.map_or(0, |(_, running)| running + 1))
             .clamp(min_replicas, max_replicas);
         let (since, closest) = match self.trend.take() {
             _ if need == self.target => return,

@@ -34,15 +34,15 @@ pub(super) struct Head {
 pub(super) struct Queue<T> {
     /// No lane is empty.
     lanes: BTreeMap<Lane, BTreeMap<u64, Queued<T>>>,
-    /// The lanes by the number of their oldest request.
-    heads: BTreeMap<u64, Lane>,
+    /// The lanes by the number of their oldest request: the main ones, and those of the canary.
+    heads: [BTreeMap<u64, Lane>; 2],
     len: usize,
     next: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { lanes: BTreeMap::new(), heads: BTreeMap::new(), len: 0, next: 0 }
+        Self { lanes: BTreeMap::new(), heads: Default::default(), len: 0, next: 0 }
     }
 }
 
@@ -63,8 +63,9 @@ impl<T> Queue<T> {
         self.len = self.len + requests.len() - len;
         let next = requests.keys().next().copied();
         if next != head {
-            head.and_then(|head| self.heads.remove(&head));
-            self.heads.extend(next.map(|next| (next, lane.clone())));
+            let heads = &mut self.heads[usize::from(lane.is_canary)];
+            head.and_then(|head| heads.remove(&head));
+            heads.extend(next.map(|next| (next, lane.clone())));
         }
         if next.is_none() {
             self.lanes.remove(lane);
@@ -80,11 +81,15 @@ impl<T> Queue<T> {
         self.change(&ticket.lane, |requests| requests.remove(&ticket.number)).map(|queued| queued.request)
     }
 
-    /// The oldest head with this number or a greater one.
-    pub(super) fn head_from(&self, number: u64) -> Option<Head> {
-        let (number, lane) = self.heads.range(number..).next()?;
+    /// The oldest head with this number or a greater one. `is_meant` selects the main lanes, and those of the canary.
+    pub(super) fn head_from(&self, number: u64, is_meant: [bool; 2]) -> Option<Head> {
+        let meant = self.heads.iter().zip(is_meant).filter(|(_, is_meant)| *is_meant);
+        self.head_of(meant.filter_map(|(heads, _)| heads.range(number..).next()).min()?.1)
+    }
+
+    pub(super) fn head_of(&self, lane: &Lane) -> Option<Head> {
         let requests = self.lanes.get(lane)?;
-        let Queued { since, is_alone, .. } = *requests.get(number)?;
+        let (number, &Queued { since, is_alone, .. }) = requests.first_key_value()?;
         Some(Head { ticket: Ticket { number: *number, lane: lane.clone() }, since, is_alone, len: requests.len() })
     }
 
@@ -97,7 +102,7 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn take_all(&mut self) -> Vec<T> {
-        (self.len, self.heads) = (0, BTreeMap::new());
+        (self.len, self.heads) = Default::default();
         let lanes = std::mem::take(&mut self.lanes).into_values();
         lanes.flat_map(BTreeMap::into_values).map(|queued| queued.request).collect()
     }

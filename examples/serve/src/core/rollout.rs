@@ -1,7 +1,7 @@
 //! Starts and stops replicas until they have the intended versions and number.
 //!
 //! An update starts a replica of the new version, and drains an old one when that runs. If the new version fails to start
-//! [`FAILURES_MAX`] times in a row, the former version is the intended one again.
+//! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version is the intended one again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,6 +9,8 @@ use super::{Effect, Intake, Phase, Replica, ReplicaId, RouterCore, VersionId};
 use crate::Autoscaling;
 
 const FAILURES_MAX: u32 = 3;
+/// The running replicas that a change may lose, in addition to one full set.
+const LOSSES_MAX: usize = 10;
 /// The first and the longest wait after a failed start.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
@@ -21,7 +23,9 @@ enum Change {
         /// There may be no resources for more replicas than before.
         replicas_max: usize,
     },
-    Canary,
+    Canary {
+        replicas_max: usize,
+    },
     /// An update has failed, and its replicas are replaced without a surge: a lack of resources may be the cause.
     Rollback {
         failed: VersionId,
@@ -33,12 +37,16 @@ struct Version {
     intake: Intake,
     /// Failed starts in a row.
     failures: u32,
+    /// The latest replica at the last of them. Replicas that start together count as one attempt.
+    counted: ReplicaId,
+    /// Running replicas that were lost since the last change began.
+    losses: usize,
     next_start: Duration,
 }
 
 pub(super) struct Rollout {
     versions: BTreeMap<VersionId, Version>,
-    main: VersionId,
+    pub(super) main: VersionId,
     /// With its share of the requests.
     pub(super) canary: Option<(VersionId, f64)>,
     change: Option<Change>,
@@ -65,7 +73,15 @@ impl Rollout {
     }
 
     fn add(&mut self, (version, intake): (VersionId, Intake)) {
-        self.versions.insert(version, Version { intake, failures: 0, next_start: Duration::ZERO });
+        self.versions.insert(
+            version,
+            Version { intake, failures: 0, counted: ReplicaId(0), losses: 0, next_start: Duration::ZERO },
+        );
+    }
+
+    /// Earlier failures do not count against a change.
+    fn forget_failures(&mut self) {
+        self.versions.values_mut().for_each(|version| (version.failures, version.losses) = (0, 0));
     }
 
     /// Whether another start of the main version is worth a try.
@@ -75,6 +91,15 @@ impl Rollout {
 
     fn failure(&self) -> Result<(), String> {
         Err(self.last_failure.clone().unwrap_or_default())
+    }
+
+    pub(super) fn batch_waits(&self) -> impl Iterator<Item = Duration> + '_ {
+        self.versions.values().map(|version| version.intake.batch_wait)
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_backing_off(&self, now: Duration) -> bool {
+        now < self.versions[&self.main].next_start
     }
 
     pub(super) fn canary_share(&self) -> f64 {
@@ -93,12 +118,32 @@ impl<T> RouterCore<T> {
         self.rollout.versions.contains_key(&version)
     }
 
+    /// Whether the first main replica starts, and none has failed to.
+    pub(super) fn is_cold_start(&self) -> bool {
+        let has_failed = self.rollout.versions.get(&self.rollout.main).is_none_or(|version| version.failures > 0);
+        self.autoscaler.target() > 0 && !has_failed && !self.has_running(0)
+    }
+
     pub(crate) fn is_changing(&self) -> bool {
         self.rollout.change.is_some()
     }
 
+    fn is_replacing(&self) -> bool {
+        matches!(self.rollout.change, Some(Change::Update { .. } | Change::Rollback { .. }))
+    }
+
+    fn has_requests(&self) -> bool {
+        self.queue.len() + self.ongoing + self.failed_calls > 0
+    }
+
     pub(crate) fn has_canary(&self) -> bool {
         self.rollout.canary.is_some()
+    }
+
+    /// The number of main replicas during a change. There may be no resources for the target of the autoscaler.
+    fn size_in_change(&self) -> usize {
+        let running = self.running(&self.live(|version| self.rollout.pool_of(version) == 0));
+        running.max(if self.limits.surge_max == 0 { 0 } else { self.autoscaler.least() })
     }
 
     /// Replaces all main replicas: by a new version, or with `None` by the canary.
@@ -109,11 +154,10 @@ impl<T> RouterCore<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         version.into_iter().for_each(|version| self.rollout.add(version));
+        let replicas_max = self.size_in_change();
         let Some(main) = version.map(|(id, _)| id).or_else(|| self.rollout.canary.take().map(|(id, _)| id)) else {
             return;
         };
-        let replicas_max =
-            if self.limits.surge_max == 0 { self.running(&self.live(|_| true)) } else { self.autoscaler.target() };
         self.rollout.change =
             Some(Change::Update { replicas_max, former: std::mem::replace(&mut self.rollout.main, main) });
         self.on_pools_changed(now, effects);
@@ -129,7 +173,11 @@ impl<T> RouterCore<T> {
     ) {
         version.into_iter().for_each(|version| self.rollout.add(version));
         let canary = version.map(|(id, _)| id).or(self.rollout.canary.map(|(id, _)| id));
-        (self.rollout.canary, self.rollout.change) = (canary.map(|id| (id, share)), Some(Change::Canary));
+        match version.is_none() && share <= self.rollout.canary_share() {
+            true => effects.push(Effect::Settled(Ok(()))),
+            false => self.rollout.change = Some(Change::Canary { replicas_max: self.size_in_change() }),
+        }
+        self.rollout.canary = canary.map(|id| (id, share));
         self.on_pools_changed(now, effects);
     }
 
@@ -146,8 +194,7 @@ impl<T> RouterCore<T> {
     }
 
     fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        // Earlier failures do not count against this change.
-        self.rollout.versions.values_mut().for_each(|version| version.failures = 0);
+        self.rollout.forget_failures();
         self.rollout.is_main_lost &= !self.has_running(0);
         self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
         self.reconcile(now, effects);
@@ -164,6 +211,17 @@ impl<T> RouterCore<T> {
         self.update(id, effects);
         self.reconcile(now, effects);
         self.dispatch(now, effects);
+    }
+
+    /// A replica moves to another node, or restarts. It counts as starting until [`RouterCore::on_running`].
+    pub(crate) fn on_moving(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
+        let Some(replica) = self.replicas.get_mut(&id).filter(|replica| replica.phase == Phase::Running) else {
+            return;
+        };
+        replica.phase = Phase::Starting { since: now };
+        let is_main = self.rollout.pool_of(replica.version) == 0;
+        self.update(id, effects);
+        self.rollout.is_main_lost |= is_main && !self.has_running(0);
     }
 
     /// A replica is dead, or has failed its health check. It gets no further call.
@@ -185,9 +243,17 @@ impl<T> RouterCore<T> {
             return;
         };
         let was_starting = matches!(std::mem::replace(&mut replica.phase, Phase::Stopping), Phase::Starting { .. });
-        if let Some(version) = self.rollout.versions.get_mut(&replica.version).filter(|_| was_starting) {
-            version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
-            version.failures += 1;
+        match self.rollout.versions.get_mut(&replica.version) {
+            Some(version) if was_starting && id <= version.counted => {
+                version.next_start = version.next_start.max(now + BACK_OFF.0);
+            }
+            Some(version) if was_starting => {
+                version.counted = ReplicaId(self.rollout.next_replica);
+                version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
+                version.failures += 1;
+            }
+            Some(version) => version.losses += 1,
+            None => {}
         }
         let is_main = self.rollout.pool_of(replica.version) == 0;
         self.rollout.last_failure = Some(reason.to_owned());
@@ -201,7 +267,7 @@ impl<T> RouterCore<T> {
         let is_live = |replica: &Replica| matches!(replica.phase, Phase::Starting { .. } | Phase::Running);
         let mut live: Vec<_> =
             self.replicas.iter().filter(|(_, replica)| is_live(replica) && is_meant(replica.version)).collect();
-        live.sort_by_key(|(_, replica)| (replica.phase == Phase::Running, replica.calls));
+        live.sort_by_key(|(_, replica)| (replica.phase == Phase::Running, !replica.may_hang, replica.calls));
         live.into_iter().map(|(id, _)| *id).collect()
     }
 
@@ -214,8 +280,22 @@ impl<T> RouterCore<T> {
         self.update(id, effects);
     }
 
+    /// Gives calls to draining replicas again until `count` of their version run. New ones might have to wait for the same resources.
+    fn revive(&mut self, version: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
+        let in_phase = |phase| {
+            self.replicas.iter().filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase))
+        };
+        let missing = count.saturating_sub(in_phase(Phase::Running).count());
+        for id in in_phase(Phase::Draining).map(|(id, _)| *id).take(missing).collect::<Vec<_>>() {
+            self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Running);
+            self.rollout.is_main_lost &= self.rollout.pool_of(version) != 0;
+            self.update(id, effects);
+        }
+    }
+
     /// Starts or drains replicas of a version until it has `count`.
     fn scale(&mut self, now: Duration, id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
+        self.revive(id, count, effects);
         let live = self.live(|version| version == id);
         live.iter().take(live.len().saturating_sub(count)).for_each(|replica| self.drain(*replica, effects));
         let Some(version) = self.rollout.versions.get(&id).filter(|version| now >= version.next_start) else { return };
@@ -227,6 +307,7 @@ impl<T> RouterCore<T> {
                 intake: version.intake,
                 phase,
                 calls: 0,
+                may_hang: false,
                 models: [].into(),
                 last_load: 0,
                 open_at: None,
@@ -238,7 +319,11 @@ impl<T> RouterCore<T> {
 
     /// The time for a start begins anew while another replica completes its calls, since that may have the resources.
     fn fail_late_starts(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
-        if self.replicas.values().any(|replica| replica.phase == Phase::Draining) {
+        if self
+            .replicas
+            .values()
+            .any(|replica| replica.calls > 0 && matches!(replica.phase, Phase::Draining | Phase::Starting { .. }))
+        {
             let starting = self.replicas.values_mut().filter(|replica| matches!(replica.phase, Phase::Starting { .. }));
             starting.for_each(|replica| replica.phase = Phase::Starting { since: now });
         }
@@ -260,15 +345,18 @@ impl<T> RouterCore<T> {
     pub(super) fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         self.fail_late_starts(now, effects);
         self.give_up_if_failing(effects);
-        if self.is_closed {
+        // Accepted requests may need the end of an update, or its rollback.
+        if self.is_closed && !(self.is_replacing() && self.has_requests()) {
             return self.wind_down(now, effects);
         }
         let (main, canary) = (self.rollout.main, self.rollout.canary);
         let target = match self.rollout.change {
             None => self.autoscaler.target(),
-            Some(Change::Update { replicas_max, .. } | Change::Rollback { replicas_max, .. }) => {
-                self.autoscaler.target().min(replicas_max).max(1)
-            }
+            Some(
+                Change::Update { replicas_max, .. }
+                | Change::Rollback { replicas_max, .. }
+                | Change::Canary { replicas_max },
+            ) => self.autoscaler.target().min(replicas_max).max(1),
             Some(_) => self.autoscaler.target().max(1),
         };
         let is_main_ready = self.roll(now, target, effects);
@@ -282,7 +370,7 @@ impl<T> RouterCore<T> {
         });
         let result = self.rollout.change.and_then(|change| match change {
             Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),
-            Change::Canary => is_canary_ready.then_some(Ok(())),
+            Change::Canary { .. } => is_canary_ready.then_some(Ok(())),
             Change::Rollback { failed, .. } => {
                 self.live(|version| version == failed).is_empty().then(|| self.rollout.failure())
             }
@@ -300,6 +388,7 @@ impl<T> RouterCore<T> {
     fn roll(&mut self, now: Duration, target: usize, effects: &mut Vec<Effect<T>>) -> bool {
         let is_rollback = matches!(self.rollout.change, Some(Change::Rollback { .. }));
         let (main, surge) = (self.rollout.main, if is_rollback { 0 } else { self.limits.surge_max });
+        self.revive(main, target, effects);
         let new = self.live(|version| version == main);
         let old = self.live(|version| version != main && self.rollout.pool_of(version) == 0);
         let ending =
@@ -307,10 +396,12 @@ impl<T> RouterCore<T> {
         let running = self.running(&new);
         // Without a surge, an old replica makes room for each new one.
         let makes_room = surge == 0 && running == new.len() && ending == 0;
-        let kept = target.saturating_sub(running + usize::from(makes_room)).min(old.len());
+        // After a failed rollback, the other version only stands in until a main replica runs.
+        let kept_max = if self.is_replacing() || running == 0 { old.len() } else { 0 };
+        let kept = target.saturating_sub(running + usize::from(makes_room)).min(kept_max);
         old.iter().take(old.len() - kept).for_each(|id| self.drain(*id, effects));
         let room = match surge {
-            0 => target.saturating_sub(old.len() + ending).max(new.len()),
+            0 if self.is_replacing() || !old.is_empty() => target.saturating_sub(old.len() + ending).max(new.len()),
             _ => target.saturating_add(surge) - kept,
         };
         self.scale(now, main, target.min(room), effects);
@@ -322,19 +413,25 @@ impl<T> RouterCore<T> {
         let rollout = &mut self.rollout;
         let tried = match (rollout.change, rollout.canary) {
             (None, _) => return,
-            (Some(Change::Canary), Some((canary, _))) => canary,
+            (Some(Change::Canary { .. }), Some((canary, _))) => canary,
             _ => rollout.main,
         };
-        if rollout.versions.get(&tried).is_some_and(|version| version.failures < FAILURES_MAX) {
+        let losses_max = LOSSES_MAX + self.autoscaler.target();
+        if rollout
+            .versions
+            .get(&tried)
+            .is_some_and(|version| version.failures < FAILURES_MAX && version.losses < losses_max)
+        {
             return;
         }
         match rollout.change.take() {
             Some(Change::Update { former, .. }) => {
+                rollout.forget_failures();
                 (rollout.main, rollout.change) = (former, Some(Change::Rollback { failed: tried, replicas_max }));
                 return;
             }
             Some(Change::Rollback { .. }) => {}
-            Some(Change::Canary) => {
+            Some(Change::Canary { .. }) => {
                 self.live(|version| version == tried).into_iter().for_each(|id| self.drain(id, effects));
                 self.rollout.canary = None;
             }
@@ -348,7 +445,7 @@ impl<T> RouterCore<T> {
             effects.push(Effect::Settled(Err("the deployment was shut down".to_owned())));
         }
         // The request of a lost replica needs another one.
-        if self.queue.len() + self.ongoing == 0 {
+        if !self.has_requests() {
             self.live(|_| true).into_iter().for_each(|id| self.drain(id, effects));
         } else if self.live(|version| self.rollout.pool_of(version) == 0).is_empty() {
             match self.rollout.can_start() {

@@ -1,5 +1,7 @@
 //! Tests of the router in virtual time.
 
+mod worlds;
+
 use std::collections::BTreeSet;
 
 use super::*;
@@ -70,7 +72,7 @@ impl Kit {
     }
 
     fn request(&mut self, request: u32, model: Option<&str>) -> bool {
-        let Some(ticket) = self.core.ticket(model.map(Arc::from)) else { return false };
+        let Some(ticket) = self.core.ticket(self.now, model.map(Arc::from)) else { return false };
         self.event(|core, now, effects| {
             core.on_request(now, &ticket, Queued { request, since: now, is_alone: false }, effects)
         });
@@ -146,6 +148,7 @@ fn each_model_stays_on_one_replica_until_that_is_busy() {
         homes.insert((model, kit.end_call().unwrap().0));
     }
     assert_eq!(homes.len(), 4);
+    kit.now += MODEL_IN_USE;
     (0..2).for_each(|n| _ = kit.request(n, Some("a")));
     assert_eq!(kit.calls.len(), 1);
     kit.tick();
@@ -394,5 +397,142 @@ fn random_events_lose_no_request_and_leave_no_replica() {
         kit.event(RouterCore::on_close);
         kit.settle(works);
         assert!(kit.core.is_over(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_batch_does_not_wait_when_the_queue_is_full() {
+    let limits = Limits { queued_max: 2, ..limits(Autoscaling::fixed(1)) };
+    let mut kit = Kit::new(limits, Intake { batch_wait: TICK, ..intake(3, 8) });
+    assert!((0..8).all(|n| kit.request(n, None)));
+}
+
+#[test]
+fn an_update_can_shorten_the_wait_for_a_batch() {
+    let waiting = |batch_wait| Intake { batch_wait, ..intake(1, 8) };
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), waiting(TICK));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), waiting(TICK / 50))), effects));
+    kit.settle(|_| true);
+    let ticket = kit.core.ticket(kit.now, None).unwrap();
+    assert_eq!([Duration::ZERO, TICK / 50].map(|waited| kit.core.patience(&ticket, waited)), [Some(TICK / 50), None]);
+}
+
+#[test]
+fn lasting_refusals_add_replicas_and_one_burst_does_not() {
+    for (bursts, expected) in [(1, 1), (60, 3)] {
+        let mut kit = Kit::new(Limits { queued_max: 1, ..limits(Autoscaling::between(1, 9)) }, intake(1, 1));
+        for round in 0..60 {
+            (0..4).filter(|_| round < bursts).for_each(|n| _ = kit.request(n, None));
+            kit.step(|_| true);
+            while kit.end_call().is_some() {}
+        }
+        assert_eq!(kit.core.status().target_replicas, expected);
+    }
+}
+
+#[test]
+fn a_draining_replica_serves_again_when_it_is_needed() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
+    (0..2).for_each(|n| _ = kit.request(n, None));
+    for count in [1, 2] {
+        kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(count), effects));
+        assert_eq!((kit.core.status().running_replicas, kit.starting.len()), (count, 0));
+    }
+}
+
+#[test]
+fn a_cold_start_outlasts_its_request() {
+    let mut kit = Kit::new(limits(Autoscaling { downscale_delay: TICK, ..Autoscaling::between(0, 1) }), intake(1, 1));
+    let ticket = kit.core.ticket(kit.now, None).unwrap();
+    kit.event(|core, now, effects| {
+        core.on_request(now, &ticket, Queued { request: 0, since: now, is_alone: false }, effects);
+        core.on_withdrawn(now, &ticket, effects);
+    });
+    (0..50).for_each(|_| kit.tick());
+    assert_eq!(kit.starting.len(), 1);
+    kit.settle(|_| true);
+    assert_eq!(kit.live_versions(), [0; 0]);
+}
+
+#[test]
+fn replicas_that_fail_together_count_as_one_attempt() {
+    let mut kit = Kit::new(Limits { surge_max: 5, ..limits(Autoscaling::fixed(5)) }, intake(1, 1));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    (0..5).for_each(|_| kit.step(|_| false));
+    kit.settle(|_| true);
+    assert_eq!(kit.settled, [Ok(())]);
+}
+
+#[test]
+fn a_shutdown_keeps_its_replicas_for_a_failed_call() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    kit.request(0, None);
+    kit.event(RouterCore::on_close);
+    kit.core.on_call_failed();
+    kit.end_call();
+    assert!(kit.stopping.is_empty());
+    kit.event(RouterCore::on_failure_handled);
+    assert_eq!(kit.stopping.len(), 1);
+}
+
+#[test]
+fn a_replica_that_may_hang_is_the_first_to_end() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
+    kit.request(0, None);
+    assert!(kit.core.on_overdue(kit.calls[0].0));
+    kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(1), effects));
+    assert!(!kit.core.on_overdue(kit.calls[0].0));
+}
+
+#[test]
+fn models_stay_on_their_replicas_under_a_backlog() {
+    let (mut kit, mut random) = (Kit::new(limits(Autoscaling::fixed(4)), intake(1, 1)), fastrand::Rng::with_seed(1));
+    (0..800).for_each(|n| _ = kit.request(n, Some(&random.u8(..8).to_string())));
+    while kit.end_call().is_some() {
+        kit.tick();
+    }
+    assert!(kit.core.loads < 50, "{} loads", kit.core.loads);
+}
+
+#[test]
+fn a_canary_is_promoted_although_the_target_is_out_of_reach() {
+    let scaling = Autoscaling { target_requests: 1.0, ..Autoscaling::between(2, 6) };
+    let mut kit = Kit::new(limits(scaling), intake(1, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 0.05, effects));
+    kit.settle(|_| true);
+    (0..500).for_each(|n| _ = kit.request(n, None));
+    (0..20).for_each(|_| kit.tick());
+    kit.event(|core, now, effects| core.on_update(now, None, effects));
+    while kit.core.is_changing() {
+        kit.end_call();
+        let can_step = !kit.stopping.is_empty() || kit.core.replicas.len() - kit.starting.len() < 3;
+        if can_step {
+            kit.step(|_| true)
+        } else {
+            kit.tick()
+        }
+    }
+    assert_eq!((kit.core.status().target_replicas, &kit.settled[..]), (6, &[Ok(()), Ok(())][..]));
+}
+
+#[test]
+fn a_shutdown_rolls_an_update_back_for_its_requests() {
+    let mut kit = Kit::new(Limits { surge_max: 0, ..limits(Autoscaling::fixed(1)) }, intake(1, 1));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    kit.request(7, None);
+    kit.event(RouterCore::on_close);
+    kit.settle(|version| version == 0);
+    assert_eq!(kit.end_call().unwrap().1, [7]);
+}
+
+#[test]
+fn a_busy_replica_causes_no_early_eviction_at_another() {
+    let mut kit = Kit::new(Limits { models_max: 1, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+    ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
+    kit.end_call();
+    for loads in [2, 3] {
+        kit.now += EVICTION_PATIENCE / 2;
+        kit.tick();
+        assert_eq!(kit.core.loads, loads);
     }
 }

@@ -1,0 +1,106 @@
+//! `Retries`: decides whether a request is sent again after a failed call, and which error it gets otherwise.
+
+use actinic::{TaskError, TaskErrorKind as Kind};
+
+/// How often a request is sent again although it has not run, each time to another replica.
+const REFUSALS_MAX: u32 = 100;
+
+/// Whether the replica was lost, so that another one may succeed.
+fn is_loss(error: &TaskError) -> bool {
+    matches!(
+        error.kind(),
+        Kind::ActorUnavailable { .. } | Kind::WorkerLost { .. } | Kind::ObjectLost { .. } | Kind::OwnerDied { .. }
+    )
+}
+
+#[derive(Clone)]
+pub(crate) struct FailedCall {
+    pub(crate) error: TaskError,
+    /// Whether it had further requests.
+    pub(crate) is_shared: bool,
+    /// Whether its replica gets no calls at present.
+    pub(crate) is_replica_gone: bool,
+}
+
+/// The failed calls of one request.
+#[derive(Default)]
+pub(crate) struct Retries {
+    losses_max: u32,
+    losses: u32,
+    refusals: u32,
+    /// The error of a call that may have had an effect.
+    may_have_run: Option<TaskError>,
+    /// Whether the request must not share its next call.
+    pub(crate) is_alone: bool,
+}
+
+impl Retries {
+    pub(crate) fn new(losses_max: u32) -> Self {
+        Self { losses_max, ..Self::default() }
+    }
+
+    /// Whether the request may itself end its replicas.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.losses >= 2
+    }
+
+    /// `Ok` if the request is sent again.
+    pub(crate) fn on_failed(&mut self, call: FailedCall) -> Result<(), TaskError> {
+        let FailedCall { error, is_shared, is_replica_gone } = call;
+        match error.kind() {
+            Kind::ActorDied { .. } if is_replica_gone && self.refusals < REFUSALS_MAX => self.refusals += 1,
+            _ if is_loss(&error) && self.losses < self.losses_max => {
+                (self.may_have_run, self.losses) = (Some(error), self.losses + 1);
+                // Most losses have another cause than a request, and single calls are slow.
+                self.is_alone |= self.is_suspect() || self.losses + 1 >= self.losses_max;
+            }
+            _ if is_loss(&error) || !is_shared => return Err(self.final_error(error)),
+            // Another request of the batch may be the cause.
+            _ if error.is_safe_to_retry() => self.is_alone = true,
+            _ => (self.may_have_run, self.is_alone) = (Some(error), true),
+        }
+        Ok(())
+    }
+
+    /// The error for the caller. It does not deny the effect of an earlier call.
+    pub(crate) fn final_error(&mut self, last: TaskError) -> TaskError {
+        self.may_have_run.take().filter(|_| last.is_safe_to_retry()).unwrap_or(last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed(error: impl Into<TaskError>, is_shared: bool) -> FailedCall {
+        FailedCall { error: error.into(), is_shared, is_replica_gone: true }
+    }
+
+    #[test]
+    fn any_error_of_a_batch_is_tried_alone_once() {
+        for error in [Kind::codec("Request", String::new()), Kind::ObjectStore { message: String::new() }.into()] {
+            let mut retries = Retries::new(0);
+            assert_eq!((retries.on_failed(failed(error.clone(), true)), retries.is_alone), (Ok(()), true));
+            assert_eq!(retries.on_failed(failed(error.clone(), false)), Err(error));
+        }
+    }
+
+    #[test]
+    fn a_batch_is_split_after_its_second_loss() {
+        let (mut retries, lost) = (Retries::new(3), Kind::OwnerDied { object: String::new(), reason: String::new() });
+        for is_alone in [false, true] {
+            assert_eq!((retries.on_failed(failed(lost.clone(), true)), retries.is_alone), (Ok(()), is_alone));
+        }
+    }
+
+    #[test]
+    fn a_refusal_does_not_deny_an_earlier_effect() {
+        let lost = Kind::OwnerDied { object: String::new(), reason: String::new() };
+        let refused = Kind::ActorDied { actor: String::new(), method: String::new(), reason: String::new() };
+        assert!(Retries::new(0).on_failed(failed(lost.clone(), true)).is_err());
+        let mut retries = Retries::new(1);
+        retries.on_failed(failed(lost.clone(), false)).unwrap();
+        (0..REFUSALS_MAX).for_each(|_| retries.on_failed(failed(refused.clone(), false)).unwrap());
+        assert_eq!(retries.on_failed(failed(refused, false)), Err(lost.into()));
+    }
+}
