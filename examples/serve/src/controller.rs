@@ -132,17 +132,33 @@ async fn attend<Q: Data, R: Data>(
         tracing::warn!(deployment = router.settings.name, reason, "a replica has failed");
         router.decide(|state, now, effects| state.core.on_broken(now, id, reason, effects));
     }
-    let must_end = failure.is_some() || !replica.is_alive() || timeout(STOP_TIMEOUT, replica.stop()).await.is_err();
     // A runtime that ends waits for the drops of its actors, but not of killed ones.
-    if must_end && !is_left_to_runtime {
-        let killed = replica.clone();
-        let _ = spawn_blocking(move || killed.kill()).await;
+    if !is_left_to_runtime {
+        end(&replica, failure.is_some() || replica.is_dead()).await;
     }
     router.decide(|state, now, effects| {
         state.core.on_ended(now, id, "", effects);
         state.replicas.remove(&id)
     });
     spawn_blocking(move || drop(replica));
+}
+
+/// Ends a replica. Unless it has failed, this waits for the drop of its state, which may follow a running constructor.
+async fn end<Q: Data, R: Data>(replica: &Arc<dyn Replica<Q, R>>, has_failed: bool) {
+    let kill = || {
+        let killed = replica.clone();
+        spawn_blocking(move || killed.kill()).map(drop)
+    };
+    if has_failed {
+        return kill().await;
+    }
+    let (is_starting, dropped) = (!replica.is_alive(), replica.stop());
+    if is_starting {
+        kill().await;
+    }
+    if timeout(STOP_TIMEOUT, dropped).await.is_err() {
+        kill().await;
+    }
 }
 
 /// Checks the health of a replica, and reports its start after the first check. Returns why it must be replaced.

@@ -8,6 +8,7 @@
 //! - A replica is stopped only when it has no call.
 
 mod autoscaler;
+mod overload;
 mod queue;
 mod retries;
 mod rollout;
@@ -63,6 +64,8 @@ pub(crate) struct Limits {
     pub(crate) surge_max: usize,
     pub(crate) models_max: usize,
     pub(crate) start_timeout: Duration,
+    /// How long a request waits for a busy canary while a main replica is idle.
+    pub(crate) canary_patience: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -123,6 +126,7 @@ pub(crate) struct RouterCore<T> {
     queue: Queue<T>,
     rollout: rollout::Rollout,
     autoscaler: Autoscaler,
+    overload: overload::Overload,
     /// Requests in calls.
     ongoing: usize,
     /// Failed calls with requests that may be sent again.
@@ -145,6 +149,7 @@ impl<T> RouterCore<T> {
             open: Default::default(),
             queue: Queue::default(),
             rollout: rollout::Rollout::new(first),
+            overload: overload::Overload::default(),
             ongoing: 0,
             failed_calls: 0,
             canary_credit: 0.0,
@@ -240,6 +245,18 @@ impl<T> RouterCore<T> {
         }
     }
 
+    /// So many requests have got their answer, or the first item of it.
+    pub(crate) fn on_answered(&mut self, requests: usize) {
+        self.overload.on_answered(requests);
+    }
+
+    /// All callers of a call with so many requests have left.
+    pub(crate) fn on_abandoned(&mut self, now: Duration, requests: usize) {
+        if let Some(head) = self.queue.head_from(0, [true; 2]) {
+            self.overload.on_abandoned(now, requests, self.ongoing, now.saturating_sub(head.since));
+        }
+    }
+
     /// A call is about to end with an error. A shutdown keeps the replicas until [`RouterCore::on_failure_handled`].
     pub(crate) fn on_call_failed(&mut self) {
         self.failed_calls += 1;
@@ -262,6 +279,9 @@ impl<T> RouterCore<T> {
 
     /// A periodic tick.
     pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        if self.overload.on_time(now) {
+            self.queue.restore_order();
+        }
         self.autoscaler.on_time(now, self.is_cold_start());
         self.reconcile(now, effects);
         self.dispatch(now, effects);
@@ -281,9 +301,12 @@ impl<T> RouterCore<T> {
 
     /// Makes calls while requests wait and replicas have room, the oldest request first.
     pub(crate) fn dispatch(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.overload.late_before(now).into_iter().for_each(|before| self.queue.postpone(before));
         let (mut from, mut skipped) = (0, 0);
         while skipped < SKIPPED_MAX && self.queue.len() > 0 && self.open.iter().any(|open| !open.is_empty()) {
-            let has_room = [false, true].map(|is_canary| !self.open[self.pool_for(is_canary)].is_empty());
+            let canary_since = self.queue.head_from(from, [false, true]).map_or(now, |head| head.since);
+            let pools = [false, true].map(|is_canary| self.pool_for(is_canary, now.saturating_sub(canary_since)));
+            let has_room = pools.map(|pool| !self.open[pool].is_empty());
             let Some(head) = self.queue.head_from(from, has_room) else { break };
             let next = head.ticket.number + 1;
             let chosen = self.choose(now, &head.ticket.lane, head.since);
@@ -341,7 +364,7 @@ impl<T> RouterCore<T> {
     /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two
     /// Choices in Randomized Load Balancing*, 2001).
     fn choose(&mut self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
-        let pool = self.pool_for(lane.is_canary);
+        let pool = self.pool_for(lane.is_canary, now.saturating_sub(since));
         let (open, replicas) = (&self.open[pool], &self.replicas);
         if open.is_empty() {
             return None;
@@ -371,7 +394,11 @@ impl<T> RouterCore<T> {
     }
 
     /// The pool that takes the requests for the canary, or the others.
-    fn pool_for(&self, is_canary: bool) -> usize {
+    fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
+        let is_main_idle = || !self.open[0].is_empty() && self.queue.head_from(0, [true, false]).is_none();
+        if self.open[1].is_empty() && waited >= self.limits.canary_patience && is_main_idle() {
+            return 0;
+        }
         let is_for_canary = is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
         usize::from(is_for_canary && self.has_canary() && self.has_running(1))
     }

@@ -26,6 +26,8 @@ use crate::{
 /// A drain of the runtime accepts calls from threads with this prefix, so accepted requests can complete.
 const THREAD_NAME: &str = "actinic-serve";
 
+const CANARY_PATIENCE_MAX: Duration = Duration::from_secs(1);
+
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
 
 /// The settings of a deployment, from [`Deployment::builder`].
@@ -87,7 +89,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
         self
     }
 
-    /// The requests that can wait for a replica or for their batch; further ones fail at once. The default is 10,000.
+    /// The requests that can wait for a replica or for their batch; further ones fail at once. It is 1 at least, and 10,000 by default.
     pub fn max_queued_requests(mut self, requests: usize) -> Self {
         (self.limits.queued_max, self.settings.queued_max) = (requests, requests);
         self
@@ -97,6 +99,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// A stream also fails if its method waits this long for the reader.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
+        self.limits.canary_patience = CANARY_PATIENCE_MAX.min(timeout / 4);
         self
     }
 
@@ -239,6 +242,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 surge_max: 1,
                 models_max: 1,
                 start_timeout: seconds(600),
+                canary_patience: CANARY_PATIENCE_MAX,
             },
             model_of: None,
             first: (version.intake, version.into_factory()),
@@ -290,8 +294,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         wait_for(self.call(request))
     }
 
-    /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until all
-    /// new ones run. The deployment does not grow meanwhile.
+    /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until as
+    /// many new ones run as old ones did. The deployment does not grow meanwhile.
     ///
     /// # Errors
     /// If the version fails to start three times in a row, or once by `start_timeout`, or keeps losing replicas before all run. The
@@ -395,6 +399,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// streams of those requests must be polled or dropped meanwhile.
     ///
     /// A synchronous call without a caller gets the `timeout` of the deployment to end. Ten seconds later, its replica is killed.
+    /// The wait for a constructor or a `Drop` also ends after ten seconds. A cluster frees the resources a moment later.
     pub fn shutdown(&self) {
         self.router().decide(|state, now, effects| state.core.on_close(now, effects));
         let _ = wait_for(self.owner.ended.clone());

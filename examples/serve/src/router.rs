@@ -105,12 +105,16 @@ struct Ongoing<Q: Data, R: Data> {
     requests: usize,
     /// Its place in [`Router::calls`].
     key: usize,
+    is_abandoned: bool,
 }
 
 impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
         self.router.calls.lock().remove(self.key);
-        self.router.decide(|state, now, effects| state.core.on_call_ended(now, self.replica, self.requests, effects));
+        self.router.decide(|state, now, effects| {
+            state.core.on_answered(if self.is_abandoned { 0 } else { self.requests });
+            state.core.on_call_ended(now, self.replica, self.requests, effects);
+        });
     }
 }
 
@@ -130,8 +134,10 @@ type OpenRequest<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
 
 impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
     fn drop(&mut self) {
-        let Some((answer, ongoing)) = self.0.take() else { return };
+        let Some((answer, mut ongoing)) = self.0.take() else { return };
         let router = ongoing.router.clone();
+        ongoing.is_abandoned = true;
+        router.decide(|state, now, _| state.core.on_abandoned(now, ongoing.requests));
         router.entered(|| answer.cancel(&router.rt));
         router.timers.spawn(async move {
             let (router, mut ended) = (&ongoing.router, answer.get());
@@ -182,7 +188,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     fn seat(self: &Arc<Self>, id: ReplicaId, replica: Option<Arc<dyn Replica<Q, R>>>, waiters: Vec<Waiter<Q, R>>) {
         let key = self.calls.lock().insert(None);
-        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key };
+        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key, is_abandoned: false };
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
         let call = Self::call(ongoing, replica, requests).boxed().shared();
         self.calls.lock()[key] = call.downgrade();

@@ -204,7 +204,10 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             let _turn = router.turn(&retries).await;
             self.begin_attempt(admission.clone())?;
             match self.pull().await {
-                Ok(items) => return Ok(items),
+                Ok(items) => {
+                    router.state.lock().core.on_answered(1);
+                    return Ok(items);
+                }
                 Err(error) => retries.on_failed(FailedCall { error, is_shared: false, is_replica_gone: false })?,
             }
             self.attempt = None;

@@ -2,6 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+/// This bit is set in the number of a request that has gone behind the others.
+const POSTPONED: u64 = 1 << 63;
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lane {
     pub(crate) is_canary: bool,
@@ -78,7 +81,31 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn remove(&mut self, ticket: &Ticket) -> Option<T> {
-        self.change(&ticket.lane, |requests| requests.remove(&ticket.number)).map(|queued| queued.request)
+        self.change(&ticket.lane, |requests| {
+            requests.remove(&ticket.number).or_else(|| requests.remove(&(ticket.number | POSTPONED)))
+        })
+        .map(|queued| queued.request)
+    }
+
+    /// Moves the requests from before this time behind all others.
+    pub(super) fn postpone(&mut self, before: Duration) {
+        let is_late = |head: &Head| head.ticket.number < POSTPONED && head.since < before;
+        while let Some(Head { ticket, .. }) = self.head_from(0, [true; 2]).filter(is_late) {
+            self.change(&ticket.lane, |requests| {
+                let first = requests.pop_first();
+                requests.extend(first.map(|(number, request)| (number | POSTPONED, request)));
+            });
+        }
+    }
+
+    /// Returns the postponed requests to their places.
+    pub(super) fn restore_order(&mut self) {
+        for lane in self.lanes.keys().cloned().collect::<Vec<_>>() {
+            self.change(&lane, |requests| {
+                let postponed = requests.split_off(&POSTPONED);
+                requests.extend(postponed.into_iter().map(|(number, request)| (number & !POSTPONED, request)));
+            });
+        }
     }
 
     /// The oldest head with this number or a greater one. `is_meant` selects the main lanes, and those of the canary.

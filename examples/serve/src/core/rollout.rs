@@ -51,7 +51,7 @@ pub(super) struct Rollout {
     pub(super) canary: Option<(VersionId, f64)>,
     change: Option<Change>,
     pub(super) last_failure: Option<String>,
-    /// Whether no main replica has run since one has failed. The canary then takes all requests, and does not grow.
+    /// Whether no main replica has run since one has failed. The canary then takes all requests.
     pub(super) is_main_lost: bool,
     next_replica: u64,
 }
@@ -252,6 +252,8 @@ impl<T> RouterCore<T> {
                 version.next_start = now + BACK_OFF.0.saturating_mul(1 << version.failures.min(16)).min(BACK_OFF.1);
                 version.failures += 1;
             }
+            // Earlier starts may have lacked the resources that are free now.
+            Some(version) if self.rollout.change.is_none() => (version.failures, version.next_start) = (0, now),
             Some(version) => version.losses += 1,
             None => {}
         }
@@ -338,7 +340,9 @@ impl<T> RouterCore<T> {
         for (id, version) in late {
             let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources");
             self.fail(now, id, &reason, effects);
-            self.rollout.versions.get_mut(&version).into_iter().for_each(|version| version.failures += FAILURES_MAX);
+            if let Some(version) = self.rollout.versions.get_mut(&version) {
+                (version.failures, version.next_start) = (FAILURES_MAX, now);
+            }
         }
     }
 
@@ -360,14 +364,7 @@ impl<T> RouterCore<T> {
             Some(_) => self.autoscaler.target().max(1),
         };
         let is_main_ready = self.roll(now, target, effects);
-        let is_canary_ready = canary.is_none_or(|(version, share)| {
-            // Also without load, since a canary that starts gets no requests.
-            let count = ((target as f64 * share).ceil() as usize).max(1);
-            let running = self.running(&self.live(|other| other == version));
-            let count = if self.rollout.is_main_lost { count.min(running.max(1)) } else { count };
-            self.scale(now, version, count, effects);
-            running >= count
-        });
+        let is_canary_ready = canary.is_none_or(|canary| self.scale_canary(now, canary, target, effects));
         let result = self.rollout.change.and_then(|change| match change {
             Change::Start | Change::Update { .. } => is_main_ready.then_some(Ok(())),
             Change::Canary { .. } => is_canary_ready.then_some(Ok(())),
@@ -382,6 +379,23 @@ impl<T> RouterCore<T> {
         if !self.is_changing() {
             self.rollout.versions.retain(|id, _| *id == main || canary.is_some_and(|(canary, _)| canary == *id));
         }
+    }
+
+    /// Returns whether the canary has its replicas. It has one also without load, since a canary that starts gets no requests.
+    fn scale_canary(
+        &mut self,
+        now: Duration,
+        canary: (VersionId, f64),
+        target: usize,
+        effects: &mut Vec<Effect<T>>,
+    ) -> bool {
+        let share_of = |count: usize| ((count as f64 * canary.1).ceil() as usize).max(1);
+        let [main, running] =
+            [0, 1].map(|pool| self.running(&self.live(|version| self.rollout.pool_of(version) == pool)));
+        // It grows only after the main version, which can take its requests if resources are scarce.
+        let count = share_of(target).min(share_of(main).max(running));
+        self.scale(now, canary.0, count, effects);
+        running >= count
     }
 
     /// One step towards `target` replicas of the main version. Returns whether they run, and no older one gets calls.
@@ -450,6 +464,9 @@ impl<T> RouterCore<T> {
         } else if self.live(|version| self.rollout.pool_of(version) == 0).is_empty() {
             match self.rollout.can_start() {
                 true => self.scale(now, self.rollout.main, 1, effects),
+                false if self.pool_for(false, Duration::ZERO) == 1 => {}
+                // It takes no requests, but may have the resources.
+                false if self.has_canary() => self.on_canary_removed(now, effects),
                 false => effects.push(Effect::Refuse(self.queue.take_all())),
             }
         }

@@ -13,7 +13,14 @@ fn intake(ongoing_max: usize, batch_max: usize) -> Intake {
 }
 
 fn limits(scaling: Autoscaling) -> Limits {
-    Limits { scaling, queued_max: 1_000, surge_max: 1, models_max: 2, start_timeout: Duration::from_secs(60) }
+    Limits {
+        scaling,
+        queued_max: 1_000,
+        surge_max: 1,
+        models_max: 2,
+        start_timeout: Duration::from_secs(60),
+        canary_patience: 10 * TICK,
+    }
 }
 
 /// A shell that carries out effects when the test says so.
@@ -535,4 +542,56 @@ fn a_busy_replica_causes_no_early_eviction_at_another() {
         kit.tick();
         assert_eq!(kit.core.loads, loads);
     }
+}
+
+#[test]
+fn a_lasting_overload_leaves_most_of_the_capacity_for_answers() {
+    let (work, timeout) = (5 * TICK, 100 * TICK);
+    let (mut kit, mut arrivals) = (Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1)), Vec::new());
+    let (mut began, mut answers) = (kit.now, 0);
+    for _ in 0..5_000 {
+        if (kit.now.as_millis() / TICK.as_millis()).is_multiple_of(3) {
+            let (request, ticket) = (arrivals.len() as u32, kit.core.ticket(kit.now, None).unwrap());
+            kit.event(|core, now, effects| {
+                core.on_request(now, &ticket, Queued { request, since: now, is_alone: false }, effects)
+            });
+            arrivals.push((kit.now + timeout, ticket));
+        }
+        kit.tick();
+        if let Ok(at) = arrivals.binary_search_by_key(&kit.now, |(deadline, _)| *deadline) {
+            kit.event(|core, now, effects| _ = core.on_withdrawn(now, &arrivals[at].1, effects));
+        }
+        match kit.calls.front().map(|(_, requests)| arrivals[requests[0] as usize].0) {
+            Some(deadline) if kit.now >= deadline => kit.core.on_abandoned(kit.now, 1),
+            Some(_) if kit.now >= began + work => {
+                answers += 1;
+                kit.core.on_answered(1);
+            }
+            _ => continue,
+        }
+        kit.end_call();
+        began = kit.now;
+    }
+    assert!(answers > 900, "{answers} of 1,000");
+}
+
+#[test]
+fn an_idle_replica_takes_the_late_requests_of_a_canary() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    kit.event(|core, now, effects| core.on_canary(now, Some((VersionId(1), intake(1, 1))), 1.0, effects));
+    kit.settle(|_| true);
+    (0..2).for_each(|n| _ = kit.request(n, None));
+    for calls in [1, 2] {
+        (0..6).for_each(|_| kit.tick());
+        assert_eq!(kit.calls.len(), calls);
+    }
+}
+
+#[test]
+fn failed_surplus_replicas_delay_no_replacement() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(3), effects));
+    kit.settle(|_| false);
+    kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
+    assert_eq!(kit.starting.len(), 3);
 }
