@@ -113,8 +113,8 @@ impl Replica {
         self.models.iter().any(|(other, _)| other == model)
     }
 
-    fn has_room(&self) -> bool {
-        self.phase == Phase::Running && self.calls < self.intake.ongoing_max
+    fn has_room(&self, overload: &overload::Overload) -> bool {
+        self.phase == Phase::Running && self.calls < overload.calls_max(self.intake.ongoing_max)
     }
 }
 
@@ -164,6 +164,7 @@ impl<T> RouterCore<T> {
         if self.is_refusing() {
             let is_main =
                 |replica: &&Replica| replica.phase == Phase::Running && self.rollout.pool_of(replica.version) == 0;
+            self.overload.on_unanswered(now);
             self.autoscaler.on_refused(now, || self.replicas.values().filter(is_main).count());
         }
         !self.is_refusing()
@@ -219,6 +220,7 @@ impl<T> RouterCore<T> {
     /// The caller no longer waits. Returns the request if it is in the queue.
     pub(crate) fn on_withdrawn(&mut self, now: Duration, ticket: &Ticket, effects: &mut Vec<Effect<T>>) -> Option<T> {
         let request = self.queue.remove(ticket)?;
+        self.overload.on_unanswered(now);
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
         if self.is_closed {
             self.reconcile(now, effects);
@@ -235,6 +237,7 @@ impl<T> RouterCore<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         self.ongoing -= requests;
+        self.overload.on_ended(requests);
         if let Some(replica) = self.replicas.get_mut(&id) {
             (replica.calls, replica.may_hang) = (replica.calls - 1, replica.may_hang && replica.calls > 1);
             self.update(id, effects);
@@ -245,15 +248,21 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// So many requests have got their answer, or the first item of it.
-    pub(crate) fn on_answered(&mut self, requests: usize) {
-        self.overload.on_answered(requests);
+    /// A stream has got its first item. If its reader leaves later, that shows no overload.
+    pub(crate) fn on_first_item(&mut self) {
+        self.overload.on_ended(1);
     }
 
-    /// All callers of a call with so many requests have left.
-    pub(crate) fn on_abandoned(&mut self, now: Duration, requests: usize) {
-        if let Some(head) = self.queue.head_from(0, [true; 2]) {
-            self.overload.on_abandoned(now, requests, self.ongoing, now.saturating_sub(head.since));
+    /// A cancelled call has run to its end.
+    pub(crate) fn on_late_answer(&mut self) {
+        self.overload.on_late_answer();
+    }
+
+    /// The caller of a request in a call has left.
+    pub(crate) fn on_abandoned(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        let waited = self.queue.head_from(0, [true; 2]).map_or(Duration::ZERO, |head| now.saturating_sub(head.since));
+        if self.overload.on_abandoned(now, self.ongoing, waited) {
+            self.update_all(effects);
         }
     }
 
@@ -281,6 +290,7 @@ impl<T> RouterCore<T> {
     pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         if self.overload.on_time(now) {
             self.queue.restore_order();
+            self.update_all(effects);
         }
         self.autoscaler.on_time(now, self.is_cold_start());
         self.reconcile(now, effects);
@@ -315,7 +325,7 @@ impl<T> RouterCore<T> {
                 (from, skipped) = (next, skipped + 1);
                 continue;
             };
-            let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
+            let requests = self.queue.take(&head.ticket.lane, self.overload.batch_max(&intake));
             self.call(now, id, &head.ticket.lane, requests, effects);
         }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());
@@ -323,7 +333,7 @@ impl<T> RouterCore<T> {
 
     /// Whether a lane waits no longer for further requests.
     fn is_due(&self, now: Duration, intake: &Intake, head: &Head) -> bool {
-        let can_grow = head.len < intake.batch_max && !head.is_alone && !self.is_refusing();
+        let can_grow = head.len < intake.batch_max && head.part.is_none() && !self.is_refusing();
         !can_grow || now.saturating_sub(head.since) >= intake.batch_wait
     }
 
@@ -377,7 +387,7 @@ impl<T> RouterCore<T> {
         };
         let holders = || self.holders(pool, model);
         if let Some((id, _)) =
-            holders().filter(|(_, replica)| replica.has_room()).min_by_key(|(_, replica)| replica.calls)
+            holders().filter(|(_, replica)| replica.has_room(&self.overload)).min_by_key(|(_, replica)| replica.calls)
         {
             return Some(*id);
         }
@@ -409,6 +419,10 @@ impl<T> RouterCore<T> {
         !self.open[pool].is_empty() || self.replicas.values().any(runs)
     }
 
+    fn update_all(&mut self, effects: &mut Vec<Effect<T>>) {
+        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
+    }
+
     /// A replica has changed. Stops it if it is drained, and corrects [`RouterCore::open`].
     fn update(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
@@ -416,7 +430,7 @@ impl<T> RouterCore<T> {
             replica.phase = Phase::Stopping;
             effects.push(Effect::Stop(id));
         }
-        let pool = replica.has_room().then(|| self.rollout.pool_of(replica.version));
+        let pool = replica.has_room(&self.overload).then(|| self.rollout.pool_of(replica.version));
         if replica.open_at.map(|(pool, _)| pool) == pool {
             return;
         }

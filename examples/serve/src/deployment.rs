@@ -330,7 +330,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// [Updates](Deployment::update) the deployment to the version of its canary.
     ///
     /// # Errors
-    /// As [`Deployment::set_canary_share`]. After a failed start, only the former version remains.
+    /// As [`Deployment::set_canary_share`]. After a failed start, the deployment returns to the former version.
     pub fn promote_canary(&self) -> Result<()> {
         self.change(None, |core, now, effects| core.on_update(now, None, effects))
     }

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    future::{Future, IntoFuture},
+    future::{poll_fn, Future, IntoFuture},
     panic::AssertUnwindSafe,
     pin::pin,
     sync::Arc,
@@ -32,6 +32,9 @@ use crate::{
 
 /// The longest wait for the report of a death, after a call has failed with it.
 const DEATH_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The longest wait for the answer of a killed replica, which tells whether the call has run.
+const KILLED_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The longest wait for [`Router::suspects`].
 const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -105,14 +108,12 @@ struct Ongoing<Q: Data, R: Data> {
     requests: usize,
     /// Its place in [`Router::calls`].
     key: usize,
-    is_abandoned: bool,
 }
 
 impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
         self.router.calls.lock().remove(self.key);
         self.router.decide(|state, now, effects| {
-            state.core.on_answered(if self.is_abandoned { 0 } else { self.requests });
             state.core.on_call_ended(now, self.replica, self.requests, effects);
         });
     }
@@ -134,16 +135,21 @@ type OpenRequest<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
 
 impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
     fn drop(&mut self) {
-        let Some((answer, mut ongoing)) = self.0.take() else { return };
+        let Some((answer, ongoing)) = self.0.take() else { return };
         let router = ongoing.router.clone();
-        ongoing.is_abandoned = true;
-        router.decide(|state, now, _| state.core.on_abandoned(now, ongoing.requests));
         router.entered(|| answer.cancel(&router.rt));
         router.timers.spawn(async move {
             let (router, mut ended) = (&ongoing.router, answer.get());
-            while tokio::time::timeout(router.settings.timeout, &mut ended).await.is_err()
-                && router.state.lock().core.on_overdue(ongoing.replica)
-            {}
+            let has_run_on = loop {
+                match tokio::time::timeout(router.settings.timeout, &mut ended).await {
+                    Ok(result) => break !result.is_err_and(|error| error.is_cancelled()),
+                    Err(_) if router.state.lock().core.on_overdue(ongoing.replica) => {}
+                    Err(_) => break false,
+                }
+            };
+            if has_run_on {
+                router.state.lock().core.on_late_answer();
+            }
             drop(ongoing);
         });
     }
@@ -155,6 +161,15 @@ struct Waiting<'a, Q: Data, R: Data>(&'a Arc<Router<Q, R>>, &'a Ticket);
 impl<Q: Data, R: Data> Drop for Waiting<'_, Q, R> {
     fn drop(&mut self) {
         self.0.decide(|state, now, effects| state.core.on_withdrawn(now, self.1, effects));
+    }
+}
+
+/// A request in a call. Its drop tells the core that the caller has left.
+struct Seated<'a, Q: Data, R: Data>(&'a Arc<Router<Q, R>>);
+
+impl<Q: Data, R: Data> Drop for Seated<'_, Q, R> {
+    fn drop(&mut self) {
+        self.0.decide(|state, now, effects| state.core.on_abandoned(now, effects));
     }
 }
 
@@ -188,7 +203,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     fn seat(self: &Arc<Self>, id: ReplicaId, replica: Option<Arc<dyn Replica<Q, R>>>, waiters: Vec<Waiter<Q, R>>) {
         let key = self.calls.lock().insert(None);
-        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key, is_abandoned: false };
+        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key };
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
         let call = Self::call(ongoing, replica, requests).boxed().shared();
         self.calls.lock()[key] = call.downgrade();
@@ -202,7 +217,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let fail = |error, is_moving: bool| -> Failure {
             let core = &mut router.state.lock().core;
             core.on_call_failed();
-            let call = FailedCall { error, is_shared: count > 1, is_replica_gone: is_moving || core.is_gone(id) };
+            let call = FailedCall { error, requests: count, is_replica_gone: is_moving || core.is_gone(id) };
             (call, Arc::new(Unhandled(router.clone())))
         };
         let Some(replica) = replica.filter(|replica| !replica.is_moving()) else {
@@ -211,7 +226,14 @@ impl<Q: Data, R: Data> Router<Q, R> {
         };
         let submit = || router.rt.continue_work(|| replica.call(requests));
         let answer = router.guarded("the closure of its version", submit).map_err(|error| fail(error, false))?;
-        let (answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
+        let (mut answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
+        // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
+        let answers = poll_fn(|cx| match answers.poll_unpin(cx) {
+            Poll::Pending if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) => {
+                Poll::Ready(Err(router.interrupted("its replica was killed, and does not answer")))
+            }
+            polled => polled,
+        });
         let answers = AssertUnwindSafe(answers).catch_unwind().await;
         let _ongoing = unanswered.0.take();
         let error = match answers {
@@ -273,6 +295,11 @@ impl<Q: Data, R: Data> Router<Q, R> {
         TaskErrorKind::PendingCallsLimitExceeded { actor, method, limit }.into()
     }
 
+    pub(crate) fn interrupted(&self, reason: &str) -> TaskError {
+        let (actor, method) = (self.settings.name.clone(), "a request".to_owned());
+        TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
+    }
+
     pub(crate) fn ended(&self) -> TaskError {
         let (actor, method) = (self.settings.name.clone(), "a request".to_owned());
         TaskErrorKind::ActorDied { actor, method, reason: "its deployment has ended".to_owned() }.into()
@@ -321,9 +348,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let mut retries = Retries::new(retries);
         loop {
             let _turn = self.turn(&retries).await;
-            let seat = self.wait_for_seat(&mut admission.ticket, &request, retries.is_alone).await;
-            let seat = seat.map_err(|error| retries.final_error(error))?;
-            let (call, unhandled) = match seat.call.await {
+            let seat = self.wait_for_seat(&mut admission.ticket, &request, retries.part).await;
+            let mut seat = seat.map_err(|error| retries.final_error(error))?;
+            let seated = Seated(self);
+            let answers = (&mut seat.call).await;
+            std::mem::forget(seated);
+            let (call, unhandled) = match answers {
                 Ok(answers) => return answers.lock()[seat.index].take().ok_or_else(|| self.ended()),
                 Err(failure) => failure,
             };
@@ -337,7 +367,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self: &Arc<Self>,
         ticket: &mut Option<Ticket>,
         request: &Q,
-        is_alone: bool,
+        part: Option<usize>,
     ) -> Result<Seat<R>, TaskError> {
         let model_of = self.model_of.as_ref().filter(|_| ticket.is_none());
         let model = self.guarded("the closure of `multiplex`", || model_of.map(|model_of| model_of(request).into()))?;
@@ -348,7 +378,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
             let Some(ticket) = ticket.take().or_else(|| core.ticket(now, model)) else {
                 return Err((core.is_closed(), waiter));
             };
-            core.on_request(now, &ticket, Queued { request: waiter, since: now, is_alone }, effects);
+            core.on_request(now, &ticket, Queued { request: waiter, since: now, part }, effects);
             Ok((core.patience(&ticket, Duration::ZERO), ticket, now))
         });
         let (mut patience, issued, since) = admitted.map_err(|(is_closed, _)| self.refusal(is_closed))?;

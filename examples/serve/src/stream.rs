@@ -6,7 +6,7 @@ use actinic::{prelude::*, TaskErrorKind};
 use futures::{
     future::{self, select, BoxFuture, Either},
     stream::{self, BoxStream},
-    FutureExt, StreamExt,
+    FutureExt, StreamExt, TryFutureExt,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,12 +26,20 @@ struct Pipe {
     reader: Option<Reply<Vec<Bytes>>>,
     is_closed: bool,
     hold: Option<Reply<()>>,
+    read_at: Instant,
 }
 
 #[remote]
 impl Pipe {
     fn new() -> Self {
-        Self { items: Vec::new(), senders: Vec::new(), reader: None, is_closed: false, hold: None }
+        Self {
+            items: Vec::new(),
+            senders: Vec::new(),
+            reader: None,
+            is_closed: false,
+            hold: None,
+            read_at: Instant::now(),
+        }
     }
 
     fn push(&mut self, item: Bytes, reply: Reply<()>) {
@@ -42,14 +50,19 @@ impl Pipe {
 
     /// Answers with no item at the end.
     fn pull(&mut self, reply: Reply<Vec<Bytes>>) {
-        self.reader = Some(reply);
+        (self.reader, self.read_at) = (Some(reply), Instant::now());
         self.pass_on();
     }
 
     fn take_one(&mut self) -> Option<Bytes> {
+        self.read_at = Instant::now();
         let item = (!self.items.is_empty()).then(|| self.items.remove(0));
         self.pass_on();
         item
+    }
+
+    fn unread_for(&self) -> Duration {
+        self.read_at.elapsed()
     }
 
     /// Never answers. So a drain of the runtime waits until the reader has all items, or has left.
@@ -101,20 +114,30 @@ impl<T: Data> Sink<T> {
         Ok(self.pipe.push(Bytes::from(encoder.into_inner())))
     }
 
-    /// A late reader must get an error, even if the method ignores it.
-    fn on_error(&self, error: &TaskError) {
-        if matches!(error.kind(), TaskErrorKind::TimedOut { .. }) {
+    /// A wait for room has ended after the reader was silent for this time. Returns the next wait: other sends may have got the room.
+    fn next_wait(&self, unread_for: Duration) -> Result<Duration, TaskError> {
+        self.timeout.checked_sub(unread_for).ok_or_else(|| {
+            // A late reader must get an error, even if the method ignores it.
             self.pipe.raw().kill();
-        }
+            TaskErrorKind::TimedOut { waited: self.timeout }.into()
+        })
     }
 
     /// Sends an item. It blocks while the reader is 16 to 32 items behind.
     ///
     /// # Errors
-    /// If the reader has left, or stays behind for the timeout of the deployment; return from the method then.
+    /// If the reader has left, or reads nothing for the timeout of the deployment; return from the method then.
     /// If the item contains a reference or a handle.
     pub fn send(&self, item: T) -> Result<(), TaskError> {
-        self.push(&item)?.get_timeout(self.timeout).inspect_err(|error| self.on_error(error))
+        let (pushed, mut wait) = (self.push(&item)?, self.timeout);
+        loop {
+            match pushed.get_timeout(wait) {
+                Err(error) if error.is_timeout() => {
+                    wait = self.next_wait(self.pipe.unread_for().get_timeout(self.timeout).unwrap_or(Duration::MAX))?
+                }
+                result => return result,
+            }
+        }
     }
 
     /// As [`Sink::send`], for `async` methods.
@@ -122,7 +145,16 @@ impl<T: Data> Sink<T> {
     /// # Errors
     /// As [`Sink::send`].
     pub async fn send_async(&self, item: T) -> Result<(), TaskError> {
-        self.push(&item)?.timeout(self.timeout).await.inspect_err(|error| self.on_error(error))
+        let (pushed, mut wait) = (self.push(&item)?, self.timeout);
+        loop {
+            match pushed.clone().timeout(wait).await {
+                Err(error) if error.is_timeout() => {
+                    wait =
+                        self.next_wait(self.pipe.unread_for().timeout(self.timeout).await.unwrap_or(Duration::MAX))?
+                }
+                result => return result,
+            }
+        }
     }
 }
 
@@ -205,10 +237,10 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             self.begin_attempt(admission.clone())?;
             match self.pull().await {
                 Ok(items) => {
-                    router.state.lock().core.on_answered(1);
+                    router.state.lock().core.on_first_item();
                     return Ok(items);
                 }
-                Err(error) => retries.on_failed(FailedCall { error, is_shared: false, is_replica_gone: false })?,
+                Err(error) => retries.on_failed(FailedCall { error, requests: 1, is_replica_gone: false })?,
             }
             self.attempt = None;
         }
@@ -216,28 +248,19 @@ impl<Q: Data, T: Data> Reader<Q, T> {
 
     /// The next items. None at the end of the stream.
     async fn pull(&mut self) -> Result<Vec<Bytes>, TaskError> {
-        let pulled = self.pull_from_pipe().await;
-        match pulled {
-            // The error of the pipe would say that nothing has run.
-            Err(error) if self.attempt.as_ref().is_some_and(|attempt| attempt.pipe.raw().is_dead()) => {
-                let (actor, method) = (self.deployment.name().to_owned(), "a stream".to_owned());
-                let reason =
-                    format!("its reader has paused for longer than the timeout, or its buffer was lost: {error}");
-                Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
-            }
-            pulled => pulled,
-        }
-    }
-
-    async fn pull_from_pipe(&mut self) -> Result<Vec<Bytes>, TaskError> {
         let router = self.deployment.router();
         let attempt = self.attempt.as_mut().ok_or_else(|| router.ended())?;
         // A drain would refuse these calls on the reader's thread.
         let (pipe, closed) = (attempt.pipe.clone(), attempt.pipe.clone());
-        let mut pulled = router
-            .timers
-            .spawn(async move { pipe.pull().await })
-            .map(|joined| joined.unwrap_or_else(|_| Err(router.ended())));
+        // The error of the pipe would say that nothing has run.
+        let lost = || {
+            router.interrupted(match router.rt.is_draining() {
+                true => "its stream was cut off during the end of the runtime",
+                false => "the reader of its stream has paused for longer than the timeout, or the buffer was lost",
+            })
+        };
+        let pulled = router.timers.spawn(async move { pipe.pull().await.ok() });
+        let mut pulled = pulled.map(|joined| joined.ok().flatten().ok_or_else(lost));
         if let Either::Left(call) = &mut attempt.call {
             match select(call, &mut pulled).await {
                 Either::Left((result, _)) => attempt.call = Either::Right(result),
@@ -268,7 +291,18 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         self.make_room().await;
         if self.items.is_empty() {
             let waited = router.settings.timeout;
-            let pull = if self.attempt.is_some() { self.pull().boxed() } else { self.pull_first().boxed() };
+            let after_items = |error: TaskError| {
+                if error.is_safe_to_retry() {
+                    router.interrupted("its stream was cut off")
+                } else {
+                    error
+                }
+            };
+            let pull = if self.attempt.is_some() {
+                self.pull().map_err(after_items).boxed()
+            } else {
+                self.pull_first().boxed()
+            };
             let items = router.within(waited, pull).await.ok_or(TaskErrorKind::TimedOut { waited })??;
             (self.items, self.pulled_at) = (items.into(), Instant::now());
         }

@@ -3,7 +3,7 @@
 use std::{
     future::IntoFuture,
     sync::{Arc, OnceLock},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
@@ -47,6 +47,7 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     fn watch(&self) -> ObjectRef<Exit>;
     fn stop(&self) -> ObjectRef<Exit>;
     fn kill(&self);
+    fn killed_at(&self) -> Option<Instant>;
 }
 
 type Call<H, Q, R> = Arc<dyn Fn(&H, Vec<Q>) -> Box<dyn Answer<R>> + Send + Sync>;
@@ -54,6 +55,7 @@ type Check<H> = Arc<dyn Fn(&H) -> ObjectRef<()> + Send + Sync>;
 
 struct Typed<H, Q, R> {
     handle: H,
+    killed_at: OnceLock<Instant>,
     exit: OnceLock<ObjectRef<Exit>>,
     call: Call<H, Q, R>,
     check: Option<Check<H>>,
@@ -93,7 +95,12 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
     }
 
     fn kill(&self) {
+        self.killed_at.get_or_init(Instant::now);
         self.handle.raw().kill();
+    }
+
+    fn killed_at(&self) -> Option<Instant> {
+        self.killed_at.get().copied()
     }
 }
 
@@ -128,7 +135,8 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
 
     /// A call takes up to `max_batch_size` of the requests that wait, and returns their answers in the same order.
     ///
-    /// If the call returns an `Err` or panics, each of its requests is sent again alone. So only a bad request fails.
+    /// If the call returns an `Err`, its requests are sent again in halves, and after a panic alone. So only a bad request fails, but
+    /// it costs about ten calls in a batch of 32. If bad requests are common, make each answer a `Result` instead.
     /// A panic also ends the replica, which costs its other running calls one of their `max_retries`.
     pub fn batched(
         max_batch_size: usize,
@@ -165,7 +173,13 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     pub(crate) fn into_factory(self) -> Factory<Q, R> {
         let Self { create, call, check, .. } = self;
         Arc::new(move || {
-            Arc::new(Typed { handle: create(), exit: OnceLock::new(), call: call.clone(), check: check.clone() })
+            Arc::new(Typed {
+                handle: create(),
+                killed_at: OnceLock::new(),
+                exit: OnceLock::new(),
+                call: call.clone(),
+                check: check.clone(),
+            })
         })
     }
 }

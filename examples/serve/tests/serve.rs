@@ -116,6 +116,11 @@ impl Model {
         Ok(end.is_multiple_of(2).then_some(()).ok_or("odd")?)
     }
 
+    async fn count_at_once(&self, end: u32, sink: Sink<u32>) -> Result<(), TaskError> {
+        sink.send_async(0).await?;
+        join_all((1..end).map(|number| sink.send_async(number))).await.into_iter().collect()
+    }
+
     fn exit_at(&self, numbers: Vec<u32>, fatal: u32) -> Vec<u32> {
         if numbers.contains(&fatal) {
             std::process::exit(1);
@@ -640,4 +645,32 @@ fn no_request_waits_for_a_replica_that_cannot_move() {
     wait_until("it runs again", || model.status().running_replicas == 2);
     cluster.nodes()[0].kill().unwrap();
     wait_until("the deployment ends", || model.scale(Autoscaling::fixed(2)).is_err());
+}
+
+#[test]
+fn concurrent_sends_wait_for_a_steady_reader() {
+    let (_rt, timeout) = (Runtime::init().unwrap(), Duration::from_secs(2));
+    let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count_at_once(end, sink));
+    let items = block_on_stream(Deployment::builder("model", streaming).timeout(timeout).start().unwrap().stream(100));
+    assert_eq!(items.map(Result::unwrap).inspect(|_| std::thread::sleep(timeout / 50)).count(), 100);
+}
+
+both! {
+    fn a_stream_that_is_cut_off_is_not_safe_to_retry(rt: Runtime) {
+        let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+        let mut items = block_on_stream(Deployment::builder("model", streaming).start().unwrap().stream(200));
+        assert_eq!(items.next(), Some(Ok(0)));
+        rt.shutdown();
+        assert!(!items.last().unwrap().unwrap_err().is_safe_to_retry());
+    }
+
+    fn a_request_does_not_wait_for_a_killed_replica(_rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let gate = tempfile::NamedTempFile::new_in(&folder).unwrap();
+        let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));
+        let model = Deployment::builder("model", version.health_check(|replica| replica.check())).max_retries(0);
+        let model = model.health_check_times(Duration::from_millis(10), Duration::from_secs(2)).start().unwrap();
+        let error = model.call_blocking(gate.path().to_owned()).unwrap_err();
+        assert!(matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }), "{error}");
+    }
 }

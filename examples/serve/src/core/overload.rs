@@ -1,44 +1,94 @@
-//! `Overload`: detects that requests reach their replicas too late for an answer.
+//! `Overload`: detects that requests start too late for an answer.
 //!
 //! Under a lasting overload, the oldest request is always about to time out, so a queue in order answers none. Then the old requests go behind
 //! the others, as with adaptive LIFO (Maurer, *Fail at Scale*, ACM Queue, 2015). It needs no deadlines, since only a client may know its own.
+//!
+//! The mailbox of a synchronous replica is such a queue, too. So if the overload persists, those replicas get fewer calls at a time, and then smaller batches.
 
 use std::time::Duration;
 
 /// The abandoned requests that show an overload, in addition to the ongoing ones.
-const ABANDONED_MAX: usize = 8;
-/// A limit applies for so many times its length. Then the queue is in order again.
-const LIFETIME: u32 = 20;
+const ABANDONED_MAX: usize = 4;
+/// A relief lasts for so many times the wait at its start, and for [`LIFETIME_MIN`].
+const LIFETIME: u32 = 10;
+const LIFETIME_MIN: Duration = Duration::from_secs(30);
+/// It ends earlier if no request is lost for that wait and this time.
+const CALM: Duration = Duration::from_secs(2);
+
+/// The measures against one overload.
+struct Relief {
+    /// The wait after which a request goes behind the others. `None` while the queue has had no part in the overload.
+    wait_max: Option<Duration>,
+    /// How often the limit of calls at a replica is halved.
+    throttle: u32,
+    /// Whether a cancelled call has run to its end, as a synchronous one does.
+    has_late_answer: bool,
+    end: Duration,
+    /// When a request was last refused or abandoned, and the time after that at which the relief ends.
+    calm: (Duration, Duration),
+}
 
 #[derive(Default)]
 pub(super) struct Overload {
-    /// Requests that were abandoned at a replica, less the answered ones since.
-    abandoned: usize,
-    /// The wait after which a request goes behind the others, and the end of this limit.
-    limit: Option<(Duration, Duration)>,
+    /// Two for each request that was abandoned at a replica, less one for each that has ended. It grows while most are abandoned.
+    score: usize,
+    relief: Option<Relief>,
 }
 
 impl Overload {
-    pub(super) fn on_answered(&mut self, requests: usize) {
-        self.abandoned = self.abandoned.saturating_sub(requests);
+    pub(super) fn on_ended(&mut self, requests: usize) {
+        self.score = self.score.saturating_sub(requests);
     }
 
-    /// `waited` is the wait of the next request in the queue.
-    pub(super) fn on_abandoned(&mut self, now: Duration, requests: usize, ongoing: usize, waited: Duration) {
-        self.abandoned += requests;
-        if self.abandoned > ABANDONED_MAX + ongoing {
-            let end = self.limit.map_or(now + waited / 2 * LIFETIME, |(_, end)| end);
-            (self.abandoned, self.limit) = (0, Some((waited / 2, end)));
+    pub(super) fn on_late_answer(&mut self) {
+        self.relief.iter_mut().for_each(|relief| relief.has_late_answer = true);
+    }
+
+    /// `waited` is the wait of the next request in the queue. Returns whether the measures have changed.
+    pub(super) fn on_abandoned(&mut self, now: Duration, ongoing: usize, waited: Duration) -> bool {
+        self.on_unanswered(now);
+        self.score += 2;
+        if self.score <= 2 * (ABANDONED_MAX + ongoing) {
+            return false;
         }
+        self.score = 0;
+        let end = now + LIFETIME_MIN.max(waited * LIFETIME);
+        let relief = self.relief.get_or_insert(Relief {
+            wait_max: None,
+            throttle: 0,
+            has_late_answer: false,
+            end,
+            calm: (now, CALM + waited),
+        });
+        relief.wait_max = relief.wait_max.or((!waited.is_zero()).then_some(waited)).map(|wait| wait / 4);
+        relief.throttle += u32::from(std::mem::take(&mut relief.has_late_answer));
+        true
     }
 
-    /// Returns whether the limit has just ended.
+    /// Returns whether the measures have just ended.
     pub(super) fn on_time(&mut self, now: Duration) -> bool {
-        self.limit.take_if(|(_, end)| now >= *end).is_some()
+        self.relief.take_if(|relief| now >= relief.end.min(relief.calm.0 + relief.calm.1)).is_some()
+    }
+
+    /// A request was refused, or its caller has left.
+    pub(super) fn on_unanswered(&mut self, now: Duration) {
+        self.relief.iter_mut().for_each(|relief| relief.calm.0 = now);
     }
 
     /// Requests from before this time go behind the others.
     pub(super) fn late_before(&self, now: Duration) -> Option<Duration> {
-        now.checked_sub(self.limit?.0)
+        now.checked_sub(self.relief.as_ref()?.wait_max?)
+    }
+
+    /// The present limit of a batch. It shrinks once a replica has one call at a time.
+    pub(super) fn batch_max(&self, intake: &super::Intake) -> usize {
+        let halvings =
+            self.relief.as_ref().map_or(0, |relief| relief.throttle.saturating_sub(intake.ongoing_max.ilog2()));
+        intake.batch_max.checked_shr(halvings).unwrap_or(0).max(1)
+    }
+
+    /// The present limit of calls at a replica.
+    pub(super) fn calls_max(&self, configured: usize) -> usize {
+        self.relief.as_ref().map_or(configured, |relief| configured.checked_shr(relief.throttle).unwrap_or(0).max(1))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// This bit is set in the number of a request that has gone behind the others.
+/// A postponed request has the complement of its number, so this value or more. The youngest of them comes first.
 const POSTPONED: u64 = 1 << 63;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,15 +21,15 @@ pub(crate) struct Ticket {
 pub(crate) struct Queued<T> {
     pub(crate) request: T,
     pub(crate) since: Duration,
-    /// Whether it must not share its call, since a batch with it has failed.
-    pub(crate) is_alone: bool,
+    /// The size of its next batch, if an earlier one has failed.
+    pub(crate) part: Option<usize>,
 }
 
 /// The oldest request of a lane.
 pub(super) struct Head {
     pub(super) ticket: Ticket,
     pub(super) since: Duration,
-    pub(super) is_alone: bool,
+    pub(super) part: Option<usize>,
     /// The number of requests in the lane.
     pub(super) len: usize,
 }
@@ -82,7 +82,7 @@ impl<T> Queue<T> {
 
     pub(super) fn remove(&mut self, ticket: &Ticket) -> Option<T> {
         self.change(&ticket.lane, |requests| {
-            requests.remove(&ticket.number).or_else(|| requests.remove(&(ticket.number | POSTPONED)))
+            requests.remove(&ticket.number).or_else(|| requests.remove(&!ticket.number))
         })
         .map(|queued| queued.request)
     }
@@ -93,7 +93,7 @@ impl<T> Queue<T> {
         while let Some(Head { ticket, .. }) = self.head_from(0, [true; 2]).filter(is_late) {
             self.change(&ticket.lane, |requests| {
                 let first = requests.pop_first();
-                requests.extend(first.map(|(number, request)| (number | POSTPONED, request)));
+                requests.extend(first.map(|(number, request)| (!number, request)));
             });
         }
     }
@@ -103,7 +103,7 @@ impl<T> Queue<T> {
         for lane in self.lanes.keys().cloned().collect::<Vec<_>>() {
             self.change(&lane, |requests| {
                 let postponed = requests.split_off(&POSTPONED);
-                requests.extend(postponed.into_iter().map(|(number, request)| (number & !POSTPONED, request)));
+                requests.extend(postponed.into_iter().map(|(number, request)| (!number, request)));
             });
         }
     }
@@ -116,14 +116,16 @@ impl<T> Queue<T> {
 
     pub(super) fn head_of(&self, lane: &Lane) -> Option<Head> {
         let requests = self.lanes.get(lane)?;
-        let (number, &Queued { since, is_alone, .. }) = requests.first_key_value()?;
-        Some(Head { ticket: Ticket { number: *number, lane: lane.clone() }, since, is_alone, len: requests.len() })
+        let (number, &Queued { since, part, .. }) = requests.first_key_value()?;
+        Some(Head { ticket: Ticket { number: *number, lane: lane.clone() }, since, part, len: requests.len() })
     }
 
     /// Removes the requests for one call.
     pub(super) fn take(&mut self, lane: &Lane, most: usize) -> Vec<T> {
         self.change(lane, |requests| {
-            let together = requests.values().take(most).take_while(|queued| !queued.is_alone).count().max(1);
+            let part = requests.values().next().and_then(|first| first.part);
+            let together =
+                requests.values().take(most.min(part.unwrap_or(most))).take_while(|queued| queued.part == part).count();
             (0..together).filter_map(|_| requests.pop_first()).map(|(_, queued)| queued.request).collect()
         })
     }

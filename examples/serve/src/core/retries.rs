@@ -16,8 +16,7 @@ fn is_loss(error: &TaskError) -> bool {
 #[derive(Clone)]
 pub(crate) struct FailedCall {
     pub(crate) error: TaskError,
-    /// Whether it had further requests.
-    pub(crate) is_shared: bool,
+    pub(crate) requests: usize,
     /// Whether its replica gets no calls at present.
     pub(crate) is_replica_gone: bool,
 }
@@ -30,8 +29,8 @@ pub(crate) struct Retries {
     refusals: u32,
     /// The error of a call that may have had an effect.
     may_have_run: Option<TaskError>,
-    /// Whether the request must not share its next call.
-    pub(crate) is_alone: bool,
+    /// The size of its next batch, if that is limited.
+    pub(crate) part: Option<usize>,
 }
 
 impl Retries {
@@ -46,18 +45,20 @@ impl Retries {
 
     /// `Ok` if the request is sent again.
     pub(crate) fn on_failed(&mut self, call: FailedCall) -> Result<(), TaskError> {
-        let FailedCall { error, is_shared, is_replica_gone } = call;
+        let FailedCall { error, requests, is_replica_gone } = call;
         match error.kind() {
             Kind::ActorDied { .. } if is_replica_gone && self.refusals < REFUSALS_MAX => self.refusals += 1,
             _ if is_loss(&error) && self.losses < self.losses_max => {
                 (self.may_have_run, self.losses) = (Some(error), self.losses + 1);
                 // Most losses have another cause than a request, and single calls are slow.
-                self.is_alone |= self.is_suspect() || self.losses + 1 >= self.losses_max;
+                self.part = (self.is_suspect() || self.losses + 1 >= self.losses_max).then_some(1).or(self.part);
             }
-            _ if is_loss(&error) || !is_shared => return Err(self.final_error(error)),
+            _ if is_loss(&error) || requests == 1 => return Err(self.final_error(error)),
             // Another request of the batch may be the cause.
-            _ if error.is_safe_to_retry() => self.is_alone = true,
-            _ => (self.may_have_run, self.is_alone) = (Some(error), true),
+            _ if error.is_safe_to_retry() => self.part = Some(1),
+            // Halves need fewer calls. With a panic, each would cost a replica.
+            Kind::Failed { .. } => (self.may_have_run, self.part) = (Some(error), Some(requests.div_ceil(2))),
+            _ => (self.may_have_run, self.part) = (Some(error), Some(1)),
         }
         Ok(())
     }
@@ -73,14 +74,14 @@ mod tests {
     use super::*;
 
     fn failed(error: impl Into<TaskError>, is_shared: bool) -> FailedCall {
-        FailedCall { error: error.into(), is_shared, is_replica_gone: true }
+        FailedCall { error: error.into(), requests: if is_shared { 8 } else { 1 }, is_replica_gone: true }
     }
 
     #[test]
-    fn any_error_of_a_batch_is_tried_alone_once() {
+    fn a_batch_with_another_error_is_tried_alone_once() {
         for error in [Kind::codec("Request", String::new()), Kind::ObjectStore { message: String::new() }.into()] {
             let mut retries = Retries::new(0);
-            assert_eq!((retries.on_failed(failed(error.clone(), true)), retries.is_alone), (Ok(()), true));
+            assert_eq!((retries.on_failed(failed(error.clone(), true)), retries.part == Some(1)), (Ok(()), true));
             assert_eq!(retries.on_failed(failed(error.clone(), false)), Err(error));
         }
     }
@@ -89,8 +90,15 @@ mod tests {
     fn a_batch_is_split_after_its_second_loss() {
         let (mut retries, lost) = (Retries::new(3), Kind::OwnerDied { object: String::new(), reason: String::new() });
         for is_alone in [false, true] {
-            assert_eq!((retries.on_failed(failed(lost.clone(), true)), retries.is_alone), (Ok(()), is_alone));
+            assert_eq!((retries.on_failed(failed(lost.clone(), true)), retries.part == Some(1)), (Ok(()), is_alone));
         }
+    }
+
+    #[test]
+    fn a_batch_that_returns_an_error_is_halved() {
+        let mut retries = Retries::new(0);
+        retries.on_failed(failed(TaskError::failed("", "", "invalid".into()), true)).unwrap();
+        assert_eq!(retries.part, Some(4));
     }
 
     #[test]

@@ -196,7 +196,7 @@ impl<T> RouterCore<T> {
     fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         self.rollout.forget_failures();
         self.rollout.is_main_lost &= !self.has_running(0);
-        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
+        self.update_all(effects);
         self.reconcile(now, effects);
         self.dispatch(now, effects);
     }
@@ -338,7 +338,7 @@ impl<T> RouterCore<T> {
             .map(|(id, replica)| (*id, replica.version))
             .collect();
         for (id, version) in late {
-            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources");
+            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources, or set `max_surge(0)` for an update");
             self.fail(now, id, &reason, effects);
             if let Some(version) = self.rollout.versions.get_mut(&version) {
                 (version.failures, version.next_start) = (FAILURES_MAX, now);
@@ -400,22 +400,26 @@ impl<T> RouterCore<T> {
 
     /// One step towards `target` replicas of the main version. Returns whether they run, and no older one gets calls.
     fn roll(&mut self, now: Duration, target: usize, effects: &mut Vec<Effect<T>>) -> bool {
-        let is_rollback = matches!(self.rollout.change, Some(Change::Rollback { .. }));
-        let (main, surge) = (self.rollout.main, if is_rollback { 0 } else { self.limits.surge_max });
+        let main = self.rollout.main;
         self.revive(main, target, effects);
         let new = self.live(|version| version == main);
         let old = self.live(|version| version != main && self.rollout.pool_of(version) == 0);
         let ending =
             self.replicas.values().filter(|replica| matches!(replica.phase, Phase::Draining | Phase::Stopping)).count();
         let running = self.running(&new);
+        let (surge, kept_max) = match (self.rollout.change, self.running(&old)) {
+            (Some(Change::Update { .. }), _) => (self.limits.surge_max, old.len()),
+            // A rollback does not end the last replica that runs.
+            (Some(Change::Rollback { .. }), serving) => (usize::from((running, serving) == (0, 1)), serving),
+            // After a failed rollback, the other version stands in until a main replica runs.
+            _ => (usize::MAX, if running == 0 { old.len() } else { 0 }),
+        };
         // Without a surge, an old replica makes room for each new one.
         let makes_room = surge == 0 && running == new.len() && ending == 0;
-        // After a failed rollback, the other version only stands in until a main replica runs.
-        let kept_max = if self.is_replacing() || running == 0 { old.len() } else { 0 };
         let kept = target.saturating_sub(running + usize::from(makes_room)).min(kept_max);
         old.iter().take(old.len() - kept).for_each(|id| self.drain(*id, effects));
         let room = match surge {
-            0 if self.is_replacing() || !old.is_empty() => target.saturating_sub(old.len() + ending).max(new.len()),
+            0 => target.saturating_sub(old.len() + ending).max(new.len()),
             _ => target.saturating_add(surge) - kept,
         };
         self.scale(now, main, target.min(room), effects);

@@ -69,7 +69,10 @@ impl Kit {
         }
         for (id, replica) in &self.core.replicas {
             assert!(replica.calls <= replica.intake.ongoing_max);
-            assert_eq!(replica.open_at.map(|(pool, at)| self.core.open[pool][at]), replica.has_room().then_some(*id));
+            assert_eq!(
+                replica.open_at.map(|(pool, at)| self.core.open[pool][at]),
+                replica.has_room(&self.core.overload).then_some(*id)
+            );
         }
     }
 
@@ -81,7 +84,7 @@ impl Kit {
     fn request(&mut self, request: u32, model: Option<&str>) -> bool {
         let Some(ticket) = self.core.ticket(self.now, model.map(Arc::from)) else { return false };
         self.event(|core, now, effects| {
-            core.on_request(now, &ticket, Queued { request, since: now, is_alone: false }, effects)
+            core.on_request(now, &ticket, Queued { request, since: now, part: None }, effects)
         });
         true
     }
@@ -452,7 +455,7 @@ fn a_cold_start_outlasts_its_request() {
     let mut kit = Kit::new(limits(Autoscaling { downscale_delay: TICK, ..Autoscaling::between(0, 1) }), intake(1, 1));
     let ticket = kit.core.ticket(kit.now, None).unwrap();
     kit.event(|core, now, effects| {
-        core.on_request(now, &ticket, Queued { request: 0, since: now, is_alone: false }, effects);
+        core.on_request(now, &ticket, Queued { request: 0, since: now, part: None }, effects);
         core.on_withdrawn(now, &ticket, effects);
     });
     (0..50).for_each(|_| kit.tick());
@@ -553,7 +556,7 @@ fn a_lasting_overload_leaves_most_of_the_capacity_for_answers() {
         if (kit.now.as_millis() / TICK.as_millis()).is_multiple_of(3) {
             let (request, ticket) = (arrivals.len() as u32, kit.core.ticket(kit.now, None).unwrap());
             kit.event(|core, now, effects| {
-                core.on_request(now, &ticket, Queued { request, since: now, is_alone: false }, effects)
+                core.on_request(now, &ticket, Queued { request, since: now, part: None }, effects)
             });
             arrivals.push((kit.now + timeout, ticket));
         }
@@ -562,11 +565,8 @@ fn a_lasting_overload_leaves_most_of_the_capacity_for_answers() {
             kit.event(|core, now, effects| _ = core.on_withdrawn(now, &arrivals[at].1, effects));
         }
         match kit.calls.front().map(|(_, requests)| arrivals[requests[0] as usize].0) {
-            Some(deadline) if kit.now >= deadline => kit.core.on_abandoned(kit.now, 1),
-            Some(_) if kit.now >= began + work => {
-                answers += 1;
-                kit.core.on_answered(1);
-            }
+            Some(deadline) if kit.now >= deadline => kit.event(RouterCore::on_abandoned),
+            Some(_) if kit.now >= began + work => answers += 1,
             _ => continue,
         }
         kit.end_call();
@@ -594,4 +594,31 @@ fn failed_surplus_replicas_delay_no_replacement() {
     kit.settle(|_| false);
     kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
     assert_eq!(kit.starting.len(), 3);
+}
+
+#[test]
+fn only_synchronous_replicas_get_fewer_calls_in_an_overload() {
+    for (is_synchronous, calls) in [(true, 1), (false, 8)] {
+        let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(8, 1));
+        (0..200).for_each(|n| _ = kit.request(n, None));
+        for _ in 0..150 {
+            kit.event(RouterCore::on_abandoned);
+            is_synchronous.then(|| kit.core.on_late_answer());
+            kit.end_call();
+        }
+        assert_eq!(kit.calls.len(), calls);
+        (0..300).for_each(|_| kit.tick());
+        assert_eq!(kit.calls.len(), 8);
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_last_replica_until_another_runs() {
+    let mut kit = Kit::new(Limits { surge_max: 0, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    (0..2).for_each(|_| kit.step(|_| true));
+    kit.settle(|_| false);
+    assert_eq!((kit.core.status().running_replicas, kit.settled.len()), (1, 1));
+    kit.settle(|_| true);
+    assert_eq!(kit.live_versions(), [0, 0]);
 }

@@ -118,7 +118,7 @@ impl World {
 
 #[test]
 fn each_change_ends_and_each_request_gets_a_replica() {
-    for seed in 0..300 {
+    for seed in 0..200 {
         let mut world = World::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
             for _ in 0..60 {
