@@ -38,6 +38,8 @@ const MODEL_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The same wait if that load would evict a model in use. Otherwise each load would delay further requests, and so cause the next one.
 const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a request waits for a busy canary while a main replica is idle.
+const CANARY_PATIENCE: Duration = Duration::from_secs(1);
 /// A model is in use for this time after a call.
 const MODEL_IN_USE: Duration = Duration::from_secs(1);
 /// A replica prefers a request for one of its models to another one that is up to this much older.
@@ -64,8 +66,8 @@ pub(crate) struct Limits {
     pub(crate) surge_max: usize,
     pub(crate) models_max: usize,
     pub(crate) start_timeout: Duration,
-    /// How long a request waits for a busy canary while a main replica is idle.
-    pub(crate) canary_patience: Duration,
+    /// Bounds the waits for a canary or a model, so that a request does not time out beside an idle replica.
+    pub(crate) patience_max: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -395,7 +397,8 @@ impl<T> RouterCore<T> {
         let may_load = |id: &ReplicaId| {
             let evicted = replicas[id].models.get(self.limits.models_max - 1);
             let is_in_use = evicted.is_some_and(|(_, used_at)| since < *used_at + MODEL_IN_USE);
-            must_load || waited >= if is_in_use { EVICTION_PATIENCE } else { MODEL_PATIENCE }
+            must_load
+                || waited >= if is_in_use { EVICTION_PATIENCE.min(self.limits.patience_max) } else { MODEL_PATIENCE }
         };
         open.iter()
             .copied()
@@ -406,7 +409,7 @@ impl<T> RouterCore<T> {
     /// The pool that takes the requests for the canary, or the others.
     fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
         let is_main_idle = || !self.open[0].is_empty() && self.queue.head_from(0, [true, false]).is_none();
-        if self.open[1].is_empty() && waited >= self.limits.canary_patience && is_main_idle() {
+        if self.open[1].is_empty() && waited >= CANARY_PATIENCE.min(self.limits.patience_max) && is_main_idle() {
             return 0;
         }
         let is_for_canary = is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);

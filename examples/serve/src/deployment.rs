@@ -26,8 +26,6 @@ use crate::{
 /// A drain of the runtime accepts calls from threads with this prefix, so accepted requests can complete.
 const THREAD_NAME: &str = "actinic-serve";
 
-const CANARY_PATIENCE_MAX: Duration = Duration::from_secs(1);
-
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
 
 /// The settings of a deployment, from [`Deployment::builder`].
@@ -99,7 +97,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// A stream also fails if its method waits this long for the reader.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
-        self.limits.canary_patience = CANARY_PATIENCE_MAX.min(timeout / 4);
+        self.limits.patience_max = timeout / 4;
         self
     }
 
@@ -135,7 +133,8 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
     /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest
-    /// models. It waits for 5 s instead if that would evict a model that was used in the last second. It does not wait if the queue is half full.
+    /// models. If that would evict a model that was used in the last second, it waits for 5 s, or a quarter of the `timeout`.
+    /// It does not wait if the queue is half full.
     ///
     /// A replica prefers the requests for its own models. A batch has requests for one model only.
     pub fn multiplex(
@@ -242,7 +241,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 surge_max: 1,
                 models_max: 1,
                 start_timeout: seconds(600),
-                canary_patience: CANARY_PATIENCE_MAX,
+                patience_max: Duration::MAX,
             },
             model_of: None,
             first: (version.intake, version.into_factory()),

@@ -42,9 +42,10 @@ struct Endpoint {
     is_stream: bool,
 }
 
-/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. Of two routes with one path, the first counts.
+/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. A path begins with `/`, and has no parameters. Of two
+/// routes with one path, the first counts.
 ///
-/// Errors have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
+/// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
 /// to your own `App`, and use [`Api::configure`].
 #[derive(Clone)]
 #[must_use]

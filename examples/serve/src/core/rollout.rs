@@ -143,7 +143,8 @@ impl<T> RouterCore<T> {
     /// The number of main replicas during a change. There may be no resources for the target of the autoscaler.
     fn size_in_change(&self) -> usize {
         let running = self.running(&self.live(|version| self.rollout.pool_of(version) == 0));
-        running.max(if self.limits.surge_max == 0 { 0 } else { self.autoscaler.least() })
+        // Without a surge, two suffice so that one always runs.
+        running.max(self.autoscaler.least().min(if self.limits.surge_max == 0 { 2 } else { usize::MAX }))
     }
 
     /// Replaces all main replicas: by a new version, or with `None` by the canary.
@@ -338,7 +339,7 @@ impl<T> RouterCore<T> {
             .map(|(id, replica)| (*id, replica.version))
             .collect();
         for (id, version) in late {
-            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources, or set `max_surge(0)` for an update");
+            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources beside the other replicas (see `max_surge`)");
             self.fail(now, id, &reason, effects);
             if let Some(version) = self.rollout.versions.get_mut(&version) {
                 (version.failures, version.next_start) = (FAILURES_MAX, now);
@@ -423,6 +424,12 @@ impl<T> RouterCore<T> {
             _ => target.saturating_add(surge) - kept,
         };
         self.scale(now, main, target.min(room), effects);
+        if let Some(Change::Update { former, .. }) = self.rollout.change {
+            // Requests must not depend on a version that has not started yet.
+            if surge > 0 && running + old.len() == 0 && self.queue.len() > 0 {
+                self.scale(now, former, 1, effects);
+            }
+        }
         kept == 0 && running >= target
     }
 

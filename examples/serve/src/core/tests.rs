@@ -19,7 +19,7 @@ fn limits(scaling: Autoscaling) -> Limits {
         surge_max: 1,
         models_max: 2,
         start_timeout: Duration::from_secs(60),
-        canary_patience: 10 * TICK,
+        patience_max: 30 * TICK,
     }
 }
 
@@ -541,7 +541,7 @@ fn a_busy_replica_causes_no_early_eviction_at_another() {
     ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
     kit.end_call();
     for loads in [2, 3] {
-        kit.now += EVICTION_PATIENCE / 2;
+        kit.now += kit.core.limits.patience_max / 2;
         kit.tick();
         assert_eq!(kit.core.loads, loads);
     }
@@ -621,4 +621,23 @@ fn a_rollback_keeps_the_last_replica_until_another_runs() {
     assert_eq!((kit.core.status().running_replicas, kit.settled.len()), (1, 1));
     kit.settle(|_| true);
     assert_eq!(kit.live_versions(), [0, 0]);
+}
+
+#[test]
+fn an_update_without_a_surge_replaces_a_lost_replica_first() {
+    let mut kit = Kit::new(Limits { surge_max: 0, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+    kit.event(|core, now, effects| core.on_broken(now, ReplicaId(1), "lost", effects));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    while kit.core.is_changing() {
+        assert!(kit.core.status().running_replicas > 0);
+        kit.step(|_| true);
+    }
+}
+
+#[test]
+fn a_request_wakes_the_former_version_during_an_update() {
+    let mut kit = Kit::new(limits(Autoscaling { downscale_delay: TICK, ..Autoscaling::between(0, 1) }), intake(1, 1));
+    kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
+    kit.request(0, None);
+    assert_eq!(kit.live_versions(), [1, 0]);
 }
