@@ -327,7 +327,7 @@ impl<T> RouterCore<T> {
                 (from, skipped) = (next, skipped + 1);
                 continue;
             };
-            let requests = self.queue.take(&head.ticket.lane, self.overload.batch_max(&intake));
+            let requests = self.queue.take(&head.ticket.lane, intake.batch_max);
             self.call(now, id, &head.ticket.lane, requests, effects);
         }
         self.autoscaler.on_load(now, self.ongoing + self.queue.len());

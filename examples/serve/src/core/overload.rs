@@ -3,7 +3,8 @@
 //! Under a lasting overload, the oldest request is always about to time out, so a queue in order answers none. Then the old requests go behind
 //! the others, as with adaptive LIFO (Maurer, *Fail at Scale*, ACM Queue, 2015). It needs no deadlines, since only a client may know its own.
 //!
-//! The mailbox of a synchronous replica is such a queue, too. So if the overload persists, those replicas get fewer calls at a time, and then smaller batches.
+//! The mailbox of a synchronous replica is such a queue, too. So if the overload persists, those replicas get fewer calls at a time.
+//! That can itself cause an overload, so answers undo it. Batches keep their size for the same reason.
 
 use std::time::Duration;
 
@@ -15,12 +16,18 @@ const LIFETIME_MIN: Duration = Duration::from_secs(30);
 /// It ends earlier if no request is lost for that wait and this time.
 const CALM: Duration = Duration::from_secs(2);
 
+/// The calls with answers after which the limit of calls doubles again.
+const ANSWERED_MAX: u32 = 50;
+const THROTTLE_MAX: u32 = 3;
+
 /// The measures against one overload.
 struct Relief {
     /// The wait after which a request goes behind the others. `None` while the queue has had no part in the overload.
     wait_max: Option<Duration>,
     /// How often the limit of calls at a replica is halved.
     throttle: u32,
+    /// The calls since the last change of `throttle`, and since the last abandoned one.
+    answered: u32,
     /// Whether a cancelled call has run to its end, as a synchronous one does.
     has_late_answer: bool,
     end: Duration,
@@ -38,6 +45,8 @@ pub(super) struct Overload {
 impl Overload {
     pub(super) fn on_ended(&mut self, requests: usize) {
         self.score = self.score.saturating_sub(requests);
+        let Some(relief) = &mut self.relief else { return };
+        relief.answered = if self.score == 0 { relief.answered.saturating_add(1) } else { 0 };
     }
 
     pub(super) fn on_late_answer(&mut self) {
@@ -56,17 +65,24 @@ impl Overload {
         let relief = self.relief.get_or_insert(Relief {
             wait_max: None,
             throttle: 0,
+            answered: 0,
             has_late_answer: false,
             end,
             calm: (now, CALM + waited),
         });
         relief.wait_max = relief.wait_max.or((!waited.is_zero()).then_some(waited)).map(|wait| wait / 4);
-        relief.throttle += u32::from(std::mem::take(&mut relief.has_late_answer));
+        relief.throttle = THROTTLE_MAX.min(relief.throttle + u32::from(std::mem::take(&mut relief.has_late_answer)));
         true
     }
 
-    /// Returns whether the measures have just ended.
+    /// Returns whether the measures have just ended, or were relaxed.
     pub(super) fn on_time(&mut self, now: Duration) -> bool {
+        if let Some(relief) =
+            self.relief.as_mut().filter(|relief| relief.throttle > 0 && relief.answered >= ANSWERED_MAX)
+        {
+            (relief.throttle, relief.answered) = (relief.throttle - 1, 0);
+            return true;
+        }
         self.relief.take_if(|relief| now >= relief.end.min(relief.calm.0 + relief.calm.1)).is_some()
     }
 
@@ -80,15 +96,8 @@ impl Overload {
         now.checked_sub(self.relief.as_ref()?.wait_max?)
     }
 
-    /// The present limit of a batch. It shrinks once a replica has one call at a time.
-    pub(super) fn batch_max(&self, intake: &super::Intake) -> usize {
-        let halvings =
-            self.relief.as_ref().map_or(0, |relief| relief.throttle.saturating_sub(intake.ongoing_max.ilog2()));
-        intake.batch_max.checked_shr(halvings).unwrap_or(0).max(1)
-    }
-
     /// The present limit of calls at a replica.
     pub(super) fn calls_max(&self, configured: usize) -> usize {
-        self.relief.as_ref().map_or(configured, |relief| configured.checked_shr(relief.throttle).unwrap_or(0).max(1))
+        self.relief.as_ref().map_or(configured, |relief| (configured >> relief.throttle).max(1))
     }
 }

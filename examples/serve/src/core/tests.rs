@@ -600,13 +600,16 @@ fn failed_surplus_replicas_delay_no_replacement() {
 fn only_synchronous_replicas_get_fewer_calls_in_an_overload() {
     for (is_synchronous, calls) in [(true, 1), (false, 8)] {
         let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(8, 1));
-        (0..200).for_each(|n| _ = kit.request(n, None));
+        (0..300).for_each(|n| _ = kit.request(n, None));
         for _ in 0..150 {
             kit.event(RouterCore::on_abandoned);
             is_synchronous.then(|| kit.core.on_late_answer());
             kit.end_call();
         }
         assert_eq!(kit.calls.len(), calls);
+        (0..100).for_each(|_| _ = kit.end_call());
+        kit.tick();
+        assert_eq!(kit.calls.len(), calls.max(2));
         (0..300).for_each(|_| kit.tick());
         assert_eq!(kit.calls.len(), 8);
     }
