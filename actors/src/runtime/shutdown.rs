@@ -94,10 +94,14 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         let mut tasks = unfinished(node);
         // Actors end later, with their remaining calls.
         tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind, TaskKind::Creation(_)));
-        let views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
+        let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
         let needless = needless(&views);
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
             end_if_unstarted(&**task, Some(node));
+        }
+        // A task may have started since the look, so that it could not be ended. It gets its time like the others.
+        for (view, task) in views.iter_mut().zip(&tasks) {
+            view.begun |= task.head().has_begun();
         }
         let now = running_of(&views, &own);
         let running = running.get_or_insert_with(|| now.clone());
