@@ -1,10 +1,10 @@
 # What one does with this project. A Rust toolchain and a C++ compiler are all that is needed: what else the targets need,
-# they install (scripts/setup.sh). All but the demo is built with the release profile, so that each finds what another has compiled.
+# they install (scripts/setup.sh). The demo and the tests have profiles that compile fast; the other targets share the release profile.
 
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench services libraries guide publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -33,6 +33,10 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	ONLY="$(ONLY)" $(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features)
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
 	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries PEERS=no)
+
+profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor creation". Needs perf.
+	$(CARGO) build --release -p actinic-bench
+	@scripts/profile.sh $(or $(CARGO_TARGET_DIR),target)/release/actinic-bench "$(ROW)"
 
 services: ## Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
 	@scripts/setup.sh services

@@ -63,14 +63,24 @@ PATH=$PATH:$(scripts/tools.sh)
 # Tests that this machine does not permit say so here by their names, since what a test prints that passes is not shown.
 export ACTINIC_PASSED_OVER=$results/passed-over
 
-# The engine's own tests need neither RocksDB nor an optimised build, and compile three times as fast without.
-tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow --no-fail-fast
+# A test that hangs must not use up the time of the run. Its name is in the output, as "has been running for over 60 seconds".
+limit=()
+if command -v timeout >/dev/null; then
+    limit=(--config 'target."cfg(unix)".runner = ["timeout", "--foreground", "--verbose", "--kill-after=10", "1200"]')
+fi
 
-# One build serves all tests, examples and short benchmarks. The root package is not optimised, since that would take most of the build; the
-# engine is.
-build=(--release --workspace --exclude actinic-actors --config 'profile.release.package.actinic.opt-level=0'
+# The engine's own tests need neither RocksDB nor an optimised build, and compile three times as fast without.
+tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow "${limit[@]}" --no-fail-fast
+
+target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
+if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksdb"); then
+    export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
+fi
+
+# One build serves all tests, examples and short benchmarks.
+build=(--profile suite --workspace --exclude actinic-actors
     --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite)
-tests "tests and doctests of the workspace" "$cargo" test "${build[@]}" --no-fail-fast
+tests "tests and doctests of the workspace" "$cargo" test "${build[@]}" "${limit[@]}" --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -81,32 +91,29 @@ fi
 
 # Tests are there; what is run below is linked from the same pieces.
 step "examples and programs" "$cargo" build "${build[@]}" --bins --examples
-target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)
-    step "example $example" bounded 120 "$target/release/examples/$example"
+    step "example $example" bounded 120 "$target/suite/examples/$example"
 done
 
 # The same examples on a cluster of one node, which has a run directory of its own.
 on_cluster() { ACTINIC_RUN_DIR=$results/run ACTINIC_ADDRESS=auto bounded 120 "$@"; }
-trap 'on_cluster "$target/release/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT
-step "a cluster for the examples" on_cluster "$target/release/actinic" start --head --num-cpus 4 --num-gpus 4
+trap 'on_cluster "$target/suite/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT
+step "a cluster for the examples" on_cluster "$target/suite/actinic" start --head --num-cpus 4 --num-gpus 4
 for file in examples/*.rs examples/*/examples/*.rs; do
     example=$(basename "$file" .rs)
-    step "example $example on a cluster" on_cluster "$target/release/examples/$example"
+    step "example $example on a cluster" on_cluster "$target/suite/examples/$example"
 done
-step "the end of the cluster" on_cluster "$target/release/actinic" stop
+step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 
-step "the demo" bounded 60 "$target/release/cartpole"
-step "the digits" bounded 120 "$target/release/digits"
+step "the demo" bounded 60 "$target/suite/cartpole"
+step "the digits" bounded 120 "$target/suite/digits"
 
-# Its results go elsewhere, so that they do not replace those of a full run.
-short_benches() { (cd "$results" && bounded 300 "$target/release/actinic-bench" --quick); }
-step "every bench once, short" short_benches
-step "the benches of services, short" bounded 300 "$target/release/actinic-bench-services" --quick
-step "the benches of serving and data, short" bounded 300 "$target/release/actinic-bench-libraries" --quick
+# The rows of actinic-bench have run in its tests.
+step "the benches of services, short" bounded 300 "$target/suite/actinic-bench-services" --quick
+step "the benches of serving and data, short" bounded 300 "$target/suite/actinic-bench-libraries" --quick
 # It includes the short forms of failover, recovery and flushing.
-step "the figures of the paper, short" bounded 600 "$target/release/actinic-paper" --quick --out "$results/paper"
+step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 
 # Ray's side, as far as that goes without Ray.
 if command -v python3 >/dev/null; then

@@ -68,8 +68,7 @@ impl Runtime {
                 let _ = context::with_thread(|thread| thread.set_of_program(self.0));
             }
         }
-        let is_current = context::with_thread(|thread| Arc::ptr_eq(&thread.node, &self.node)).unwrap_or(false);
-        let _entered = (!is_current).then(|| self.enter());
+        let _entered = context::enter_if_other(&self.node);
         let _restore = context::with_thread(|thread| thread.set_of_program(false)).map(Restore);
         submit()
     }

@@ -4,6 +4,7 @@
 //! cluster; its handle is the same in both cases.
 
 mod create;
+mod placement;
 pub(crate) mod remote;
 pub(crate) mod replay;
 pub(crate) mod stop;
@@ -29,7 +30,7 @@ use actinic_actors::{
     options::Lifetime,
     protocol::LinkedActor,
     runtime::{
-        actor::{mailbox::ActorPhase, ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
+        actor::{mailbox::ActorPhase, open_watch::OpenWatch, ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
         blocking,
         cluster_port::disconnected,
         context,
@@ -172,7 +173,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
     fn cancel_timer(&self, name: &str) -> bool {
-        let cancel = |actor| context::with_thread(|thread| Services::of(&thread.node).timers.cancel(actor, name));
+        let cancel = |actor| self.raw().engine().map(|node| Services::of(&node).timers.cancel(actor, name));
         self.raw().id().and_then(cancel).unwrap_or(false)
     }
 }
@@ -342,8 +343,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
     pub(crate) fn has_ended_by_failure(&self) -> bool {
         let Ok(Place::There(remote)) = self.place() else { return self.is_dead() };
-        let core = context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten();
-        remote.is_ended() || core.is_some_and(|core| core.confirms_end(remote))
+        remote.is_ended() || remote.core().is_some_and(|core| core.confirms_end(remote))
     }
 
     /// Whether the actor is dead or will certainly end, as far as this process knows.
@@ -476,7 +476,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             if let Place::Entity(entity) = self.place()? {
                 return Err(entity.unsupported("a watch"));
             }
-            let (node, actor) = (context::with_thread(|thread| thread.node.clone())?, self.id()?);
+            let (node, actor) = (self.engine()?, self.id()?);
             let object = ObjectCell::<Exit>::pending(context::next_put(&node).1);
             // A callback cannot be removed, so all handles of this process share one.
             match Services::of(&node).watches.lock().entry(actor) {
@@ -484,7 +484,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 Entry::Vacant(place) => place.insert(ObjectRef::of(object.clone())),
             };
             let (watcher, node) = (Watcher(object.clone()), Arc::downgrade(&node));
-            self.on_death(move |exit| {
+            self.after_death(move |exit| {
                 node.upgrade().map(|node| Services::of(&node).watches.lock().remove(&actor));
                 watcher.fill(exit);
             });
@@ -497,7 +497,18 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     /// Calls `on_death` on a worker thread when the actor is dead for ever, or at once if it could not be created.
+    ///
+    /// Until then, an actor that calls this outside of its hook `started` cannot move to another node.
     pub fn on_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
+        let watch = OpenWatch::of_current_actor();
+        self.after_death(move |exit| {
+            let _watch = watch;
+            on_death(exit);
+        });
+    }
+
+    /// As [`ActorHandle::on_death`], for callbacks that matter only to this process.
+    pub(crate) fn after_death(&self, on_death: impl FnOnce(Exit) + Send + 'static) {
         match self.place() {
             Ok(Place::Here(cell)) => {
                 let weak: Weak<dyn AnyActor> = Arc::<ActorCell<A>>::downgrade(cell);
@@ -600,7 +611,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             }
             true
         });
-        let _ = context::with_thread(|thread| Services::of(&thread.node).timers.insert(actor, name, timer, latest));
+        let _ = self.engine().map(|node| Services::of(&node).timers.insert(actor, name, timer, latest));
     }
 }
 
@@ -620,7 +631,6 @@ impl Drop for Watcher {
     }
 }
 
-/// Handles are equal if they refer to the same actor.
 type OnExit = Box<dyn FnOnce(Exit) + Send>;
 
 /// Delays the report of an end in order until the state is dropped, as the host of a remote actor does.
@@ -632,6 +642,7 @@ fn after_orderly_end(node: &Arc<Engine>, cell: Weak<dyn AnyActor>, on_death: OnE
     })
 }
 
+/// Handles are equal if they refer to the same actor.
 impl<A: Send + Sync + 'static> PartialEq for ActorHandle<A> {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()

@@ -99,22 +99,24 @@ impl<T: Data, W> Completions<T, W> {
 
     /// Waits for the next reference. `None` if there are no more.
     pub(crate) fn next(&mut self) -> Option<(ObjectRef<T>, W)> {
-        while !self.refs.is_empty() {
-            let signal = Latch::after(1);
-            let mut ready = self.ready.lock();
-            if let Some(index) = ready.indices.pop_front() {
-                drop(ready);
-                return self.hand_out(index);
-            }
-            ready.signal = Some(signal.clone());
-            drop(ready);
-            let slept = context::with_thread(|thread| blocking::sleep_on(&thread.node, &signal, None));
-            if slept.is_err() {
-                // Without a runtime every reference is ready, or gets an error when another process ends.
-                let _ = signal.wait_until(None);
-            }
+        while !self.refs.is_empty() && !self.wait(None) {}
+        let index = self.ready.lock().indices.pop_front()?;
+        self.hand_out(index)
+    }
+
+    /// Waits for a ready reference, but not after `deadline`. Returns whether there is one.
+    pub(crate) fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
+        let mut ready = self.ready.lock();
+        if !ready.indices.is_empty() {
+            return true;
         }
-        None
+        let signal = ready.signal.insert(Latch::after(1)).clone();
+        drop(ready);
+        if context::with_thread(|thread| blocking::sleep_on(&thread.node, &signal, deadline)).is_err() {
+            // Without a runtime every reference is ready, or gets an error when another process ends.
+            let _ = signal.wait_until(deadline);
+        }
+        self.has_next()
     }
 
     fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<(ObjectRef<T>, W)>> {

@@ -144,8 +144,7 @@ fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
     }
     node.scheduler.remove_group(group);
     node.gcs.group_removed(group);
-    let members = node.actors.all().into_iter().filter(|actor| actor.options().strategy.group() == Some(group));
-    members.for_each(|actor| actor.kill(GROUP_REMOVED));
+    node.actors.in_group(group).iter().for_each(|actor| actor.kill(GROUP_REMOVED));
 }
 
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
@@ -211,7 +210,7 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
     if task.kind != TaskKind::Function || !task.is_cancelled() {
         return;
     }
-    let Ok(node) = context::with_thread(|thread| thread.node.clone()) else { return };
+    let Some(node) = context::engine_of(task) else { return };
     let groups = &Services::of(&node).groups;
     for group in groups.of(task.id) {
         let ready = groups.0.lock().get(&(task.id, group)).map(|own| own.ready.clone());

@@ -152,7 +152,7 @@ pub use self::{
     message::{spawn_actor, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions},
     object_ref::ObjectRef,
     reply::Reply,
-    runtime::{Cancel, EnterGuard, Get, Runtime, Waited},
+    runtime::{Cancel, EnterGuard, FreeResources, Get, Runtime, Waited},
     stream::ObjectRefStream,
     supervisor::Supervisor,
 };

@@ -35,6 +35,7 @@ use actix::{
     dev::{MessageResponse, OneshotSender},
     prelude::*,
 };
+use futures::future::{select, Either};
 use tokio::sync::oneshot;
 
 use self::{
@@ -244,8 +245,9 @@ impl<A, M: Message> Drop for Answer<A, M> {
         self.hosting.on_answer_ended();
         if let Some(asker) = self.asker.take() {
             let (actor, message) = (std::any::type_name::<A>(), std::any::type_name::<M>());
+            let cause = if self.hosting.lives.killed.is_closed() { "it was killed" } else { "the answer was dropped" };
             let crash = self.hosting.crash_of(self.life);
-            let reason = crash.unwrap_or_else(|| "the answer was dropped".to_owned());
+            let reason = crash.unwrap_or_else(|| cause.to_owned());
             asker.send(Err(AskError::Lost { actor, message, reason }));
         }
     }
@@ -280,10 +282,13 @@ where
                         Ok(polled) => polled.map(Ok),
                         Err(panic) => Poll::Ready(Err(panic)),
                     };
-                    match std::future::poll_fn(polled).await {
-                        Ok(value) => answer.give(value),
-                        Err(panic) => answer.panicked(panic),
+                    let lives = answer.hosting.lives.clone();
+                    match select(std::future::poll_fn(polled), std::pin::pin!(lives.killed.acquire())).await {
+                        Either::Left((Ok(value), _)) => answer.give(value),
+                        Either::Left((Err(panic), _)) => answer.panicked(panic),
+                        Either::Right(_) => drop(answer),
                     }
+                    panics::contain_drop(future);
                     drop(thread);
                 });
             }

@@ -297,7 +297,7 @@ where
 {
     actor.node().register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
     thread.counters.add(Count::ActorCalls, 1);
-    if thread.is_refused_by_drain(cell.head.parent) {
+    if thread.is_refused_by(actor.node(), cell.head.parent) {
         cell.fail(refused_by_drain());
     } else if cell.head.dependencies.is_some() {
         // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
@@ -391,9 +391,11 @@ pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> 
         });
         let refs = M::Out::refs(&cell);
         let task: Arc<dyn Task> = cell.clone();
-        thread.node.register(&task, thread);
+        let other = actor.engine_other_than(&thread.node);
+        let node = other.as_ref().unwrap_or(&thread.node);
+        node.register(&task, thread);
         thread.counters.add(Count::ActorCalls, 1);
-        if thread.is_refused_by_drain(cell.head.parent) && M::id() != Stop::id() {
+        if thread.is_refused_by(node, cell.head.parent) && M::id() != Stop::id() {
             cell.fail(refused_by_drain());
             return refs;
         }

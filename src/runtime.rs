@@ -2,6 +2,7 @@
 
 use std::{
     borrow::Cow,
+    collections::BTreeMap,
     marker::PhantomData,
     sync::Arc,
     time::{Duration, Instant},
@@ -24,7 +25,7 @@ use actinic_actors::{
     store::StoreStats,
     supervision::DeadLetter,
 };
-use actinic_gcs::{spec::Lifetime, NodeId, ResourceSet};
+use actinic_gcs::{resources::GPU, spec::Lifetime, NodeId, ResourceSet};
 use parking_lot::RwLock;
 
 use crate::{
@@ -224,6 +225,15 @@ impl<C: Cancel + Copy> Cancel for &C {
     fn cancel(self) -> bool {
         (*self).cancel()
     }
+}
+
+/// The free resources of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FreeResources {
+    /// All that is not in use.
+    pub sum: ResourceSet,
+    /// The most that one task or actor could get. Free fractions of several GPUs do not add up.
+    pub largest_demand: ResourceSet,
 }
 
 /// The result of [`Runtime::wait`]: the references that are ready, and the others, each in their original order.
@@ -438,6 +448,10 @@ impl Runtime {
     #[track_caller]
     pub fn put<T: Data>(&self, value: T) -> Result<ObjectRef<T>, TaskError> {
         let place = std::panic::Location::caller();
+        if self.node.is_down() {
+            return Err(crate::TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() }.into());
+        }
+        let _entered = context::enter_if_other(&self.node);
         context::with_thread(|thread| {
             let (_, id) = context::next_put(&thread.node);
             let stored = seal(&thread.node, &thread.counters, id, value)?;
@@ -518,23 +532,43 @@ impl Runtime {
     pub fn cluster_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.node) {
             None => self.node.config.resources.clone(),
-            Some(cluster) => self.sum(&cluster, |node| &node.spec.resources),
+            Some(cluster) => self.sum(&cluster, |node| Some(&node.spec.resources)),
         }
     }
 
-    /// The free resources, as far as this node knows them. In an embedded runtime, the CPUs of ordinary tasks count as free.
+    /// The free resources, as far as this node knows them, without those of drained nodes.
+    /// In an embedded runtime, the CPUs of ordinary tasks count as free.
     #[must_use]
     pub fn available_resources(&self) -> ResourceSet {
         match CoreWorker::of(&self.node) {
             None => self.node.scheduler.free().unwrap_or_default(),
-            Some(cluster) => self.sum(&cluster, |node| &node.load.free),
+            Some(cluster) => self.sum(&cluster, |node| node.load.draining.is_none().then_some(&node.load.free)),
         }
     }
 
-    fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> &ResourceSet) -> ResourceSet {
+    /// As [`Runtime::available_resources`], for each node.
+    #[must_use]
+    pub fn available_resources_per_node(&self) -> BTreeMap<NodeId, FreeResources> {
+        let Some(cluster) = CoreWorker::of(&self.node) else {
+            let both = self.node.scheduler.free().zip(self.node.scheduler.room());
+            return both
+                .map(|(sum, largest_demand)| (self.node.id, FreeResources { sum, largest_demand }))
+                .into_iter()
+                .collect();
+        };
+        let room = |NodeStatus { spec, load }| {
+            let mut largest_demand = load.free.clone();
+            load.gpus_max.into_iter().for_each(|largest| largest_demand.set(GPU, largest));
+            load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
+        };
+        let status = blocking::briefly_blocked(&self.node, || cluster.status());
+        status.unwrap_or_default().nodes.into_iter().filter_map(room).collect()
+    }
+
+    fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
         let status = blocking::briefly_blocked(&self.node, || cluster.status());
         let mut sum = ResourceSet::new();
-        status.unwrap_or_default().nodes.iter().for_each(|node| sum.add(of(node)));
+        status.unwrap_or_default().nodes.iter().filter_map(of).for_each(|resources| sum.add(resources));
         sum
     }
 

@@ -249,7 +249,7 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The core worker of this process, if it belongs to a cluster.
     fn cluster(&self) -> Option<Arc<CoreWorker>> {
-        context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten()
+        CoreWorker::of(&*context::engine_of(&self.head)?)
     }
 
     /// The span in which the call was made.
@@ -426,7 +426,7 @@ impl<K: Invoke> TaskCell<K> {
             if self.head.kind == TaskKind::Function {
                 group::remove_of_failed(node, self.head.id);
             }
-            let error = match self.is_retried(&error) {
+            let error = match node.after_attempt(&self.head, || self.is_retried(&error)) {
                 Ok(true) if self.head.is_cancelled() => self.head.cancelled_error(),
                 Ok(true) if !node.is_down() => {
                     tracing::debug!(task = self.head.name(), %error, "a task runs again");

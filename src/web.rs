@@ -184,7 +184,7 @@ pub async fn termination() {
 /// Runs a server until `stop` completes. Then it [drains](Runtime::drain) the runtime within `timeout`, and stops the server. Meanwhile
 /// accepted requests complete, and new ones get status 503. Returns whether the drain was complete, and all connections have closed, in time.
 ///
-/// Build the server with `disable_signals()`.
+/// After the timeout, running tasks and open connections each get two more seconds. Build the server with `disable_signals()`.
 ///
 /// # Errors
 /// Those of the server.

@@ -615,3 +615,19 @@ fn actors_that_compute_do_not_get_a_thread_each() {
     let threads: std::collections::BTreeSet<String> = rt.get(calls).unwrap().into_iter().collect();
     assert!(threads.len() < 100, "{} threads", threads.len());
 }
+
+#[test]
+fn a_retry_predicate_can_use_the_resources_of_its_task() {
+    #[remote]
+    fn refuse() -> Result<(), String> {
+        Err("refused".to_owned())
+    }
+
+    test(|| {
+        let rt = Runtime::builder().num_cpus(1).num_gpus(1.0).init().unwrap();
+        let on_gpu = || refuse.options().num_gpus(1.0);
+        let retried = on_gpu().max_retries(2).retry_exceptions(move |_| on_gpu().remote().get().is_err()).remote();
+        assert!(retried.get().unwrap_err().to_string().contains("refused"));
+        kit::eventually("all is free", || rt.available_resources() == rt.cluster_resources());
+    });
+}

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 #[path = "support/kit.rs"]
 mod kit;
-use kit::{eventually, test, PATIENCE};
+use kit::{eventually, test, Gate, PATIENCE};
 
 /// One test at a time, since a thread uses any other runtime of the process after the end of its own.
 static SERIAL: Mutex<()> = Mutex::new(());
@@ -127,4 +127,92 @@ fn an_ended_runtime_releases_its_shared_memory() {
         rt.shutdown();
         eventually("no segment is mapped", || segments() == 0);
     });
+}
+
+#[remote]
+async fn runtime_of_a_spawned_future() -> String {
+    tokio::spawn(async { Runtime::current().unwrap().node_id().to_string() }).await.unwrap()
+}
+
+#[test]
+fn a_spawned_future_uses_the_runtime_of_its_task() {
+    test(|| {
+        let _serial = SERIAL.lock();
+        let (first, _second) = (runtime(), runtime());
+        let _entered = first.enter();
+        assert_eq!(runtime_of_a_spawned_future.remote().get().unwrap(), first.node_id().to_string());
+    });
+}
+
+#[remote]
+fn finds_no_runtime_after(gate: Gate) {
+    gate.pass();
+    if Runtime::current().is_err() {
+        gate.arrive();
+    }
+}
+
+#[test]
+fn a_task_that_outlasts_its_runtime_joins_no_other() {
+    test(|| {
+        let _serial = SERIAL.lock();
+        let (_other, own, gate) = (runtime(), runtime(), Gate::new());
+        kit::wait_for_start(&own, &finds_no_runtime_after.remote(gate), gate, 1);
+        own.shutdown();
+        gate.open();
+        gate.wait_for(2);
+    });
+}
+
+#[test]
+fn the_ids_of_two_runtimes_differ() {
+    let _serial = SERIAL.lock();
+    let [first, second] = [(); 2].map(|()| {
+        let rt = runtime();
+        let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
+        (Log::remote(), rt.put(1).unwrap(), group.id())
+    });
+    assert!(first.0 != second.0 && first.1 != second.1 && first.2 != second.2);
+}
+
+/// Holds a value until the engine frees the state.
+#[remote]
+struct Heir(actinic::Local<()>, bool);
+
+#[remote]
+impl Heir {
+    fn new(value: actinic::Local<()>, has_heir: bool) -> Self {
+        Self(value, has_heir)
+    }
+
+    fn ping(&self) {}
+}
+
+impl Drop for Heir {
+    fn drop(&mut self) {
+        if self.1 {
+            let _ =
+                Self::options().name("heir").lifetime(Lifetime::Detached).remote(self.0.clone(), false).ping().get();
+        }
+    }
+}
+
+#[test]
+fn an_actor_that_is_created_during_a_shutdown_ends_too() {
+    let _serial = SERIAL.lock();
+    let (rt, value) = (runtime(), std::sync::Arc::new(()));
+    let first = Heir::remote(actinic::Local::<()>::from(value.clone()), true);
+    first.ping().get().unwrap();
+    rt.shutdown();
+    drop(first);
+    eventually("its state is dropped", || std::sync::Arc::strong_count(&value) == 1);
+}
+
+#[test]
+fn a_named_timer_belongs_to_the_runtime_of_its_actor() {
+    let _serial = SERIAL.lock();
+    let (_rt, log, other) = (runtime(), Log::remote(), runtime());
+    log.start_timer("late", PATIENCE, |log| log.push(1));
+    drop(other);
+    assert!(log.cancel_timer("late"));
 }

@@ -605,6 +605,8 @@ pub enum WorkerToWorker {
         lease: LeaseId,
         tasks: Vec<TaskId>,
     },
+    /// This lease has lent its CPUs for a while, so it may not get them back.
+    LongLoan(LeaseId),
     /// All tasks that the sender has under this lease wait at an `await`, so it can run more of them.
     WaitingTasks {
         lease: LeaseId,

@@ -39,6 +39,8 @@ pub(crate) enum Mode {
     Run,
     /// Run one row or reference once, and print its figure. A separate process measures its own memory.
     One(String),
+    /// Internal: repeat one row under `perf`, with its control pipes in this folder.
+    Profile(String, std::path::PathBuf),
     /// Measure how long a client of the control store waits when the leader fails.
     Failover,
     /// Measure what the loss of nodes costs.
@@ -158,6 +160,10 @@ impl Args {
                 }
                 "--only" => args.only = Some(words.next().ok_or(ArgsError::NoValue("--only"))?),
                 "--one" => args.mode = Mode::One(words.next().ok_or(ArgsError::NoValue("--one"))?),
+                "--profile" => {
+                    let (row, folder) = words.next().zip(words.next()).ok_or(ArgsError::NoValue("--profile"))?;
+                    args.mode = Mode::Profile(row, folder.into());
+                }
                 "--runs" => runs = Some(number("runs", words.next().ok_or(ArgsError::NoValue("--runs"))?)?),
                 // `cargo bench` and `cargo test` pass these to every binary.
                 "--bench" | "--test" => {}

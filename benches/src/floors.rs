@@ -5,6 +5,7 @@
 
 pub(crate) mod actix;
 pub(crate) mod kameo;
+pub(crate) mod many;
 pub(crate) mod memory;
 pub(crate) mod process;
 pub(crate) mod ractor;
@@ -22,7 +23,7 @@ use std::time::Instant;
 use crate::row::{Goal, Outcome, Reference, Row};
 
 /// Every floor and peer, in the order of the table.
-const ALL: [&Reference; 40] = [
+const ALL: [&Reference; 43] = [
     &spawn::TOKIO_BATCHES,
     &spawn::TOKIO_ONE,
     &spawn::TOKIO_FROM_OUTSIDE,
@@ -54,6 +55,9 @@ const ALL: [&Reference; 40] = [
     &memory::COPY_WARM_THREADS,
     &memory::READ_100_MB,
     &process::STARTED,
+    &many::READ,
+    &many::CREATE_AND_READ,
+    &many::JOIN_SET,
     &small::CODEC,
     &small::MAP,
     &small::ARC_CLONE,
@@ -85,9 +89,12 @@ pub(crate) fn rate(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<
 
 /// The seconds for each operation, if `work` does `count` of them.
 pub(crate) fn each(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+    crate::profile::sample(true)?;
     let start = Instant::now();
     work()?;
-    Ok(start.elapsed().as_secs_f64() / count as f64)
+    let elapsed = start.elapsed();
+    crate::profile::sample(false)?;
+    Ok(elapsed.as_secs_f64() / count as f64)
 }
 
 /// Runs the operation `count` times. Stops at the first error.

@@ -11,6 +11,7 @@ mod gcs_group;
 mod json;
 mod machine;
 mod plot;
+mod profile;
 mod recovery;
 mod row;
 mod rows;
@@ -54,6 +55,7 @@ fn main() -> ExitCode {
 
 fn start(args: &Args) -> Outcome<()> {
     let rows = selected(args);
+    let named = |name: &str| every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.to_owned()));
     match &args.mode {
         Mode::Help => println!("{}", args::USAGE),
         Mode::List => print!("{}", table::list(&rows)),
@@ -74,10 +76,8 @@ fn start(args: &Args) -> Outcome<()> {
         Mode::Keeper(network) => failover::keep(network.as_deref())?,
         Mode::Cut(network, folder) => failover::cut(network, folder, args.quick)?,
         Mode::Replica(id, addresses, folder) => failover::replica(*id, addresses, folder)?,
-        Mode::One(name) => {
-            let row = every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.clone()))?;
-            println!("{}", run::caught(row.measure, &mut Ctx::new(args.quick))?);
-        }
+        Mode::One(name) => println!("{}", run::caught(named(name)?.measure, &mut Ctx::new(args.quick))?),
+        Mode::Profile(name, folder) => profile::run(&named(name)?, folder)?,
     }
     Ok(())
 }

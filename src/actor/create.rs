@@ -154,7 +154,7 @@ fn on_created<A: ActorClass>(
     }
     if stops_in_order {
         let weak = handle.downgrade();
-        handle.on_death(Services::stop_in_order(
+        handle.after_death(Services::stop_in_order(
             node,
             id,
             is_supervised,

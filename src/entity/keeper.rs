@@ -132,7 +132,7 @@ impl Keeper {
         let options =
             options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
         let host = options.remote(self.url.clone(), peers);
-        host.on_death(move |exit| match exit {
+        host.after_death(move |exit| match exit {
             Exit::Failed(reason) if reason.contains("constructor") => {
                 warn(true, || format!("node {} cannot host entities: {reason}", on.short()))
             }

@@ -41,7 +41,7 @@ where
     M: Message<Result: Send> + Send + 'static,
     A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
 {
-    let (node, id) = (context::with_thread(|thread| thread.node.clone())?, actor.proxy.id()?);
+    let (node, id) = (actor.handle().engine()?, actor.proxy.id()?);
     let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
     let (exit, watch) = future::abortable(actor.proxy.watch().into_future());
     let forwarder = Forwarder {

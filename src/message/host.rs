@@ -163,6 +163,7 @@ where
     let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
     let (sender, receiver) = channel::channel(place.mailbox);
     let senders = receiver.sender_producer();
+    let killed = place.own_mailbox.as_ref().map(|slot| slot.killed.clone());
     let hosting = Arc::new(Hosting {
         factory,
         restarts: AtomicU32::new(0),
@@ -171,14 +172,14 @@ where
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         unanswered: AtomicUsize::new(0),
-        lives: Lives::new(std::any::type_name::<A>(), place.node, move || senders.connected()),
+        lives: Lives::new(std::any::type_name::<A>(), place.node, killed, move || senders.connected()),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
     let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
     let own = place.own_mailbox.and_then(|slot| OwnMailbox::of(&slot, place.mailbox));
     let end = End { lives: hosting.lives.clone(), has_crashed: false };
     place.arbiter.spawn_fn(move || {
-        ours.lives.thread.get_or_init(|| std::thread::current().id());
+        ours.lives.on_started();
         let mailbox = Rc::new(RefCell::new(Inbox { receiver, own, delivery: None, accepted: None, budget: 0 }));
         actix::spawn(Host {
             responses: OpenResponses::new(ours.lives.clone()),
@@ -326,14 +327,15 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Ends the current life, which has not crashed, with its hooks `stopping` and `stopped`.
     fn stop_life(&mut self, cx: &mut TaskContext<'_>) {
         let Some(mut life) = self.life.take() else { return };
-        panics::contain("the end of an actor", || {
+        let stop = || {
             life.context.ctx().stop();
             // The hook `stopping` cannot keep the actor running.
             if Pin::new(&mut life.context).poll(cx).is_pending() {
                 life.context.ctx().wait(fut::ready(()).map(|(), _, ctx: &mut Context<A>| ctx.terminate()));
                 let _ = Pin::new(&mut life.context).poll(cx);
             }
-        });
+        };
+        context::with_gpus(self.hosting.lives.gpus.get().cloned(), || panics::contain("the end of an actor", stop));
         life.context.ctx().terminate();
         panics::contain_drop(life);
     }
@@ -371,7 +373,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
                 Wanted::Life(_) | Wanted::Wait => return Poll::Pending,
                 Wanted::End => return Poll::Ready(()),
             }
-            let crash = match self.poll_life(cx) {
+            let crash = match context::with_gpus(self.hosting.lives.gpus.get().cloned(), || self.poll_life(cx)) {
                 Ok(Poll::Ready(())) => return Poll::Ready(()),
                 Ok(Poll::Pending) if self.hosting.crashed.load(Ordering::Relaxed) => None,
                 Ok(Poll::Pending) if self.grace.is_none() && self.hosting.lives.is_closing() && self.is_idle() => {

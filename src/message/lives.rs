@@ -20,6 +20,7 @@ use actinic_actors::runtime::{
 use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::{forwarder::Forwarders, proxy::ActixActorHandle};
 
@@ -51,6 +52,8 @@ struct State {
     has_ended: bool,
     /// Whether the host has ended by a crash.
     has_crashed: bool,
+    /// The thread of the host.
+    thread: Option<ThreadId>,
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
     handle: Option<ActixActorHandle>,
@@ -86,12 +89,14 @@ pub struct Lives {
     /// The number of messages that all lives have taken.
     pub(super) taken: AtomicU64,
     pub(super) host: AtomicWaker,
-    /// The thread of the host.
-    pub(super) thread: OnceLock<ThreadId>,
     /// Whether an address of the mailbox exists.
     has_address: Box<dyn Fn() -> bool + Send + Sync>,
     /// Set during a poll that has found no address, so that the actor may end.
     may_end: AtomicBool,
+    /// Closed by a kill, which drops the response futures.
+    pub(super) killed: Arc<Semaphore>,
+    /// Set if the actor has any.
+    pub(super) gpus: OnceLock<Arc<[u32]>>,
     /// For a lookup by name: a function that returns the reference to the actor.
     pub(super) reference: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -100,6 +105,7 @@ impl Lives {
     pub(super) fn new(
         type_name: &'static str,
         node: Weak<Engine>,
+        killed: Option<Arc<Semaphore>>,
         has_address: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (is_closing, host, reference) = (AtomicBool::new(false), AtomicWaker::new(), OnceLock::new());
@@ -114,9 +120,10 @@ impl Lives {
             is_probed: AtomicBool::new(false),
             taken: AtomicU64::new(0),
             host,
-            thread: OnceLock::new(),
             has_address: Box::new(has_address),
             may_end: AtomicBool::new(false),
+            killed: killed.unwrap_or_else(|| Arc::new(Semaphore::new(0))),
+            gpus: OnceLock::new(),
             reference,
         })
     }
@@ -142,6 +149,11 @@ impl Lives {
         state.handle = Some(handle);
         drop(state);
         self.change(|_| {});
+    }
+
+    /// The host starts on this thread.
+    pub(super) fn on_started(&self) {
+        self.state.lock().thread = Some(thread::current().id());
     }
 
     /// A life of the proxy begins.
@@ -235,7 +247,7 @@ impl Lives {
         let is_decided = || {
             continues() || (self.has_ended() && self.proxy().is_none_or(|proxy| !proxy.is_held() || proxy.is_ending()))
         };
-        if !is_decided() && self.thread.get() != Some(&thread::current().id()) {
+        if !is_decided() && self.state.lock().thread != Some(thread::current().id()) {
             crate::block_in_place(|| wait_until(blocking::deadline_after(END_WAIT_MAX), is_decided));
         }
     }

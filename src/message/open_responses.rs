@@ -6,11 +6,13 @@
 use std::{
     any::Any,
     cell::{Cell, RefCell},
+    future::poll_fn,
     rc::Rc,
     sync::Arc,
     time::Duration,
 };
 
+use actinic_actors::runtime::context;
 use actix::prelude::*;
 use futures::FutureExt;
 use tokio::sync::Notify;
@@ -104,7 +106,11 @@ pub fn track<A: Actor, M: Message, R: 'static>(handler: impl FnOnce() -> R) -> R
     let any: &mut dyn Any = &mut response;
     if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
         let open = OpenResponse::of_current();
-        *future = future.take().map(|future| Box::pin(future.inspect(|_| drop(open))) as _);
+        let gpus = open.as_ref().and_then(|open| open.0.lives.gpus.get().cloned());
+        *future = future.take().map(|mut future| {
+            let polled = poll_fn(move |cx| context::with_gpus(gpus.clone(), || future.poll_unpin(cx)));
+            Box::pin(polled.inspect(|_| drop(open))) as _
+        });
     } else if let Some(future) = any.downcast_mut::<Option<ResponseActFuture<A, M::Result>>>() {
         let open = OpenResponse::of_current();
         let end = |value, _: &mut A, _: &mut A::Context| {

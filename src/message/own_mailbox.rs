@@ -18,14 +18,22 @@ use actix::{
 };
 use futures::StreamExt;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::services::Services;
 
 /// Limit of the messages that one message of the proxy waits for. Their senders may never pause.
 const EARLIER_MAX: usize = 65_536;
 
-/// The place of one actor's [`OwnMailbox`], of any type.
-pub(super) type MailboxSlot = Arc<OnceLock<Arc<dyn Any + Send + Sync>>>;
+/// What all lives of one actor share.
+pub(super) struct Lasting {
+    /// Its [`OwnMailbox`], of any type.
+    mailbox: OnceLock<Arc<dyn Any + Send + Sync>>,
+    /// Closed by a kill. A response future outlasts its life.
+    pub(super) killed: Arc<Semaphore>,
+}
+
+pub(super) type MailboxSlot = Arc<Lasting>;
 
 pub(super) struct OwnMailbox<A: Actor> {
     pub(super) receiver: channel::AddressReceiver<A>,
@@ -38,7 +46,7 @@ pub(super) struct OwnMailbox<A: Actor> {
 impl<A: Actor> OwnMailbox<A> {
     /// The mailbox in `slot`. The first life creates it.
     pub(super) fn of(slot: &MailboxSlot, capacity: usize) -> Option<Arc<Mutex<Self>>> {
-        let mailbox = slot.get_or_init(|| {
+        let mailbox = slot.mailbox.get_or_init(|| {
             let (_sender, receiver) = channel::channel(capacity);
             Arc::new(Mutex::new(Self { receiver, earlier: VecDeque::new(), _sender }))
         });
@@ -71,11 +79,17 @@ pub(crate) struct OwnMailboxes(Mutex<BTreeMap<ActorId, MailboxSlot>>);
 
 impl OwnMailboxes {
     /// The slot of an actor. It is kept until the end of `proxy`.
-    pub(super) fn slot(node: &Arc<Engine>, proxy: &dyn AnyActor) -> MailboxSlot {
-        let (id, weak, new) = (proxy.id(), Arc::downgrade(node), MailboxSlot::default());
+    pub(super) fn slot(node: &Arc<Engine>, proxy: &Arc<dyn AnyActor>) -> MailboxSlot {
+        let (id, weak, weak_proxy) = (proxy.id(), Arc::downgrade(node), Arc::downgrade(proxy));
+        let new = Arc::new(Lasting { mailbox: OnceLock::new(), killed: Arc::new(Semaphore::new(0)) });
         let slot = Services::of(node).own_mailboxes.0.lock().entry(id).or_insert_with(|| new.clone()).clone();
         if Arc::ptr_eq(&slot, &new) {
+            let killed = new.killed.clone();
             proxy.after_drop(Box::new(move || {
+                // Between two lives, the proxy has no state that could do this in its `Drop`.
+                if weak_proxy.upgrade().is_some_and(|proxy| proxy.is_killed()) {
+                    killed.close();
+                }
                 let Some(node) = weak.upgrade() else { return };
                 let slot = Services::of(&node).own_mailboxes.0.lock().remove(&id);
                 node.call_back("the drop of a mailbox", move |_| drop(slot));

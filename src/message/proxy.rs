@@ -213,12 +213,13 @@ impl ActixActor {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
                 let start = actor_codec(&actor)?;
-                let own_mailbox = cell.as_ref().map(|cell| OwnMailboxes::slot(&node, &**cell));
+                let own_mailbox = cell.as_ref().map(|cell| OwnMailboxes::slot(&node, cell));
                 let (address, lives) =
                     start.0(&state, Place { has_one_life: true, own_mailbox, ..Place::new(&node, own_thread, None)? })?;
                 (lives, Some((actor, address)))
             }
         };
+        let _ = Some(context::current_gpus()).filter(|gpus| !gpus.is_empty()).map(|gpus| lives.gpus.set(gpus));
         lives.permit(cell.as_ref());
         let passed = cell.map(|cell| Services::of(&node).backlogs.take(cell.id())).unwrap_or_default();
         for (delivery, (_, address)) in passed.iter().zip(own.iter().cycle()) {
@@ -308,6 +309,9 @@ impl Drop for ActixActor {
         let (lives, proxy) = (&self.lives, self.lives.proxy());
         let wait =
             |longest| crate::block_in_place(|| wait_until(blocking::deadline_after(longest), || lives.has_ended()));
+        if proxy.as_ref().is_some_and(|proxy| proxy.is_killed()) {
+            lives.killed.close();
+        }
         if self.own.is_none() {
             lives.revoke();
             // The next actor with this name waits for this drop.

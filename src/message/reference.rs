@@ -5,13 +5,13 @@ use std::{
     fmt,
     future::{self, Future},
     hash::{Hash, Hasher},
-    pin::Pin,
+    pin::{pin, Pin},
     sync::Arc,
 };
 
 use actinic_actors::{
     options::OverflowPolicy,
-    runtime::{actor::AnyActor, context},
+    runtime::{actor::AnyActor, blocking, context},
     supervision::Exit,
 };
 use actix::{dev::SendError, prelude::*};
@@ -58,6 +58,19 @@ pub(super) fn close(lives: &Lives, proxy: &ActorHandle<ActixActor>) -> ObjectRef
     };
     lives.close();
     exit
+}
+
+/// A task that blocks on `answer` lends its CPU meanwhile, as it does for an object.
+async fn lending_cpu<F: Future>(answer: F) -> F::Output {
+    let (mut answer, mut awaited) = (pin!(answer), context::PendingAwait::default());
+    let lending = future::poll_fn(|cx| {
+        let polled = answer.as_mut().poll(cx);
+        if polled.is_pending() && context::cpu() != context::Cpu::None {
+            blocking::leave_to_others(&mut awaited, cx.waker(), false);
+        }
+        polled
+    });
+    lending.await
 }
 
 fn gone<A, M>() -> AskError {
@@ -124,7 +137,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         };
         async move {
             match sent? {
-                Either::Left(sent) => sent.await.unwrap_or_else(|_| Err(gone::<A, M>())),
+                Either::Left(sent) => lending_cpu(sent).await.unwrap_or_else(|_| Err(gone::<A, M>())),
                 Either::Right(mut sent) => {
                     result_of::<A, M>(sent.0, future::poll_fn(|cx| Pin::new(&mut sent.1).poll(cx)).await)
                 }
@@ -236,7 +249,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         };
         // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
         let stop = Arc::new(StopOnDrop(self.proxy.clone()));
-        let _ = context::with_thread(|thread| Services::of(&thread.node).forwarders.flush(self.proxy.id().ok(), stop));
+        let _ = self.handle().engine().map(|node| Services::of(&node).forwarders.flush(self.proxy.id().ok(), stop));
         exit
     }
 

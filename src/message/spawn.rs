@@ -5,6 +5,7 @@ use std::{any::type_name, sync::Arc};
 use actinic_actors::{
     options::Lifetime,
     runtime::{actor::AnyActor, context, engine::Engine},
+    supervision::Exit,
 };
 use actix::prelude::*;
 use serde::{de::DeserializeOwned, Serialize};
@@ -146,7 +147,11 @@ where
     let (id, kept) = (proxy.id()?, is_detached.then(|| address.clone()));
     let (on_death, weak_node) = (Services::stop_in_order(&node, id, is_supervised, stopper), Arc::downgrade(&node));
     Services::of(&node).local_actors.0.lock().insert(id, lives.clone());
-    proxy.on_death(move |exit| {
+    proxy.after_death(move |exit| {
+        // Before its first life and between two, the proxy has no state that could do this in its `Drop`.
+        if exit == Exit::Killed || lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
+            lives.killed.close();
+        }
         lives.end();
         weak_node.upgrade().map(|node| Services::of(&node).local_actors.0.lock().remove(&id));
         drop(kept);
@@ -242,7 +247,7 @@ where
     }
     if ends_with_job {
         let (node, weak) = (context::with_thread(|thread| thread.node.clone())?, proxy.downgrade());
-        proxy.on_death(Services::stop_in_order(
+        proxy.after_death(Services::stop_in_order(
             &node,
             proxy.id()?,
             is_supervised,

@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    iter::Fuse,
+    iter::{Fuse, Peekable},
+    time::{Duration, Instant},
 };
 
 use crate::{
@@ -15,8 +16,12 @@ use crate::{
 
 /// The maximum number of results that wait for the one of an earlier input.
 const EARLY_MAX: usize = 10_000;
+/// The interval at which actors without their resources are checked.
+const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// A pool of actors. Each gets a new call when its previous one has ended (Ray's `ActorPool`). An actor that has died leaves the pool.
+/// One that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until it has them. Neither does one that
+/// waits for its restart on a cluster.
 ///
 /// ```
 /// use actinic::{prelude::*, util::ActorPool};
@@ -90,23 +95,37 @@ impl<H: Handle> ActorPool<H> {
 }
 
 /// An iterator over the results of a pool's map.
-pub struct Results<'a, H, I, R, F> {
+pub struct Results<'a, H, I: Iterator, R, F> {
     pool: &'a mut ActorPool<H>,
-    inputs: Fuse<I>,
+    inputs: Peekable<Fuse<I>>,
     call: F,
     is_ordered: bool,
     /// Each call with its number and its actor.
     under_way: Completions<R, (u64, H)>,
     /// Results that are ready before those of earlier inputs.
     early: BTreeMap<u64, ObjectRef<R>>,
+    /// The actors that wait for resources, and the time of their next check.
+    unplaced: Vec<H>,
+    check_at: Instant,
     submitted: u64,
     returned: u64,
 }
 
 impl<'a, H, I: Iterator, R: Data, F> Results<'a, H, I, R, F> {
     fn new(pool: &'a mut ActorPool<H>, inputs: I, call: F, is_ordered: bool) -> Self {
-        let (inputs, under_way, early) = (inputs.fuse(), Completions::new(), BTreeMap::new());
-        Self { pool, inputs, call, is_ordered, under_way, early, submitted: 0, returned: 0 }
+        let (inputs, under_way, early) = (inputs.fuse().peekable(), Completions::new(), BTreeMap::new());
+        Self {
+            pool,
+            inputs,
+            call,
+            is_ordered,
+            under_way,
+            early,
+            unplaced: Vec::new(),
+            check_at: Instant::now(),
+            submitted: 0,
+            returned: 0,
+        }
     }
 }
 
@@ -117,10 +136,35 @@ where
     R: Data,
     F: Fn(&H, I::Item) -> ObjectRef<R>,
 {
+    /// Waits until a call ends, or an actor gets its resources. Returns whether an actor did.
+    fn wait_for_unplaced(&mut self) -> bool {
+        if self.unplaced.is_empty() || (self.under_way.len() == 0 && self.inputs.peek().is_none()) {
+            return false;
+        }
+        // One loan of the caller's CPU for the whole wait.
+        crate::block_in_place(|| loop {
+            if Instant::now() >= self.check_at {
+                let before = self.unplaced.len();
+                self.pool.idle.extend(self.unplaced.extract_if(.., |actor| !lacks_resources(actor)));
+                self.check_at = Instant::now() + CHECK_EVERY;
+                if self.unplaced.len() < before {
+                    return true;
+                }
+            }
+            if self.under_way.wait(Some(self.check_at)) {
+                return false;
+            }
+        })
+    }
+
     /// Gives inputs to the idle actors.
     fn submit(&mut self) {
         while self.early.len() < EARLY_MAX {
             let Some(actor) = self.pool.pop_idle() else { return };
+            if lacks_resources(&actor) {
+                self.unplaced.push(actor);
+                continue;
+            }
             let Some(input) = self.inputs.next() else { return self.pool.idle.push_front(actor) };
             let result = (self.call)(&actor, input);
             self.under_way.push(result, (self.submitted, actor));
@@ -145,6 +189,9 @@ where
                 self.returned += 1;
                 return Some(result.get());
             }
+            if self.wait_for_unplaced() {
+                continue;
+            }
             let Some((result, (number, actor))) = self.under_way.next() else {
                 // Either all inputs are processed, or no actor is left.
                 return self.inputs.next().map(|_| Err(no_actor()));
@@ -162,13 +209,18 @@ where
     }
 }
 
+/// Whether a call to the actor could wait for ever. A cancelled task does not wait for the resources.
+fn lacks_resources(actor: &impl Handle) -> bool {
+    (actor.raw().waits_for_resources() || actor.raw().is_restarting()) && !crate::is_cancelled()
+}
+
 fn no_actor() -> TaskError {
     let (actor, method) = ("ActorPool".to_owned(), "map".to_owned());
     TaskErrorKind::ActorDied { actor, method, reason: "no actor of the pool is alive".to_owned() }.into()
 }
 
-impl<H, I, R, F> Drop for Results<'_, H, I, R, F> {
+impl<H, I: Iterator, R, F> Drop for Results<'_, H, I, R, F> {
     fn drop(&mut self) {
-        self.pool.idle.extend(self.under_way.drain().map(|(_, actor)| actor));
+        self.pool.idle.extend(self.under_way.drain().map(|(_, actor)| actor).chain(self.unplaced.drain(..)));
     }
 }

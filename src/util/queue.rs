@@ -11,7 +11,12 @@ use std::{
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
-    runtime::{blocking, context, engine::INLINE_BYTES_MAX, polling},
+    runtime::{
+        blocking, context,
+        engine::INLINE_BYTES_MAX,
+        polling,
+        task::{Task, TaskKind},
+    },
 };
 use actinic_macros::remote;
 use bytes::Bytes;
@@ -21,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::presence::Presence;
-use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel};
+use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel, Handle};
 
 /// Why an operation on a queue failed.
 #[derive(thiserror::Error)]
@@ -254,7 +259,26 @@ fn wait_unless_cancelled<T: Data>(
     if context::is_cancelled() {
         Cancel::cancel(&call);
     }
+    if let Some(method) = context::current_task().filter(|task| matches!(task.head().kind, TaskKind::Method(_))) {
+        wait_unless_killed(&*method, &call);
+    }
     call.get()
+}
+
+/// Waits for `call`, and cancels it if the actor of `method` is killed. That actor keeps its resources until the method returns.
+fn wait_unless_killed<T: Data>(method: &dyn Task, call: &ObjectRef<T>) {
+    const CHECK_EVERY: Duration = Duration::from_millis(200);
+    // Runs the call on this thread if possible, and does not wait. A wait with a timeout would leave it to another thread.
+    let _ = blocking::help_or_wait(|| call.as_object(), || true, None);
+    let is_waiting = || !call.has_come() && call.get_timeout(CHECK_EVERY).is_err_and(|error| error.is_timeout());
+    if !is_waiting() {
+        return;
+    }
+    // One loan of the method's CPU for the rest of the wait.
+    crate::block_in_place(|| while !method.is_actor_ended() && is_waiting() {});
+    if method.is_actor_ended() {
+        Cancel::cancel(call);
+    }
 }
 
 /// An `async` operation, which is undone if its future is dropped before it has ended.
@@ -282,8 +306,11 @@ impl<T: Data> Drop for Operation<'_, T> {
 /// Cancelling a task ends its waiting operation with `Cancelled`. The item of such a `put` may be in the queue. After that, `get` and
 /// `put` do not wait: they fail with `Empty` or `Full`.
 ///
-/// On a cluster, the process that has put an item over 100 KiB owns it, and the item is lost with that process. A blocking `get` in a
-/// killed actor waits for the next item, returns it to the queue, and fails with `Cancelled`.
+/// On a cluster, the queue is an actor on any node, and is lost with its worker.
+///
+/// The process that has put an item over 100 KiB owns it, and the item is lost with that process.
+///
+/// Killing an actor ends the waiting operations of its methods with `Cancelled`. Its `get` takes no item.
 ///
 /// ```
 /// use actinic::{prelude::*, util::Queue};
@@ -328,7 +355,7 @@ impl<T: Data> Queue<T> {
     }
 
     fn put_for(&self, item: T, timeout: Option<Duration>) -> Result<(), QueueError> {
-        let item = Item::of(item)?;
+        let item = self.actor.raw().in_its_runtime(|| Item::of(item))?;
         let is_added = wait_unless_cancelled(timeout, |timeout| self.actor.put(item, timeout))?;
         polling::on_attempt(is_added);
         is_added.then_some(()).ok_or(QueueError::Full)
@@ -351,7 +378,7 @@ impl<T: Data> Queue<T> {
     }
 
     fn get_for(&self, timeout: Option<Duration>) -> Result<T, QueueError> {
-        let caller = caller();
+        let caller = self.actor.raw().in_its_runtime(caller);
         let item = wait_unless_cancelled(timeout, |timeout| self.actor.get(timeout, caller.object()))?;
         polling::on_attempt(item.is_some());
         let item = item.ok_or(QueueError::Empty)?;
@@ -373,7 +400,7 @@ impl<T: Data> Queue<T> {
     /// If the actor of the queue has ended.
     pub async fn get_async(&self) -> Result<T, QueueError> {
         let undo = |actor: &QueueActorHandle, call: &ObjectRef<Option<Item>>| drop(actor.restore(call));
-        let caller = caller();
+        let caller = self.actor.raw().in_its_runtime(caller);
         let call = self.actor.get(None, caller.object());
         let mut get = Operation { actor: &self.actor, call, has_ended: false, undo };
         let value = async {
@@ -393,7 +420,7 @@ impl<T: Data> Queue<T> {
     /// # Errors
     /// If the actor of the queue has ended.
     pub async fn put_async(&self, item: T) -> Result<(), QueueError> {
-        let item = Item::of(item)?;
+        let item = self.actor.raw().in_its_runtime(|| Item::of(item))?;
         let call = self.actor.put(item, None);
         let mut put = Operation { actor: &self.actor, call, has_ended: false, undo: |_, _| {} };
         let result = put.call.clone().await;

@@ -160,6 +160,40 @@ fn a_drain_names_what_would_be_lost_and_can_be_cancelled() {
     rt.get(opaque.ping()).unwrap();
 }
 
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Guardian;
+
+#[remote]
+impl Guardian {
+    fn new(tally: TallyHandle, has_timer: bool) -> Self {
+        match has_timer {
+            true => tally.start_interval("beat", BRIEF, |tally| tally.count()),
+            false => tally.raw().on_death(drop),
+        }
+        Self
+    }
+
+    fn ping(&self) {}
+}
+
+#[test]
+fn an_actor_stays_while_a_move_would_lose_its_callbacks() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let tally = Tally::options().resource("head", 1.0).remote();
+    let guardians =
+        [true, false].map(|has_timer| Guardian::options().resource("x", 1.0).remote(tally.clone(), has_timer));
+    rt.get(guardians.each_ref().map(|guardian| guardian.ping())).unwrap();
+    cluster.add_node(&[("CPU", 1.0), ("x", 2.0)]).unwrap();
+    for reason in ["has set timers", "on_death"] {
+        wait_until(reason, || blocked(cluster.nodes()[2].drain(BRIEF)).contains(reason));
+    }
+    tally.kill();
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    rt.get(guardians.each_ref().map(|guardian| guardian.ping())).unwrap();
+}
+
 /// Its encoding lacks a field that its decoding needs.
 #[remote]
 #[derive(Serialize, Deserialize)]

@@ -238,3 +238,22 @@ fn an_object_of_an_ended_runtime_is_an_error_on_a_cluster() {
     let error = next.get_timeout(&object, Duration::from_secs(20)).unwrap_err();
     assert!(error.to_string().contains("it was shut down"), "{error}");
 }
+
+#[test]
+fn a_queue_and_a_put_outlast_another_runtime_of_the_thread() {
+    let [home, other] = [(); 2].map(|()| Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap());
+    let (rt, large) = (connect(home.address()), vec![1_u64; 100_000]);
+    let (queue, later) = (actinic::util::Queue::new(0), connect(other.address()));
+    queue.put(large.clone()).unwrap();
+    let object = rt.put(large.clone()).unwrap();
+    let error = length_of.remote(&object).get().unwrap_err();
+    assert!(error.to_string().contains("another cluster"), "{error}");
+    drop(later);
+    let _entered = rt.enter();
+    assert!(queue.get().unwrap() == large && object.get().unwrap() == large);
+}
+
+#[remote]
+fn length_of(values: Vec<u64>) -> usize {
+    values.len()
+}

@@ -48,6 +48,7 @@ mod objects;
 mod output;
 mod owners;
 mod parity;
+mod pools;
 #[path = "../support/processes.rs"]
 mod processes;
 mod references;

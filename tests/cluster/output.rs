@@ -137,10 +137,10 @@ fn print_at_exit(rt: &Runtime) {
 
 fn actors(rt: &Runtime) {
     let nameless = Parrot::remote();
-    // The second actor is created after the first one has started, so that their constructors do not run at the same
-    // time.
+    // The actors share a worker, which has one label at a time. So no constructor may run beside a call.
     rt.get(&nameless.repeat("nameless".to_owned())).unwrap();
     let polly = Parrot::options().name("polly").remote();
+    rt.get(&polly.repeat("polly".to_owned())).unwrap();
     for turn in 0..50 {
         rt.get(&nameless.repeat(format!("nameless {turn}"))).unwrap();
         rt.get(&polly.repeat(format!("polly {turn}"))).unwrap();
@@ -193,7 +193,7 @@ fn an_output_line_has_the_class_and_name_of_its_actor() {
         assert_eq!(name, expected, "{text}\n{printed}");
         *by_name.entry(name).or_insert(0) += 1;
     }
-    assert_eq!(by_name.into_iter().collect::<Vec<_>>(), [("Parrot", 52), ("Parrot:polly", 101)], "{printed}");
+    assert_eq!(by_name.into_iter().collect::<Vec<_>>(), [("Parrot", 52), ("Parrot:polly", 102)], "{printed}");
 }
 
 #[test]

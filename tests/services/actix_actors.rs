@@ -8,14 +8,14 @@ use std::sync::{
 use actinic::{
     prelude::*,
     spawn_actor, spawn_actor_with, spawn_remote_actor,
-    supervision::{Exit, Strategy},
+    supervision::{Backoff, Exit, Strategy},
     ActorRef, AskError, SpawnOptions,
 };
 use actix::{
     Actor, ActorContext, ActorFuture, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient,
     ResponseActFuture, ResponseFuture, Running, Supervised, WrapFuture,
 };
-use futures::executor::block_on;
+use futures::{executor::block_on, FutureExt};
 use serde::{Deserialize, Serialize};
 
 use crate::{both, processes::PATIENCE, wait_until, Notes};
@@ -51,6 +51,19 @@ impl Supervised for Sum {}
 #[derive(Message, Serialize, Deserialize)]
 #[rtype(result = "u64")]
 struct Add(u64);
+
+#[derive(actix::Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct Unanswerable;
+
+#[remote_message]
+impl Handler<Unanswerable> for Sum {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: Unanswerable, _: &mut Context<Self>) -> Self::Result {
+        Box::pin(std::future::pending())
+    }
+}
 
 #[remote_message]
 impl Handler<Add> for Sum {
@@ -356,6 +369,27 @@ both! {
         sum.handle().kill();
         let _ = block_on(never);
         assert!(block_on(behind).is_err());
+    }
+
+    fn a_kill_drops_response_futures(_rt: Runtime) {
+        for sum in [spawn_actor(Sum::default).unwrap(), spawn_remote_actor(SpawnOptions::new(), Sum::default()).unwrap()] {
+            let never = sum.send(Unanswerable);
+            add(&sum, 1);
+            sum.handle().kill();
+            assert!(matches!(block_on(never), Err(AskError::Lost { .. })));
+        }
+    }
+
+    fn a_kill_during_a_restart_drops_response_futures(rt: Runtime) {
+        let options = || SpawnOptions::new().backoff(Backoff { first: PATIENCE * 2, max: PATIENCE * 2, ..Backoff::NONE });
+        for sum in [spawn_actor_with(options(), Sum::default).unwrap(), spawn_remote_actor(options(), Sum::default()).unwrap()] {
+            let mut never = Box::pin(sum.send(Unanswerable));
+            add(&sum, 1);
+            assert!(block_on(sum.send(Add(13))).is_err());
+            assert!(rt.get_timeout(sum.handle().watch(), Duration::from_millis(100)).is_err(), "it waits for its restart");
+            sum.handle().kill();
+            wait_until("the answer is an error", || matches!(never.as_mut().now_or_never(), Some(Err(AskError::Lost { .. }))));
+        }
     }
 
     fn a_remote_actor_runs_what_try_send_has_accepted(_rt: Runtime) {

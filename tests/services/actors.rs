@@ -369,6 +369,12 @@ impl Lingerer {
 
     fn ping(&self) {}
 
+    fn consume_all(&self, queue: Queue<u64>) {
+        while let Ok(item) = queue.get() {
+            append(&self.0.join("log"), &item.to_string());
+        }
+    }
+
     fn consume(&self, queue: Queue<u64>) {
         append(&self.0.join("log"), "runs");
         wait_until("the actor is killed", actinic::is_cancelled);
@@ -537,6 +543,19 @@ both! {
         actor.kill();
         wait_until("the actor has ended", || lines(&log).len() == 4);
         assert_eq!((lines(&log)[1].as_str(), queue.get().unwrap()), ("None", 7));
+    }
+
+    fn a_kill_ends_a_wait_for_a_queue(_rt: Runtime) {
+        let (folder, queue) = (tempfile::tempdir().unwrap(), Queue::new(1));
+        let (actor, log) = (Lingerer::options().in_process(true).remote(folder.path().to_owned()), folder.path().join("log"));
+        let_go(folder.path());
+        actor.consume_all(&queue);
+        queue.put(1).unwrap();
+        wait_until("the method runs", || lines(&log) == ["1"]);
+        actor.kill();
+        wait_until("the actor has ended", || lines(&log) == ["1", "begun", "ended"]);
+        queue.put(7).unwrap();
+        assert_eq!(queue.get().unwrap(), 7);
     }
 
     fn a_restarted_actor_replaces_the_groups_of_its_constructor(rt: Runtime) {

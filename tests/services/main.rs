@@ -14,6 +14,7 @@ mod durable;
 mod ends;
 mod entities;
 mod faults;
+mod held_resources;
 mod model;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]

@@ -32,11 +32,14 @@ fn recorded_run() -> (String, actinic::TaskGraph) {
 
 #[test]
 fn the_same_program_makes_the_same_ids() {
-    test(|| {
-        let (first, _) = recorded_run();
-        let (second, _) = recorded_run();
-        assert_eq!(first, second);
-    });
+    const IS_CHILD: &str = "PRINTS_IDS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return eprintln!("{}", recorded_run().0);
+    }
+    let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+    program.args(["the_same_program_makes_the_same_ids", "--nocapture"]).env(IS_CHILD, "1");
+    let [first, second] = [(); 2].map(|()| String::from_utf8(program.output().unwrap().stderr).unwrap());
+    assert!(first.contains("Knot.value") && first == second, "{first}\n\n{second}");
 }
 
 #[test]

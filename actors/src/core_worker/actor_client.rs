@@ -11,6 +11,7 @@
 
 pub mod core;
 mod kept_args;
+mod placement;
 mod table;
 
 use std::{
@@ -22,13 +23,14 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
+use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::table::ActorClient;
 use self::{
     core::{effect_queue::EffectQueue, ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
     kept_args::KeptArgs,
+    placement::KnownPlacement,
 };
 use super::{
     actor_timers,
@@ -44,6 +46,7 @@ use crate::{
     runtime::{
         actor::{caller_queue::CallerQueue, timer::Tick, TimerHandle},
         blocking, context,
+        engine::Engine,
         task::{Task, TaskHead, TaskState},
     },
     supervision::Exit,
@@ -171,8 +174,7 @@ pub struct RemoteActor {
     callers: CallerQueue,
     /// The constructor's arguments, if this process is the owner.
     kept: Mutex<KeptArgs>,
-    /// Why no node could take the actor when it was to be placed.
-    unschedulable: Mutex<Option<String>>,
+    placement: Mutex<KnownPlacement>,
 }
 
 impl RemoteActor {
@@ -198,7 +200,7 @@ impl RemoteActor {
             has_status: AtomicBool::new(false),
             callers: CallerQueue::default(),
             kept: Mutex::default(),
-            unschedulable: Mutex::default(),
+            placement: Mutex::default(),
         })
     }
 
@@ -245,6 +247,20 @@ impl RemoteActor {
         self.core.upgrade()
     }
 
+    /// The engine of this handle, while it runs.
+    #[must_use]
+    pub fn engine(&self) -> Option<Arc<Engine>> {
+        self.core()?.engine().filter(|engine| !engine.is_down())
+    }
+
+    /// As [`RemoteActor::engine`], unless that is `engine`. A process can have several.
+    #[must_use]
+    #[inline]
+    pub fn engine_other_than(&self, engine: &Engine) -> Option<Arc<Engine>> {
+        let is_own = engine.config.cluster.as_ref().is_some_and(|port| std::ptr::addr_eq(&**port, self.core.as_ptr()));
+        (!is_own).then(|| self.engine())?
+    }
+
     pub(crate) fn object(&self) -> ObjectId {
         self.object
     }
@@ -259,7 +275,8 @@ impl RemoteActor {
     }
 
     /// This process has created the actor, so it need not wait for a status.
-    pub(crate) fn on_declared(&self) {
+    pub(crate) fn on_declared(&self, demand: ResourceSet) {
+        self.placement.lock().demand = demand;
         self.has_status.store(true, Ordering::Release);
     }
 
@@ -467,7 +484,7 @@ impl RemoteActor {
         let inner = self.inner.lock();
         let (waiting, under_way) = inner.core.load();
         let place = match inner.core.place() {
-            ActorStatus::Pending => match &*self.unschedulable.lock() {
+            ActorStatus::Pending => match &self.placement.lock().unschedulable {
                 Some(reason) => format!("it has not started yet ({reason})"),
                 None => "it has not started yet".to_owned(),
             },
@@ -483,13 +500,13 @@ impl RemoteActor {
 
     /// No node can take the actor at present.
     pub(super) fn on_unschedulable(&self, reason: String) {
-        *self.unschedulable.lock() = Some(reason);
+        self.placement.lock().unschedulable = Some(reason);
     }
 
     /// The actor's status has changed.
     pub(crate) fn on_place(self: &Arc<Self>, place: ActorStatus) {
         let kept = self.kept.lock().on_status(&place);
-        *self.unschedulable.lock() = None;
+        self.placement.lock().unschedulable = None;
         self.decide(|core, effects| core.on_place(place, effects));
         self.has_status.store(true, Ordering::Release);
         if let (Some(kept), Some(core)) = (kept, self.core.upgrade()) {

@@ -22,7 +22,7 @@ use crate::{
             timer::{Tick, Timed, Timers},
             TimerHandle,
         },
-        context::{self, ThreadState},
+        context,
         task::{Task, TaskState},
     },
 };
@@ -169,8 +169,7 @@ impl CoreWorker {
         let timed = self.actors.timers.find_or_insert(actor, self);
         let tick = if when.1 { skipping(actor.id(), actor.wire().max_concurrency, tick) } else { tick };
         let weak: Weak<dyn Timed> = Arc::downgrade(&timed) as Weak<dyn Timed>;
-        let start = |thread: &ThreadState| timed.timers.start(&thread.node, weak, when, tick);
-        let handle = context::with_thread(start).unwrap_or_else(|_| TimerHandle::ended());
+        let handle = actor.engine().map_or_else(TimerHandle::ended, |node| timed.timers.start(&node, weak, when, tick));
         if actor.is_ended() {
             // Checked after the insertion, since the actor's death ends only the timers that it finds.
             self.end_timers(actor.id());

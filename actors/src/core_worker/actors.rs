@@ -151,7 +151,7 @@ impl CoreWorker {
         let supervised = new.options.supervisor.map(|_| new.options.clone());
         let (object, owner) = (object_of(new.spec.id), new.owner);
         let actor = RemoteActor::new(wire, (object, owner), new.options.strategy.group(), self);
-        actor.on_declared();
+        actor.on_declared(new.spec.resources.clone());
         self.actors.insert(&actor);
         if owner == self.me() {
             self.actors.on_owned(&actor);

@@ -106,6 +106,7 @@ impl CoreWorker {
                 self.carry_out(self.submitter.on_tasks_stolen(lease, &tasks));
                 self.submitter.wake();
             }
+            WorkerToWorker::LongLoan(lease) => self.carry_out(self.submitter.on_long_loan(lease)),
             WorkerToWorker::WaitingTasks { lease, count } => {
                 self.carry_out(self.submitter.on_waiting_tasks(lease, count as usize));
             }

@@ -15,7 +15,10 @@
 //!
 //! Each change is reported once, and only for the latest lease.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{atomic::Ordering, Arc},
+    time::Duration,
+};
 
 use super::actors::Departure;
 use super::{task_submitter::WORK_TICK, CoreWorker, LeaseId, ProcessId, WorkerToNode, WorkerToWorker};
@@ -38,7 +41,7 @@ const RUNS_ON_MAX: u32 = 10;
 /// The findings of one check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
-    /// Whether a received task is unanswered, or an actor is starting.
+    /// Whether a received task is unanswered, or an actor starts or ends.
     pub(super) busy: bool,
     /// The number of tasks and turns that have started so far.
     pub(super) progress: u64,
@@ -65,6 +68,8 @@ pub(super) struct Checked {
     pub(super) for_node: Option<WorkerToNode>,
     /// A change that the owner of the tasks must know: their lease, and the number of tasks that wait at an `await`.
     pub(super) for_owner: Option<(ProcessId, LeaseId, u32)>,
+    /// The owner and the lease, once during each long loan.
+    long_loan: Option<(ProcessId, LeaseId)>,
 }
 
 /// Why a retired worker cannot exit yet. Its actor has ended, or the owner of its task was lost.
@@ -157,6 +162,7 @@ impl BlockedDetector {
             is_idle: !runs && self.owner.is_some(),
             for_node: None,
             for_owner: None,
+            long_loan: None,
         };
         let Some(serving) = self.serving else { return checked };
         // Tasks at an `await` may have run for a moment since the last check. Others may have ended, so that the next ones follow.
@@ -176,6 +182,8 @@ impl BlockedDetector {
         if let Some(change) = &checked.for_node {
             self.notified = matches!(change, WorkerToNode::Blocked(_)).then_some(serving);
         }
+        checked.long_loan =
+            self.owner.zip(self.notified).filter(|_| self.has_cpu && self.looks == looks_min.max(LOOKS_UNTIL_SLOW));
         let waiting = if look.can_take_more { look.at_await } else { 0 };
         let reported = std::mem::replace(&mut self.reported, waiting);
         // The owner sends more after each report. So the same number is reported again after some have run.
@@ -288,10 +296,13 @@ impl CoreWorker {
         // For tasks that have become ready while all threads slept.
         self.help(node);
         let can_take_more = !self.submitter.has_queued_plain();
-        let is_starting = self.hosted.is_starting_any();
-        let checked = self.receiver.check_blocked(is_starting, can_take_more, node, |change| self.to_node(change));
+        let starts_or_ends = self.hosted.is_starting_any() || node.actors.drops_with_cpus.load(Ordering::SeqCst) > 0;
+        let checked = self.receiver.check_blocked(starts_or_ends, can_take_more, node, |change| self.to_node(change));
         if checked.is_idle {
             self.carry_out(self.submitter.on_parents_ended());
+        }
+        if let Some((owner, lease)) = checked.long_loan {
+            let _ = self.to_process(owner, &WorkerToWorker::LongLoan(lease));
         }
         if let Some((owner, lease, count)) = checked.for_owner {
             // Without this message, the owner only sends fewer tasks.

@@ -46,6 +46,10 @@ impl CoreWorker {
         match notice {
             ActorNotice::Linked(number) => self.query_answered(self.me(), number, QueryResult::Ready),
             ActorNotice::KeepRefs { host, refs, is_current } => self.keep_refs(actor, host, *refs, is_current),
+            ActorNotice::Granted(gpus) => self.actors.find(actor).map_or((), |actor| actor.on_granted(gpus)),
+            ActorNotice::DelaysDrain(node) => {
+                self.actors.find(actor).iter().for_each(|actor| actor.on_delays_drain(node))
+            }
             ActorNotice::ReleaseRefs => self.release_refs(actor),
             ActorNotice::SaveState { round } => self.save_for_move(actor, round),
             ActorNotice::Moved(lease) => self.abandon_moved(actor, lease),

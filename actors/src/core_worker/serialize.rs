@@ -78,7 +78,17 @@ impl TaskEncoder for PeerEncoder<'_> {
 }
 
 impl PeerEncoder<'_> {
+    /// Fails for an object or an actor of another cluster, to which this process is connected, too.
+    fn check_cluster(&self, cluster: Option<u128>) -> Result<(), TaskError> {
+        let message = "it belongs to a runtime of another cluster; pass a value instead, or use `Runtime::enter`";
+        match cluster.is_none_or(|cluster| cluster == self.core.hello.cluster) {
+            true => Ok(()),
+            false => Err(TaskErrorKind::codec("a reference or a handle", message.to_owned())),
+        }
+    }
+
     fn remote(&self, remote: &RemoteObject, locator: impl FnOnce() -> Locator) -> Result<WireValue, TaskError> {
+        self.check_cluster(remote.cluster())?;
         let (refs, actors) = self.references(remote.refs())?;
         // After the last error: the locator may pass the object to the receiver.
         Ok(WireValue { refs, actors, remote: Some(Box::new(locator())), ..WireValue::default() })
@@ -89,6 +99,7 @@ impl PeerEncoder<'_> {
         let mut wires = Vec::with_capacity(refs.len());
         for inner in refs {
             if let Ok(actor) = inner.clone().downcast::<RemoteActor>() {
+                self.check_cluster(actor.core().map(|core| core.hello.cluster))?;
                 actors.push((wires.len() as u32, actor.wire().clone()));
                 wires.push(self.actor(&actor));
             } else {
@@ -102,11 +113,11 @@ impl PeerEncoder<'_> {
         let any: &(dyn Any + Send + Sync) = &**inner;
         let object = match (any.downcast_ref::<OwnedRef>(), any.downcast_ref::<BorrowedRef>()) {
             (Some(shared), _) => shared.object.clone(),
-            (_, Some(borrowed)) => return Ok(self.send(borrowed.wire())),
+            (_, Some(borrowed)) => return self.send(borrowed),
             _ => return Err(cannot_leave(any)),
         };
         Ok(match object.borrowed() {
-            Some(borrowed) => self.send(borrowed.wire()),
+            Some(borrowed) => self.send(&borrowed)?,
             None => {
                 let fingerprint =
                     if self.has_fingerprints { fingerprints::of_object(&object) } else { Fingerprint::default() };
@@ -127,10 +138,12 @@ impl PeerEncoder<'_> {
         wire
     }
 
-    fn send(&self, wire: WireRef) -> WireRef {
+    fn send(&self, borrowed: &BorrowedRef) -> Result<WireRef, TaskError> {
+        self.check_cluster(borrowed.port().and_then(CoreWorker::from_port).map(|core| core.hello.cluster))?;
+        let wire = borrowed.wire();
         self.core.references.send_borrowed(wire, self.to);
         self.sent.borrow_mut().push(wire.id);
-        wire
+        Ok(wire)
     }
 }
 

@@ -161,7 +161,7 @@ impl TaskReceiver {
     /// [`TaskReceiver::on_blocked_for_children`].
     pub(super) fn check_blocked(
         &self,
-        is_actor_starting: bool,
+        actor_starts_or_ends: bool,
         can_take_more: bool,
         engine: &Engine,
         to_node: impl FnOnce(&WorkerToNode),
@@ -169,7 +169,7 @@ impl TaskReceiver {
         // Read first: a task that starts meanwhile counts as progress at the next check.
         let progress = engine.run_queue.progress();
         let all_wait = all_wait(engine);
-        let busy = is_actor_starting || !self.inbound.lock().is_empty();
+        let busy = actor_starts_or_ends || !self.inbound.lock().is_empty();
         let at_await = if busy && all_wait { self.count_at_await() } else { 0 };
         let lacks_argument = busy && all_wait && self.oldest_state() == Some(TaskState::Waiting);
         let mut detector = self.blocked_detector.lock();

@@ -162,6 +162,10 @@ impl TaskSubmitter {
         self.decide(|core, effects| core.on_waiting_tasks(now, lease, count, effects))
     }
 
+    pub(super) fn on_long_loan(&self, lease: LeaseId) -> Effects {
+        self.decide(|core, _| core.on_long_loan(lease))
+    }
+
     pub(super) fn on_tasks_stolen(&self, lease: LeaseId, tasks: &[TaskId]) -> Effects {
         let now = self.now();
         self.decide(|core, effects| core.on_tasks_stolen(now, lease, tasks, effects))

@@ -13,7 +13,7 @@ use super::{
     actor_manager::{ActorManager, ActorManagerEvent, Unsettled},
     drainer::{Drainer, DrainerEvent, Survey},
     global_scheduler::{GetOverview, GlobalScheduler, GlobalSchedulerEvent},
-    local_scheduler::{core::Served, Leases, LocalScheduler, LocalSchedulerEvent, Vacate, Waiting},
+    local_scheduler::{core::Served, Describe, Leases, LocalScheduler, LocalSchedulerEvent, Vacate},
     object_manager::{BulkCaller, Figures, LastCopies, ObjectEvent, ObjectManager},
     state_server::{Backlog, SaveTables, StateEvent, StateServer, ToolRequest},
     takeover::{Takeover, TakeoverEvent},
@@ -165,7 +165,9 @@ impl ActorAddresses {
             }
         }
         if let Some(local) = self.local.get() {
-            status.waiting.extend(local.send(Waiting).await.unwrap_or_default());
+            let (waiting, leases) = local.send(Describe).await.unwrap_or_default();
+            status.waiting.extend(waiting);
+            status.leases = leases;
         }
         if let Some(objects) = self.objects.get() {
             status.objects = objects.send(Figures).await.unwrap_or_default();

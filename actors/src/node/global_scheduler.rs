@@ -79,6 +79,8 @@ pub struct GlobalScheduler {
     effects: Vec<GlobalSchedulerEffect>,
     group_effects: Vec<PlacementGroupEffect>,
     pass_due: bool,
+    /// Whether a node has freed resources since the last pass.
+    has_more_room: bool,
     /// The last node with a load from a hub.
     loads_after: NodeId,
 }
@@ -98,6 +100,7 @@ impl GlobalScheduler {
             effects: Vec::new(),
             group_effects: Vec::new(),
             pass_due: false,
+            has_more_room: false,
         }
     }
 
@@ -117,6 +120,9 @@ impl GlobalScheduler {
     }
 
     fn place_groups(&mut self) {
+        if std::mem::take(&mut self.has_more_room) {
+            self.groups.on_resources_freed();
+        }
         let core = &self.core;
         self.groups.pass(self.shared.now(), || core.resources(), &mut self.group_effects);
         for effect in self.group_effects.drain(..) {
@@ -197,7 +203,10 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
     fn handle(&mut self, event: GlobalSchedulerEvent, ctx: &mut Context<Self>) {
         match event {
             GlobalSchedulerEvent::Spilled(spilled) => self.core.on_spilled(self.shared.now(), *spilled),
-            GlobalSchedulerEvent::Load(node, load) => self.core.on_load(node, load),
+            GlobalSchedulerEvent::Load(node, load) => {
+                self.has_more_room |= self.core.is_freer(node, &load);
+                self.core.on_load(node, load);
+            }
             GlobalSchedulerEvent::LoadsAfter { from, after } => {
                 return self.shared.router.to_node(from, &NodeToNode::Loads(self.core.loads_after(after)));
             }

@@ -88,10 +88,10 @@ pub enum LocalSchedulerEvent {
 #[rtype(result = "Vec<(Option<LeaseId>, String)>")]
 pub struct Vacate;
 
-/// Requests the unmet demands, as texts for users.
+/// Requests the unmet demands and the leases, as texts for users.
 #[derive(Message, Debug)]
-#[rtype(result = "Vec<String>")]
-pub struct Waiting;
+#[rtype(result = "(Vec<String>, Vec<String>)")]
+pub struct Describe;
 
 /// Requests the workers that serve a lease.
 #[derive(Message, Debug)]
@@ -229,13 +229,32 @@ impl LocalScheduler {
         self.core.dispatch(self.shared.now(), &mut self.effects);
         self.carry_out();
         self.arm(ctx);
+        self.core.urgent_load_receiver(self.shared.now()).into_iter().for_each(|node| self.report_at_once(node));
+    }
+
+    fn load(&mut self) -> NodeLoad {
+        let mut load = self.core.load(self.shared.processes.workers(), self.reported.revision);
+        load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
+        load
+    }
+
+    /// Reports a change of the free resources to one node. The others get the next regular report.
+    fn report_at_once(&mut self, node: NodeId) {
+        let load = self.load();
+        if load.free == self.reported.free {
+            return;
+        }
+        (self.reported, self.reported_to) = (NodeLoad { revision: load.revision + 1, ..load }, None);
+        match node == self.shared.spec.id {
+            true => self.shared.global(GlobalSchedulerEvent::Load(node, self.reported.clone())),
+            false => self.shared.router.to_node(node, &NodeToNode::Load(self.reported.clone())),
+        }
     }
 
     /// Reports the load of this node: to the global schedulers in charge if it has changed. In a mesh, one other node in turn gets it
     /// too, since it may have to take over. So the number of messages does not grow with the number of nodes.
     fn report(&mut self) {
-        let mut load = self.core.load(self.shared.processes.workers(), self.reported.revision);
-        load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
+        let load = self.load();
         let me = self.shared.spec.id;
         let (in_charge, view) = (self.shared.scheduler_node(), self.shared.cluster_view());
         let known = load == self.reported && self.reported_to == Some(in_charge);
@@ -335,11 +354,11 @@ impl Handler<Leases> for LocalScheduler {
     }
 }
 
-impl Handler<Waiting> for LocalScheduler {
-    type Result = Vec<String>;
+impl Handler<Describe> for LocalScheduler {
+    type Result = MessageResult<Describe>;
 
-    fn handle(&mut self, _: Waiting, _: &mut Context<Self>) -> Vec<String> {
-        self.core.waiting()
+    fn handle(&mut self, _: Describe, _: &mut Context<Self>) -> MessageResult<Describe> {
+        MessageResult((self.core.waiting(), self.core.held()))
     }
 }
 

@@ -137,12 +137,14 @@ pub struct PlacementGroupCore {
     node: NodeId,
     groups: BTreeMap<PlacementGroupId, Group>,
     round: u64,
+    /// How many further reports of freed resources cause an early pass. Each bundle of a removed group permits two.
+    early_passes: usize,
 }
 
 impl PlacementGroupCore {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        Self { node, groups: BTreeMap::new(), round: 0 }
+        Self { node, groups: BTreeMap::new(), round: 0, early_passes: 0 }
     }
 
     // --- events ----------------------------------------------------------------------------------------------------
@@ -187,7 +189,17 @@ impl PlacementGroupCore {
         abort(id, &mut group, effects);
         let placed = group.at.iter().enumerate().filter_map(|(index, node)| Some((index, (*node)?)));
         release(id, placed, effects);
+        self.early_passes = (self.early_passes + 2 * group.at.len()).min(EARLY_MAX);
         effects.push(PlacementGroupEffect::Broadcast(PlacementGroupMessage::Gone(id)));
+    }
+
+    /// A node reports more free resources than before. After a removal, the oldest waiting groups are due at once.
+    pub fn on_resources_freed(&mut self) {
+        let Some(left) = self.early_passes.checked_sub(1) else { return };
+        self.early_passes = left;
+        let mut waiting: Vec<_> = self.groups.values_mut().filter(|group| !group.is_placed()).collect();
+        waiting.sort_unstable_by_key(|group| group.age);
+        waiting.into_iter().take(EARLY_MAX).for_each(|group| group.next = Millis(0));
     }
 
     /// A job has ended; its groups are removed.

@@ -292,4 +292,8 @@ pub enum ActorNotice {
     Linked(u64),
     /// To the host: the kill that follows is the stop of a supervisor. Report it after the drop of the state.
     EndsNormally,
+    /// To the creator: the actor has got its resources, with these GPUs.
+    Granted(Vec<u32>),
+    /// To the creator, repeatedly: the drain of this node waits for the actor.
+    DelaysDrain(NodeId),
 }

@@ -174,6 +174,8 @@ pub struct ClusterStatus {
     pub jobs: Vec<JobId>,
     /// Demands that wait on the reporting node, with the reason.
     pub waiting: Vec<String>,
+    /// The oldest leases of the reporting node, with owner, resources and worker.
+    pub leases: Vec<String>,
     /// The object store of the reporting node.
     pub objects: ObjectFigures,
     /// The replicas of the control store.

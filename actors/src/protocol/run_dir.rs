@@ -105,8 +105,10 @@ fn private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
     if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o077 != 0 {
-        let why =
-            format!("{} is not private to this user (mode 0700); set another folder in {RUN_FOLDER}", path.display());
+        let why = format!(
+            "{} is not private to this user; use `chmod 700`, or set another folder in {RUN_FOLDER}",
+            path.display()
+        );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     Ok(())

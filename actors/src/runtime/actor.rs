@@ -14,6 +14,7 @@ pub mod directory;
 pub mod inflight;
 pub mod mailbox;
 mod names;
+pub mod open_watch;
 pub mod timer;
 pub mod user_actor;
 

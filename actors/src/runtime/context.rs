@@ -3,7 +3,9 @@
 //! The stack has one [`Frame`] for each task that runs on the thread: a caller that runs the task for which it waits is below that
 //! task. Frames are pushed and popped in pairs, also when a task panics.
 //!
-//! A thread without a running engine uses the most recently started engine of the process.
+//! A thread of the program without a running engine uses the most recently started engine of the process.
+//!
+//! Invariant: the tasks and threads of an ended engine never join another one.
 
 mod cpu;
 
@@ -17,7 +19,7 @@ use std::{
     task::Waker,
 };
 
-use actinic_gcs::{ObjectId, PlacementGroupId, TaskId};
+use actinic_gcs::{NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::RwLock;
 
 use self::cpu::Suspended;
@@ -128,7 +130,14 @@ impl ThreadState {
     #[must_use]
     #[inline]
     pub fn is_refused_by_drain(&self, parent: TaskId) -> bool {
-        self.node.actors.port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id()
+        self.is_refused_by(&self.node, parent)
+    }
+
+    /// As [`ThreadState::is_refused_by_drain`], for a call to an actor of `node`.
+    #[must_use]
+    #[inline]
+    pub fn is_refused_by(&self, node: &Engine, parent: TaskId) -> bool {
+        node.actors.port.is_draining() && self.is_of_program.get() && parent == self.node.driver.id()
     }
 
     /// Sets whether a drain refuses the work of this thread. Returns the former setting.
@@ -172,6 +181,10 @@ thread_local! {
     static STACK: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
     /// This thread has entered the I/O runtime of this engine.
     static IO: Cell<u32> = const { Cell::new(0) };
+    /// See [`with_gpus`].
+    static GPUS: RefCell<Option<Arc<[u32]>>> = const { RefCell::new(None) };
+    /// The engine that has started this thread.
+    static HOME: Cell<Option<NodeId>> = const { Cell::new(None) };
 }
 
 /// Runs `f` within the engine's I/O runtime, so user code can call `tokio::spawn` on any thread. If the thread is already inside,
@@ -209,16 +222,28 @@ pub fn set_latest(node: &Arc<Engine>) {
     started.push(Arc::downgrade(node));
 }
 
-/// Joins this thread to `node`. Work in the LIFO slot of its former engine is moved to that engine's queue.
+/// Marks this thread as one that the engine with this id has started. It joins no other engine by itself.
+pub(super) fn set_home(engine: NodeId) {
+    HOME.set(Some(engine));
+}
+
+/// Joins a thread that `node` has started to it.
 pub fn attach(node: &Arc<Engine>) {
+    set_home(node.id);
     keep(Rc::new(ThreadState::new(node, false)));
+}
+
+/// Joins any thread to `node`. Work in the LIFO slot of its former engine is moved to that engine's queue.
+fn join(node: &Arc<Engine>) {
+    let state = ThreadState::new(node, false);
+    state.check_origin();
+    keep(Rc::new(state));
 }
 
 /// Joins this thread to the engine that was just started, unless a task runs on it: a task keeps its engine.
 pub fn attach_driver(node: &Arc<Engine>) {
     if depth() == 0 {
-        attach(node);
-        state().iter().for_each(|state| state.check_origin());
+        join(node);
     }
 }
 
@@ -238,11 +263,17 @@ pub fn enter(node: &Arc<Engine>) -> Entered {
     }
     let is_joined = former.as_ref().is_some_and(|former| Arc::ptr_eq(&former.node, node));
     if !is_joined {
-        attach(node);
-        state().iter().for_each(|state| state.check_origin());
+        join(node);
     }
     let cpu = if is_joined { None } else { Some(cpu::suspend()) };
     Entered { former, cpu }
+}
+
+/// As [`enter`], unless this thread uses `node` anyway.
+#[must_use]
+#[inline]
+pub fn enter_if_other(node: &Arc<Engine>) -> Option<Entered> {
+    with_thread(|thread| !Arc::ptr_eq(&thread.node, node)).unwrap_or(true).then(|| enter(node))
 }
 
 impl Drop for Entered {
@@ -307,8 +338,10 @@ pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError>
     Ok(f(&state))
 }
 
-/// The engine with this number, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
-pub(super) fn running_engine(tag: Option<u32>) -> Option<Arc<Engine>> {
+/// The engine of a task, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
+#[must_use]
+pub fn engine_of(task: &TaskHead) -> Option<Arc<Engine>> {
+    let tag = task.live().engine();
     let own = state().map(|state| state.node.clone()).filter(|own| tag.is_none_or(|tag| own.tag == tag));
     let other = || {
         let all: Vec<_> = STARTED.read().iter().filter_map(Weak::upgrade).collect();
@@ -319,12 +352,15 @@ pub(super) fn running_engine(tag: Option<u32>) -> Option<Arc<Engine>> {
 
 #[cold]
 fn join_latest() -> Result<Rc<ThreadState>, TaskError> {
-    let running: Vec<_> =
-        STARTED.read().iter().rev().filter_map(Weak::upgrade).filter(|node| !node.is_down()).collect();
+    let home = state().filter(|_| depth() > 0).map(|state| state.node.id).or(HOME.get());
+    let mut running: Vec<_> = STARTED.read().iter().rev().filter_map(Weak::upgrade).collect();
+    running.retain(|node| !node.is_down() && home.is_none_or(|home| node.id == home));
     let origin = Origin::current();
     let of_task = running.iter().find(|node| depth() == 0 && origin.is_task_of(node.tag));
     let Some(node) = of_task.or(running.first()) else {
-        let hint = "call actinic::Runtime::init() first and keep its value alive".to_owned();
+        let hint = home
+            .map_or("call actinic::Runtime::init() first and keep its value alive", |_| "it was shut down")
+            .to_owned();
         return Err(TaskErrorKind::NoRuntime { hint }.into());
     };
     let state = Rc::new(ThreadState::new(node, of_task.is_some()));
@@ -412,7 +448,21 @@ pub fn with_essential_calls<R>(callback: impl FnOnce() -> R) -> R {
 /// The GPUs of the current task.
 #[must_use]
 pub fn current_gpus() -> Arc<[u32]> {
-    with_stack(|stack| stack.last().and_then(|frame| frame.gpus.clone())).unwrap_or_else(|| Arc::from([]))
+    let of_task = with_stack(|stack| stack.last().map(|frame| frame.gpus.clone()));
+    of_task.unwrap_or_else(|| GPUS.try_with(|gpus| gpus.borrow().clone()).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Runs code of an actor that is no task, such as a hook or an Actix handler, with the GPUs of that actor.
+#[inline]
+pub fn with_gpus<R>(gpus: Option<Arc<[u32]>>, f: impl FnOnce() -> R) -> R {
+    struct Restore(Option<Arc<[u32]>>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            GPUS.set(self.0.take());
+        }
+    }
+    let _restore = gpus.and_then(|gpus| GPUS.try_with(|own| Restore(own.replace(Some(gpus)))).ok());
+    f()
 }
 
 /// The ids of the current task and of its next child.
@@ -425,7 +475,7 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
             (frame.id, frame.seed.child(frame.children))
         })
     });
-    of_task.unwrap_or_else(|| (node.driver.id(), node.driver.id().child(node.driver.next_child())))
+    of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_child()))
 }
 
 /// Adds a child to the current task, if there is one. Calls that a task makes after it was cancelled are not added, so no later cancel
@@ -450,7 +500,7 @@ pub fn next_put(node: &Engine) -> (TaskId, ObjectId) {
             (frame.id, ObjectId::of_put(frame.seed, frame.puts))
         })
     });
-    of_task.unwrap_or_else(|| (node.driver.id(), ObjectId::of_put(node.driver.id(), node.driver.next_put())))
+    of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_put()))
 }
 
 /// The id of the current task's next placement group.
@@ -459,11 +509,10 @@ pub fn next_group(node: &Engine) -> PlacementGroupId {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
             frame.groups += 1;
-            (frame.seed, frame.groups)
+            PlacementGroupId::of_task(frame.seed, frame.groups)
         })
     });
-    let (parent, number) = of_task.unwrap_or_else(|| (node.driver.id(), node.driver.next_group()));
-    PlacementGroupId::of_task(parent, number)
+    of_task.unwrap_or_else(|| node.driver.next_group())
 }
 
 /// Removes the work that this thread submitted last, if it is still in the slot.

@@ -2,12 +2,17 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use actinic_gcs::TaskId;
+use actinic_gcs::{ObjectId, PlacementGroupId, TaskId};
 
 use super::engine::EngineConfig;
 
+/// The number of engines that this process has started.
+static ENGINES: AtomicU32 = AtomicU32::new(0);
+
 pub struct DriverTask {
     id: TaskId,
+    /// The source of new ids. It differs between the engines of a process, since their references can meet.
+    seed: TaskId,
     children: AtomicU64,
     puts: AtomicU32,
     groups: AtomicU64,
@@ -24,7 +29,8 @@ impl DriverTask {
             }
             _ => driver,
         };
-        Self { id, children: AtomicU64::new(0), puts: AtomicU32::new(0), groups: AtomicU64::new(0) }
+        let seed = id.attempt(ENGINES.fetch_add(1, Ordering::Relaxed));
+        Self { id, seed, children: AtomicU64::new(0), puts: AtomicU32::new(0), groups: AtomicU64::new(0) }
     }
 
     #[must_use]
@@ -32,20 +38,17 @@ impl DriverTask {
         self.id
     }
 
-    /// The number of the next child, from 1.
     #[inline]
-    pub(super) fn next_child(&self) -> u64 {
-        self.children.fetch_add(1, Ordering::Relaxed) + 1
+    pub(super) fn next_child(&self) -> TaskId {
+        self.seed.child(self.children.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// The number of the next `put` object, from 1.
     #[inline]
-    pub(super) fn next_put(&self) -> u32 {
-        self.puts.fetch_add(1, Ordering::Relaxed) + 1
+    pub(super) fn next_put(&self) -> ObjectId {
+        ObjectId::of_put(self.seed, self.puts.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// The number of the next placement group, from 1.
-    pub(super) fn next_group(&self) -> u64 {
-        self.groups.fetch_add(1, Ordering::Relaxed) + 1
+    pub(super) fn next_group(&self) -> PlacementGroupId {
+        PlacementGroupId::of_task(self.seed, self.groups.fetch_add(1, Ordering::Relaxed) + 1)
     }
 }

@@ -276,6 +276,14 @@ impl Engine {
         self.enqueue(task, None);
     }
 
+    /// Frees the resources of a failed attempt, and then runs `f`. Its `retry_exceptions` may wait for a task that needs them.
+    pub fn after_attempt<R>(&self, head: &TaskHead, f: impl FnOnce() -> R) -> R {
+        let has_predicate = head.options.as_ref().is_some_and(|options| options.retry_exceptions.is_some());
+        let Some(grant) = has_predicate.then(|| head.take_own_grant()).flatten() else { return f() };
+        self.scheduler.finished(grant.id);
+        context::with_cpu(context::Cpu::None, f)
+    }
+
     /// Wakes a worker thread for the work that this thread has submitted. For threads that run no tasks themselves: otherwise the
     /// monitor finds the work up to a millisecond later.
     pub fn rouse(&self) {

@@ -375,7 +375,7 @@ impl Flushed {
 
 /// A task has ended with an error, on any thread.
 pub fn on_failed(head: &TaskHead, error: &TaskError) {
-    if let Some(engine) = context::running_engine(head.live().engine()) {
+    if let Some(engine) = context::engine_of(head) {
         engine.observer.on_end_elsewhere(head, Ending::Failed(error));
     }
 }

@@ -53,6 +53,10 @@ pub struct BorrowedRef {
 }
 
 impl BorrowedRef {
+    pub(crate) fn port(&self) -> Option<Arc<dyn ClusterPort>> {
+        self.core.upgrade()
+    }
+
     /// Creates a received reference. Its core worker has registered it.
     pub(crate) fn new(wire: WireRef, core: Weak<dyn ClusterPort>) -> Arc<Self> {
         let (looked, is_restored) = (AtomicBool::new(false), AtomicBool::new(false));

@@ -41,6 +41,9 @@ type OnParts = Box<dyn FnOnce(Result<Parts, TaskError>) + Send>;
 
 /// The access of a process to the objects of its node, which the core worker implements.
 pub trait ObjectAccess: Send + Sync {
+    /// The id of the cluster, while this process is connected.
+    fn cluster(&self) -> Option<u128>;
+
     /// The nodes that have an object, if this process owns it.
     fn places(&self, stored: StoredId) -> Vec<NodeId>;
 
@@ -90,6 +93,10 @@ impl AsRef<[u8]> for SharedWhole {
 }
 
 impl RemoteObject {
+    pub(crate) fn cluster(&self) -> Option<u128> {
+        self.client.cluster()
+    }
+
     /// An object that this process holds, or that `sender` keeps alive as long as this value exists.
     pub(crate) fn new(
         client: Arc<dyn ObjectAccess>,

@@ -48,6 +48,7 @@ enum SchedulerEvent {
     RemoveGroup(PlacementGroupId),
     Explain(TaskId, mpsc::SyncSender<Option<String>>),
     Free(mpsc::SyncSender<ResourceSet>),
+    Room(mpsc::SyncSender<ResourceSet>),
 }
 
 /// The port to the `ResourceScheduler`.
@@ -215,6 +216,14 @@ impl SchedulerPort {
         answer.recv().ok()
     }
 
+    /// The largest demand that could be served now. `None` after the shutdown.
+    #[must_use]
+    pub fn room(&self) -> Option<ResourceSet> {
+        let (reply, answer) = mpsc::sync_channel(1);
+        self.events.push(SchedulerEvent::Room(reply));
+        answer.recv().ok()
+    }
+
     pub(crate) fn disconnect(&self) {
         self.events.disconnect();
         self.events.drop_all();
@@ -335,6 +344,7 @@ impl ResourceScheduler {
             SchedulerEvent::Explain(task, reply) => {
                 let _ = reply.send(self.core.explain(|other| other.head().id == task));
             }
+            SchedulerEvent::Room(reply) => drop(reply.send(self.core.largest_demand())),
             SchedulerEvent::Free(reply) => {
                 let _ = reply.send(self.core.free());
             }

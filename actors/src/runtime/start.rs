@@ -109,6 +109,7 @@ impl RunningEngine {
         let io = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("actinic-io")
+            .on_thread_start(move || context::set_home(id))
             .enable_all()
             .build()?;
         let pool = config.pool;
@@ -163,6 +164,21 @@ impl RunningEngine {
         if crate::runtime::dependencies::arm(&self.node, &creation) {
             self.node.ready(creation, Some(thread));
         }
+        // The shutdown may have passed the directory before the insertion.
+        if self.node.is_down() {
+            self.end_actors();
+        }
+    }
+
+    /// An actor in the directory would keep the engine for ever.
+    fn end_actors(&self) {
+        for actor in self.node.actors.all() {
+            let name = actor.options().name.clone();
+            let namespace = actor.options().namespace.clone().unwrap_or_else(|| self.node.config.namespace.clone());
+            self.node.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
+            actor.clone().die("the runtime was shut down");
+            actor.clear(true);
+        }
     }
 
     /// Refuses new work of the program, waits for all tasks, stops actors in order, and then shuts down. Returns whether all of that
@@ -196,17 +212,13 @@ impl RunningEngine {
             self.node.gcs.job_finished(self.node.config.job, JobOutcome::Succeeded);
             self.node.observer.save();
         }
-        for actor in self.node.actors.all() {
-            let name = actor.options().name.clone();
-            let namespace = actor.options().namespace.clone().unwrap_or_else(|| self.node.config.namespace.clone());
-            self.node.actors.remove(actor.id(), name.as_deref().map(|name| (namespace.as_str(), name)));
-            actor.clone().die("the runtime was shut down");
-            actor.clear(true);
-        }
+        self.end_actors();
         if let Some(services) = self.node.actors.port.services.get() {
             services.shut_down(until.max(Instant::now() + THREADS_GRACE));
         }
         self.node.shut_down();
+        // Drops and callbacks may have created further ones.
+        self.end_actors();
         let until = until.max(Instant::now() + THREADS_GRACE);
         while self.node.threads.alive() > 0 && Instant::now() < until {
             while self.node.run_queue.wake_one() {}

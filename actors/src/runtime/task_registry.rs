@@ -6,6 +6,9 @@
 //! The registry is sharded. Each thread uses a few shards in turn, so it rarely contends with the worker that drops its recent
 //! tasks.
 //!
+//! The memory of a task is freed with its entry. While tasks are being submitted, a shard passes it back to the submitting thread.
+//! Otherwise that thread and the worker would wait for one lock in the `malloc` of glibc.
+//!
 //! Invariant: an entry is removed by the drop of the task that it refers to.
 
 use std::{
@@ -32,6 +35,8 @@ const SHARDS: usize = 128;
 const ROUND: usize = 8;
 /// The number of entries in a shard before the thread uses the next one.
 const STAY: usize = 64;
+/// The dropped tasks that a shard keeps for its submitting thread.
+const SPENT_MAX: usize = 4 * STAY;
 const NONE: u64 = u64::MAX;
 
 struct Entry {
@@ -39,7 +44,14 @@ struct Entry {
     task: Weak<dyn Task>,
 }
 
-static LIVE: LazyLock<Vec<CachePadded<Mutex<Slab<Entry>>>>> =
+#[derive(Default)]
+struct Shard {
+    entries: Slab<Entry>,
+    /// The memory of dropped tasks. Each new entry frees one. `None` if there was no new entry since [`release_spent`].
+    spent: Option<Vec<Weak<dyn Task>>>,
+}
+
+static LIVE: LazyLock<Vec<CachePadded<Mutex<Shard>>>> =
     LazyLock::new(|| (0..SHARDS).map(|_| CachePadded::default()).collect());
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
@@ -63,7 +75,12 @@ impl Drop for LiveKey {
         if packed != NONE {
             let (shard, key) = unpack(packed);
             // The weak reference can be dropped under the lock, since its drop runs no other code.
-            LIVE[shard].lock().remove(key);
+            let is_own = FIRST.with(|first| (*first..first + ROUND).contains(&shard));
+            let mut shard = LIVE[shard].lock();
+            let entry = shard.entries.remove(key);
+            if let Some(spent) = shard.spent.as_mut().filter(|spent| !is_own && spent.len() < SPENT_MAX) {
+                spent.push(entry.task);
+            }
         }
     }
 }
@@ -72,7 +89,7 @@ impl LiveKey {
     /// The number of the engine with which the task is registered.
     pub(super) fn engine(&self) -> Option<u32> {
         let (shard, key) = unpack(self.0.load(Ordering::Relaxed));
-        LIVE.get(shard)?.lock().get(key).map(|entry| entry.node)
+        LIVE.get(shard)?.lock().entries.get(key).map(|entry| entry.node)
     }
 }
 
@@ -133,7 +150,7 @@ impl Children {
 
 fn task_at(place: u64) -> Option<Weak<dyn Task>> {
     let (shard, key) = unpack(place);
-    LIVE[shard].lock().get(key).map(|entry| entry.task.clone())
+    LIVE[shard].lock().entries.get(key).map(|entry| entry.task.clone())
 }
 
 fn unpack(place: u64) -> (usize, usize) {
@@ -145,8 +162,18 @@ pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
     let made = MADE.get();
     MADE.set(made.wrapping_add(1));
     let shard = FIRST.with(|first| (first + made / STAY % ROUND) % SHARDS);
-    let key = LIVE[shard].lock().insert(Entry { node, task });
+    let (key, _spent) = {
+        let mut shard = LIVE[shard].lock();
+        (shard.entries.insert(Entry { node, task }), shard.spent.get_or_insert_default().pop())
+    };
     live.0.store(((shard as u64) << 48) | key as u64, Ordering::Relaxed);
+}
+
+/// Frees the memory of all dropped tasks. An engine calls it when it becomes idle.
+pub(crate) fn release_spent() {
+    for shard in LIVE.iter() {
+        let _spent = shard.lock().spent.take();
+    }
 }
 
 /// All living tasks of the engine with the number `node`.
@@ -156,7 +183,9 @@ pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
         let shard = shard.lock();
-        all.extend(shard.iter().filter(|(_, entry)| entry.node == node).filter_map(|(_, entry)| entry.task.upgrade()));
+        all.extend(
+            shard.entries.iter().filter(|(_, entry)| entry.node == node).filter_map(|(_, entry)| entry.task.upgrade()),
+        );
     }
     all
 }
@@ -177,5 +206,5 @@ pub(crate) fn has_work_beside(node: u32, tasks: &[Arc<dyn Task>]) -> bool {
 /// The number of entries, over all engines of the process.
 #[must_use]
 pub fn count() -> usize {
-    LIVE.iter().map(|shard| shard.lock().len()).sum()
+    LIVE.iter().map(|shard| shard.lock().entries.len()).sum()
 }

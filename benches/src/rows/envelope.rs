@@ -6,8 +6,8 @@ use actinic::prelude::*;
 
 use super::node::{get_all, runtime, wait_one_by_one};
 use super::remote::{count_values, create_object_containing_ref, empty, many, small_value, Actor, Small};
-use crate::floors::{rate, repeat};
-use crate::row::{Ctx, Goal, Measure, Outcome, Row, Unit};
+use crate::floors::{self, rate, repeat};
+use crate::row::{Ctx, Goal, Measure, Outcome, Reference, Row, Unit};
 
 const ARGUMENTS: usize = 10_000;
 const RETURNS: usize = 3_000;
@@ -19,23 +19,37 @@ const CREATED: usize = 20;
 /// The number of repetitions in one run, if a single one is too short.
 const REPEATS: usize = 20;
 
+/// Rows at ten times their size. Their figures count tenths, so they equal those of the rows if the cost is linear.
+static TENFOLD: [Reference; 4] = [
+    Reference { name: "tenths of a wait on 10,000", unit: Unit::PerSecond, measure: wait_thousand::<10> },
+    Reference { name: "tenths of as_completed of 10,000", unit: Unit::PerSecond, measure: as_completed::<10> },
+    Reference { name: "tenths of 100,000 arguments", unit: Unit::PerSecond, measure: arguments::<10> },
+    Reference { name: "tenths of a get of 100,000", unit: Unit::PerSecond, measure: get_objects::<10> },
+];
+
 /// The limits as rows with goals.
 pub(super) fn rows() -> Vec<Row> {
+    let linear = |name, measure, floor, tenfold: &'static Reference| Row {
+        goal: Goal { text: "linear: the second reference is near the row", ..Goal::NONE },
+        references: vec![floor, tenfold],
+        ..row(name, measure)
+    };
     vec![
-        row("wait on 1,000 refs, one by one", wait_thousand),
+        linear("wait on 1,000 refs, one by one", wait_thousand::<1>, &floors::many::JOIN_SET, &TENFOLD[0]),
+        linear("as_completed of 1,000 refs", as_completed::<1>, &floors::many::JOIN_SET, &TENFOLD[1]),
         row("get of an object of 10,000 refs", get_object_of_refs),
-        row("10,000 arguments to one task", arguments),
+        linear("10,000 arguments to one task", arguments::<1>, &floors::many::CREATE_AND_READ, &TENFOLD[2]),
         row("3,000 returns of one task", returns),
-        row("get of 10,000 objects at once", get_objects),
+        linear("get of 10,000 objects at once", get_objects::<1>, &floors::many::READ, &TENFOLD[3]),
     ]
 }
 
 /// The same work with the names of the script that measures Ray.
 pub(super) fn beside_ray() -> Vec<Row> {
     vec![
-        row("10000 arguments to one task", arguments),
+        row("10000 arguments to one task", arguments::<1>),
         row("3000 returns of one task", returns),
-        row("get of 10000 objects", get_objects),
+        row("get of 10000 objects", get_objects::<1>),
         row("actor creation", create_actors),
         row("queued tasks, submit all then get all", queued),
     ]
@@ -46,13 +60,24 @@ fn row(name: &'static str, measure: Measure) -> Row {
 }
 
 /// Waits for a thousand tasks, one reference at a time.
-pub(super) fn wait_thousand(ctx: &mut Ctx) -> Outcome<f64> {
-    let (waited, repeats) = (ctx.size(WAITED), ctx.size(REPEATS));
+pub(super) fn wait_thousand<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
+    let (waited, repeats) = (TIMES * ctx.size(WAITED), ctx.size(REPEATS));
     let runtime = runtime(ctx)?;
-    rate(repeats, || {
+    rate(TIMES * repeats, || {
         repeat(repeats, || {
             let pending: Vec<ObjectRef<Small>> = (0..waited).map(|_| small_value.remote()).collect();
             wait_one_by_one(runtime, pending)
+        })
+    })
+}
+
+fn as_completed<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
+    let (waited, repeats) = (TIMES * ctx.size(WAITED), ctx.size(REPEATS));
+    let runtime = runtime(ctx)?;
+    rate(TIMES * repeats, || {
+        repeat(repeats, || {
+            let pending: Vec<ObjectRef<Small>> = (0..waited).map(|_| small_value.remote()).collect();
+            same(runtime.as_completed(&pending).count(), waited)
         })
     })
 }
@@ -66,10 +91,10 @@ pub(super) fn get_object_of_refs(ctx: &mut Ctx) -> Outcome<f64> {
     rate(repeats, || repeat(repeats, || same(runtime.get(&object)?.len(), objects)))
 }
 
-fn arguments(ctx: &mut Ctx) -> Outcome<f64> {
-    let (arguments, repeats) = (ctx.size(ARGUMENTS), ctx.size(REPEATS));
+fn arguments<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
+    let (arguments, repeats) = (TIMES * ctx.size(ARGUMENTS), ctx.size(REPEATS));
     let runtime = runtime(ctx)?;
-    rate(repeats, || {
+    rate(TIMES * repeats, || {
         for _ in 0..repeats {
             let refs = (0..arguments as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
             same(runtime.get(&count_values.remote(refs))?, arguments)?;
@@ -90,11 +115,11 @@ fn returns(ctx: &mut Ctx) -> Outcome<f64> {
     })
 }
 
-fn get_objects(ctx: &mut Ctx) -> Outcome<f64> {
-    let (objects, repeats) = (ctx.size(OBJECTS), ctx.size(REPEATS));
+fn get_objects<const TIMES: usize>(ctx: &mut Ctx) -> Outcome<f64> {
+    let (objects, repeats) = (TIMES * ctx.size(OBJECTS), ctx.size(REPEATS));
     let runtime = runtime(ctx)?;
     let refs = (0..objects as u64).map(|value| runtime.put(value)).collect::<Result<Vec<_>, TaskError>>()?;
-    rate(repeats, || repeat(repeats, || same(get_all(runtime, &refs)?.len(), objects)))
+    rate(TIMES * repeats, || repeat(repeats, || same(get_all(runtime, &refs)?.len(), objects)))
 }
 
 fn create_actors(ctx: &mut Ctx) -> Outcome<f64> {

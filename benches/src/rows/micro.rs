@@ -27,7 +27,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("single client tasks and get batch", small_value_batch),
         bytes("multi client put gigabytes", put_multi),
         row("single client get object containing 10k refs", get_object_of_refs),
-        row("single client wait 1k refs", wait_thousand),
+        row("single client wait 1k refs", wait_thousand::<1>),
         row("single client tasks sync", small_task),
         row("single client tasks async", small_task_async),
         row("multi client tasks async", multi_task),

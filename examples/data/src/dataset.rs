@@ -227,7 +227,7 @@ impl Dataset {
     }
 
     /// Combines each row with the rows of `right` that have equal keys. A null key matches nothing. A right column with the name of a left one
-    /// gets the ending `_right`. Both keys must be integers, or have the same type.
+    /// gets the ending `_right`; it is an error if that name is taken, too. Both keys must be integers, or have the same type.
     ///
     /// Give the smaller dataset as `right`. If it fits into one block, the left rows stream past it in their order. All right rows of one key
     /// must fit into memory.

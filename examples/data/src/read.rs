@@ -361,9 +361,14 @@ impl Split {
             };
             match self.format {
                 Format::Parquet => Error::of_file(&self.file.path)(reason),
-                _ => Error::of_file(&self.file.path)(format!("after byte {}: {reason}; {hint}", self.range.start)),
+                _ => Error::of_file(&self.file.path)(format!("{}: {reason}; {hint}", self.origin())),
             }
         })
+    }
+
+    /// The start of this split, for an error. Arrow counts lines from there.
+    fn origin(&self) -> String {
+        format!("after byte {}, from which lines are counted", self.range.start)
     }
 
     /// The schema for a text reader. It would cut a number to an integer in JSON, a time to a date, and any value to null. So these are

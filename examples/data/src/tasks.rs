@@ -98,7 +98,7 @@ impl Op {
 pub(crate) fn table_of(columns: Vec<(String, ArrayRef)>, rows: usize) -> Result<Table> {
     let mut names = BTreeSet::new();
     if let Some((name, _)) = columns.iter().find(|(name, _)| !names.insert(name)) {
-        return Err(Error::Invalid(format!("two columns would have the name `{name}`; rename one with `with_column` and `select`, or with `Aggregate::named`")));
+        return Err(Error::Invalid(format!("two columns would have the name `{name}`; rename one with `with_column` and `select`, or with `Aggregate::named`. The columns of a file get other names from a schema")));
     }
     let fields: Vec<_> =
         columns.iter().map(|(name, values)| Field::new(name, values.data_type().clone(), true)).collect();

@@ -533,7 +533,8 @@ fn memory_stays_bounded_while_operators_misbehave() {
     const LIMIT_MIB: u64 = 64;
     const STORE_MIB: u64 = 64;
     if child_folder().is_none() {
-        return assert!(child(Path::new(".")).status().unwrap().success());
+        // By default, glibc keeps freed blocks in the arena of each thread: about 40 MiB here, depending on the timing.
+        return assert!(child(Path::new(".")).env("MALLOC_MMAP_THRESHOLD_", "131072").status().unwrap().success());
     }
     let rt = Runtime::builder().num_cpus(8).object_store_memory((STORE_MIB << 20) as usize).init().unwrap();
     let (small, before) = (rt.put(batch_of(&numbers(1_000))).unwrap(), status_mib("VmRSS:"));

@@ -1,17 +1,21 @@
 //! `ModelCache`: the models of one replica of a multiplexed deployment.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, future::Future, sync::Arc};
 
 use parking_lot::Mutex;
 
-/// A model, or `None` while it is not loaded. It is locked during the load.
-type Slot<M> = Arc<Mutex<Option<Arc<M>>>>;
+/// The place of one model.
+struct Slot<M> {
+    /// `None` while it is not loaded. It is locked during a synchronous load.
+    model: Mutex<Option<Arc<M>>>,
+    async_load: tokio::sync::Mutex<()>,
+}
 
 /// Keeps the most recently used models. Give it the capacity of [`multiplex`](crate::DeploymentBuilder::multiplex).
 pub struct ModelCache<M> {
     capacity: usize,
     /// The latest first.
-    slots: Mutex<VecDeque<(String, Slot<M>)>>,
+    slots: Mutex<VecDeque<(String, Arc<Slot<M>>)>>,
 }
 
 impl<M> ModelCache<M> {
@@ -27,9 +31,45 @@ impl<M> ModelCache<M> {
     /// # Errors
     /// Those of `load`. The next call tries again.
     pub fn get_or_load<E>(&self, name: &str, load: impl FnOnce() -> Result<M, E>) -> Result<Arc<M>, E> {
+        let slot = self.slot(name);
+        let mut model = slot.model.lock();
+        match &*model {
+            Some(model) => Ok(model.clone()),
+            None => Ok(model.insert(Arc::new(load().inspect_err(|_| self.forget(&slot))?)).clone()),
+        }
+    }
+
+    /// As [`ModelCache::get_or_load`], for `async` methods. `load` is polled only if the model is missing. If its call is cancelled, the next
+    /// one starts anew. Do not mix both functions for one model.
+    ///
+    /// # Errors
+    /// Those of `load`.
+    pub async fn get_or_load_async<E>(
+        &self,
+        name: &str,
+        load: impl Future<Output = Result<M, E>>,
+    ) -> Result<Arc<M>, E> {
+        let slot = self.slot(name);
+        let _loading = slot.async_load.lock().await;
+        if let Some(model) = slot.model.lock().clone() {
+            return Ok(model);
+        }
+        let model = Arc::new(load.await.inspect_err(|_| self.forget(&slot))?);
+        *slot.model.lock() = Some(model.clone());
+        Ok(model)
+    }
+
+    /// Frees the place of a failed load, unless another call waits to try again.
+    fn forget(&self, slot: &Arc<Slot<M>>) {
+        self.slots.lock().retain(|(_, other)| !Arc::ptr_eq(other, slot) || Arc::strong_count(slot) > 2);
+    }
+
+    /// Marks a model as the latest, and evicts others for it.
+    fn slot(&self, name: &str) -> Arc<Slot<M>> {
+        let empty = || Arc::new(Slot { model: Mutex::default(), async_load: tokio::sync::Mutex::default() });
         let mut slots = self.slots.lock();
         let known = slots.iter().position(|(other, _)| other == name).and_then(|at| slots.remove(at));
-        let (name, slot) = known.unwrap_or_else(|| (name.to_owned(), Slot::default()));
+        let (name, slot) = known.unwrap_or_else(|| (name.to_owned(), empty()));
         slots.push_front((name, slot.clone()));
         let mut evicted = Vec::new();
         while slots.len() > self.capacity {
@@ -37,21 +77,23 @@ impl<M> ModelCache<M> {
             evicted.push(slots.remove(at));
         }
         drop((slots, evicted));
-        let mut model = slot.lock();
-        match &*model {
-            Some(model) => Ok(model.clone()),
-            None => {
-                let loaded =
-                    load().inspect_err(|_| self.slots.lock().retain(|(_, other)| !Arc::ptr_eq(other, &slot)))?;
-                Ok(model.insert(Arc::new(loaded)).clone())
-            }
-        }
+        slot
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::{executor::block_on, future::join_all, FutureExt};
+
     use super::*;
+
+    #[test]
+    fn concurrent_calls_share_the_first_load_that_succeeds() {
+        let cache = ModelCache::new(1);
+        let get = |result| cache.get_or_load_async("a", tokio::task::yield_now().map(move |()| result));
+        assert_eq!(block_on(join_all([Err(()), Ok(1), Ok(2)].map(get))), [Err(()), Ok(1.into()), Ok(1.into())]);
+        assert_eq!(block_on(get(Ok(3))), Ok(1.into()));
+    }
 
     #[test]
     fn a_model_is_not_evicted_during_its_load() {

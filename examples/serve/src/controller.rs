@@ -45,6 +45,7 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
     let ongoing = gauge("serve_ongoing_requests", "Requests at replicas.");
     let queued = gauge("serve_queued_requests", "Requests that wait for a replica.");
     tokio::spawn(poll_calls(router.clone()));
+    tokio::spawn(crate::neighbours::run(router.clone()));
     while !router.state.lock().core.is_over() || Arc::strong_count(&router.open) > 1 {
         tokio::select! {
             Some(command) = commands.recv() => match command {
@@ -168,7 +169,12 @@ async fn serve<Q: Data, R: Data>(
     replica: &Arc<dyn Replica<Q, R>>,
 ) -> String {
     let mut wait = START_CHECK;
-    while !replica.is_alive() {
+    loop {
+        let (is_alive, placement) = (replica.is_alive(), replica.placement());
+        router.decide(|state, now, _| state.core.on_placement(now, id, placement));
+        if is_alive {
+            break;
+        }
         if router.is_drained() {
             return RUNTIME_ENDS.to_owned();
         }
@@ -207,12 +213,13 @@ async fn check<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, replica: &Arc<dyn R
     (!is_excused).then(|| format!("a replica has failed its health check: {error}"))
 }
 
-/// Tells the core whether a replica runs or moves. Returns if a call waits too long for a move, which may lack resources for ever.
+/// Tells the core whether a replica runs or moves. Returns if a call waits too long for a move, since the next host can be slow to start.
 async fn follow_moves<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) {
     let mut waited_ticks = 0;
     while waited_ticks < MOVE_TICKS_MAX {
-        let is_moving = replica.is_moving();
+        let (is_moving, placement) = (replica.is_moving(), replica.placement());
         let has_calls = router.decide(|state, now, effects| {
+            state.core.on_placement(now, id, placement);
             match is_moving {
                 true => state.core.on_moving(now, id, effects),
                 false => state.core.on_running(now, id, effects),

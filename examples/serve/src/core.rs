@@ -12,6 +12,7 @@ mod overload;
 mod queue;
 mod retries;
 mod rollout;
+mod sharing;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,8 @@ use std::{
     time::Duration,
 };
 
+use actinic::{NodeId, ResourceSet};
+
 use self::{
     autoscaler::Autoscaler,
     queue::{Head, Queue},
@@ -28,6 +31,7 @@ use self::{
 pub(crate) use self::{
     queue::{Lane, Queued, Ticket},
     retries::{FailedCall, Retries},
+    sharing::{Placement, Room, Usage},
 };
 use crate::{Autoscaling, Status};
 
@@ -95,15 +99,29 @@ enum Phase {
     Stopping,
 }
 
+struct LoadedModel {
+    name: Arc<str>,
+    loaded_at: Duration,
+    used_at: Duration,
+}
+
 struct Replica {
     version: VersionId,
     intake: Intake,
     phase: Phase,
+    demand: ResourceSet,
+    /// `None` once it has its resources.
+    waits_since: Option<Duration>,
+    node: Option<NodeId>,
+    gpus: Vec<u32>,
+    delays_drain_since: Option<Duration>,
+    /// Whether it serves only until a replacement runs, since its node is drained.
+    is_leaving: bool,
     calls: usize,
     /// Whether a call without a caller has run for a further timeout, and the replica was not idle since.
     may_hang: bool,
-    /// The models of its latest calls with their times, the latest first.
-    models: VecDeque<(Arc<str>, Duration)>,
+    /// The models of its latest calls, the latest first.
+    models: VecDeque<LoadedModel>,
     /// The value of [`RouterCore::loads`] at its last new model. So new models go to full replicas in turn.
     last_load: u64,
     /// Its place in [`RouterCore::open`].
@@ -112,7 +130,7 @@ struct Replica {
 
 impl Replica {
     fn has_model(&self, model: &Arc<str>) -> bool {
-        self.models.iter().any(|(other, _)| other == model)
+        self.models.iter().any(|other| other.name == *model)
     }
 
     fn has_room(&self, overload: &overload::Overload) -> bool {
@@ -128,6 +146,7 @@ pub(crate) struct RouterCore<T> {
     queue: Queue<T>,
     rollout: rollout::Rollout,
     autoscaler: Autoscaler,
+    concessions: sharing::Concessions,
     overload: overload::Overload,
     /// Requests in calls.
     ongoing: usize,
@@ -146,6 +165,7 @@ impl<T> RouterCore<T> {
     pub(crate) fn new(limits: Limits, first: (VersionId, Intake), seed: u64) -> Self {
         Self {
             autoscaler: Autoscaler::new(limits.scaling.clone()),
+            concessions: sharing::Concessions::default(),
             limits,
             replicas: BTreeMap::new(),
             open: Default::default(),
@@ -340,12 +360,16 @@ impl<T> RouterCore<T> {
     }
 
     /// The request that a replica takes before `head`, so that it need not load a model that another one has.
+    /// If no replica has it, only those requests go first that waited for the load of their model. So one load serves all of them.
     fn own_head(&self, id: ReplicaId, head: &Head) -> Option<Head> {
         let (Lane { is_canary, model }, replica) = (&head.ticket.lane, &self.replicas[&id]);
         let model = model.as_ref().filter(|model| !replica.has_model(model))?;
-        self.holders(self.rollout.pool_of(replica.version), model).next()?;
-        let lanes = replica.models.iter().map(|(model, _)| Lane { is_canary: *is_canary, model: Some(model.clone()) });
-        let own = lanes.filter_map(|lane| self.queue.head_of(&lane)).min_by_key(|own| own.ticket.number);
+        let has_holder = self.holders(self.rollout.pool_of(replica.version), model).next().is_some();
+        let heads = replica.models.iter().filter_map(|model| {
+            let own = self.queue.head_of(&Lane { is_canary: *is_canary, model: Some(model.name.clone()) })?;
+            (has_holder || own.since <= model.loaded_at).then_some(own)
+        });
+        let own = heads.min_by_key(|own| own.ticket.number);
         own.filter(|own| own.since < head.since + MODEL_LEAD_MAX)
     }
 
@@ -359,12 +383,13 @@ impl<T> RouterCore<T> {
     fn call(&mut self, now: Duration, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
         let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
         if let Some(model) = &lane.model {
-            if !replica.has_model(model) {
+            let place = replica.models.iter().position(|other| other.name == *model);
+            if place.is_none() {
                 self.loads += 1;
                 replica.last_load = self.loads;
             }
-            replica.models.retain(|(other, _)| other != model);
-            replica.models.push_front((model.clone(), now));
+            let loaded_at = place.and_then(|at| replica.models.remove(at)).map_or(now, |known| known.loaded_at);
+            replica.models.push_front(LoadedModel { name: model.clone(), loaded_at, used_at: now });
             replica.models.truncate(self.limits.models_max);
         }
         replica.calls += 1;
@@ -396,7 +421,7 @@ impl<T> RouterCore<T> {
         let (must_load, waited) = (holders().next().is_none() || self.is_half_full(), now.saturating_sub(since));
         let may_load = |id: &ReplicaId| {
             let evicted = replicas[id].models.get(self.limits.models_max - 1);
-            let is_in_use = evicted.is_some_and(|(_, used_at)| since < *used_at + MODEL_IN_USE);
+            let is_in_use = evicted.is_some_and(|evicted| since < evicted.used_at + MODEL_IN_USE);
             must_load
                 || waited >= if is_in_use { EVICTION_PATIENCE.min(self.limits.patience_max) } else { MODEL_PATIENCE }
         };
@@ -470,6 +495,7 @@ impl<T> RouterCore<T> {
         Status {
             target_replicas: self.autoscaler.target(),
             running_replicas: count(|phase| phase == Phase::Running),
+            canary_replicas: self.pool(1).filter(|(_, replica)| replica.phase == Phase::Running).count(),
             starting_replicas: count(|phase| matches!(phase, Phase::Starting { .. })),
             stopping_replicas: count(|phase| matches!(phase, Phase::Draining | Phase::Stopping)),
             ongoing_requests: self.ongoing,

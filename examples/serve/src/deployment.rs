@@ -134,9 +134,10 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     ///
     /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest
     /// models. If that would evict a model that was used in the last second, it waits for 5 s, or a quarter of the `timeout`.
-    /// It does not wait if the queue is half full.
+    /// It does not wait if the queue is half full, or no replica has the model.
     ///
-    /// A replica prefers the requests for its own models. A batch has requests for one model only.
+    /// One load serves the requests that wait for its model, ahead of others that are up to a second older.
+    /// A batch has requests for one model only.
     pub fn multiplex(
         mut self,
         models_per_replica: usize,
@@ -294,7 +295,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     }
 
     /// Replaces the replicas by those of another version, one after the other. An old replica completes its requests. It blocks until as
-    /// many new ones run as old ones did. The deployment does not grow meanwhile.
+    /// many new ones run as old ones did, or fewer if a lost node or other work took their resources. The deployment does not grow meanwhile.
     ///
     /// # Errors
     /// If the version fails to start three times in a row, or once by `start_timeout`, or keeps losing replicas before all run. The
@@ -317,7 +318,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         })
     }
 
-    /// Changes the share of the canary, and blocks until it has its replicas.
+    /// Changes the share of the canary, and blocks until it has its replicas, or those for which there are resources.
     ///
     /// # Errors
     /// If there is no canary, another change runs, or its replicas fail to start. A failed start removes the canary.
@@ -351,7 +352,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         mut new: Option<((VersionId, Intake), Factory<Q, R>)>,
         event: impl FnOnce(&mut RouterCore<crate::router::Waiter<Q, R>>, Duration, &mut Effects<Q, R>),
     ) -> Result<()> {
-        let (on_settled, settled) = oneshot::channel();
+        let ((on_settled, settled), total) = (oneshot::channel(), self.router().rt.cluster_resources());
         self.router().decide(|state, now, effects| {
             let conflict = |reason| Err(Error::Conflict { deployment: self.name().to_owned(), reason });
             match (new.is_some(), state.core.has_canary()) {
@@ -365,6 +366,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 state.factories.insert(version, factory);
             }
             state.on_settled = Some(on_settled);
+            state.core.on_cluster_resources(total);
             event(&mut state.core, now, effects);
             Ok(())
         })?;

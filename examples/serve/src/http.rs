@@ -9,7 +9,8 @@ use actinic::{
 use actix_web::{
     dev::Server,
     error::{InternalError, JsonPayloadError},
-    web::{get, post, resource, Json, JsonConfig, ServiceConfig},
+    http::{header::ALLOW, StatusCode},
+    web::{get, post, resource, to, Json, JsonConfig, ServiceConfig},
     App, HttpRequest, HttpResponse, HttpServer, ResponseError, Route,
 };
 use futures::{stream, StreamExt};
@@ -20,11 +21,15 @@ use crate::{Deployment, StreamingDeployment};
 
 const SCHEMAS: &str = "#/components/schemas/";
 const DESCRIPTION_PATH: &str = "/openapi.json";
+/// Without this limit, a socket takes megabytes of a stream, and hides the progress of a slow reader.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
 
 /// The statuses of errors, as in [`actinic::web::Error`].
-const ERRORS: [(u16, &str); 7] = [
+const ERRORS: [(u16, &str); 8] = [
     (400, "The body is not JSON of the request's type."),
     (413, "The body is too large."),
+    (415, "The content type is not application/json."),
     (422, "The method has returned an error."),
     (500, "The method has panicked."),
     (502, "The replica was lost, and the request may have taken effect."),
@@ -42,7 +47,7 @@ struct Endpoint {
     is_stream: bool,
 }
 
-/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. A path begins with `/`, and has no parameters. Of two
+/// HTTP routes that take a request as JSON by `POST`. `GET /openapi.json` describes them. A path has no parameters. Of two
 /// routes with one path, the first counts.
 ///
 /// Errors of a route have the body `{"error": TEXT}` and the statuses of [`actinic::web::Error`]. The routes have no authentication: add a middleware
@@ -57,6 +62,11 @@ pub struct Api {
 
 fn schemas<Q: JsonSchema, R: JsonSchema>([requests, answers]: &mut [SchemaGenerator; 2]) -> [Schema; 2] {
     [requests.subschema_for::<Q>(), answers.subschema_for::<R>()]
+}
+
+fn absolute(path: &str) -> String {
+    let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
+    format!("{slash}{path}")
 }
 
 /// Puts `prefix` before the name in each reference of a schema.
@@ -94,7 +104,7 @@ impl Api {
         };
         let route = Arc::new(move || post().to(handler.clone()));
         self.endpoints.push(Endpoint {
-            path: path.to_owned(),
+            path: absolute(path),
             deployment: name,
             route,
             schemas: schemas::<Q, R>,
@@ -120,7 +130,7 @@ impl Api {
         };
         let route = Arc::new(move || post().to(handler.clone()));
         self.endpoints.push(Endpoint {
-            path: path.to_owned(),
+            path: absolute(path),
             deployment: name,
             route,
             schemas: schemas::<Q, T>,
@@ -161,10 +171,9 @@ impl Api {
             };
             responses.insert("200".to_owned(), response(text, kind, of_answer(answer.to_value())));
             let body = json!({ "required": true, "content": { "application/json": { "schema": request } } });
-            paths.insert(
-                path.clone(),
-                json!({ "post": { "summary": deployment, "requestBody": body, "responses": responses } }),
-            );
+            let id = format!("post{}", path.replace('/', "."));
+            let post = json!({ "operationId": id, "summary": deployment, "requestBody": body, "responses": responses });
+            paths.insert(path.clone(), json!({ "post": post }));
         }
         json!({ "openapi": "3.1.0", "info": self.info, "paths": paths, "components": { "schemas": schemas } })
     }
@@ -173,12 +182,20 @@ impl Api {
     /// request is cancelled when its client leaves.
     pub fn configure(&self, config: &mut ServiceConfig) {
         let refuse = |error: JsonPayloadError, _: &_| {
-            let response = HttpResponse::build(error.status_code()).json(json!({ "error": error.to_string() }));
+            let status = match error {
+                JsonPayloadError::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                _ => error.status_code(),
+            };
+            let response = HttpResponse::build(status).json(json!({ "error": error.to_string() }));
             InternalError::from_response(error, response).into()
         };
         let json = JsonConfig::default().limit(self.body_bytes_max).error_handler(refuse);
+        let wrong_method = || async {
+            HttpResponse::MethodNotAllowed().insert_header((ALLOW, "POST")).json(json!({ "error": "use POST" }))
+        };
         for endpoint in &self.endpoints {
-            config.service(resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)()));
+            let route = resource(&endpoint.path).app_data(json.clone()).route((endpoint.route)());
+            config.service(route.default_service(to(wrong_method)));
         }
         let description = self.openapi();
         let describe = move |request: HttpRequest| {
@@ -196,12 +213,15 @@ impl Api {
     /// # Errors
     /// If the listener cannot be used.
     pub fn server(self, rt: &Runtime, listener: TcpListener) -> io::Result<Server> {
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&listener).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
         let requests = Requests::new(rt);
         let app = move || {
             App::new()
                 .wrap(requests.clone())
                 .configure(|config| self.configure(config))
                 .route("/ready", get().to(actinic::web::ready))
+                .default_service(to(|| async { HttpResponse::NotFound().json(json!({ "error": "not found" })) }))
         };
         Ok(HttpServer::new(app).h1_allow_half_closed(false).tcp_nodelay(true).disable_signals().listen(listener)?.run())
     }

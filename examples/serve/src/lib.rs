@@ -37,6 +37,7 @@ mod controller;
 mod core;
 mod deployment;
 mod http;
+mod neighbours;
 mod router;
 mod stream;
 mod version;
@@ -96,7 +97,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// requests, one more replica is needed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Autoscaling {
-    /// With 0, an idle deployment has no replica, and the next request waits for the start of one.
+    /// With 0, an idle deployment has no replica, and the next request waits for the start of one. `start` runs one all the same.
     pub min_replicas: usize,
     /// Updates and canaries can add to it.
     pub max_replicas: usize,
@@ -132,6 +133,8 @@ pub struct Status {
     pub target_replicas: usize,
     /// Those that get requests, of any version.
     pub running_replicas: usize,
+    /// The running ones of the canary.
+    pub canary_replicas: usize,
     /// Those that wait for resources, or run their constructor.
     pub starting_replicas: usize,
     /// Those that get no further request.

@@ -279,7 +279,10 @@ impl<Q: Data, R: Data> Router<Q, R> {
 
     /// Runs user code. Its panic fails only the request.
     pub(crate) fn guarded<V>(&self, what: &str, code: impl FnOnce() -> V) -> Result<V, TaskError> {
-        std::panic::catch_unwind(AssertUnwindSafe(code)).map_err(|_| self.fault(format!("{what} has panicked")))
+        std::panic::catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
+            let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+            self.fault(format!("{what} has panicked: {}", message.unwrap_or("no message")))
+        })
     }
 
     fn fault(&self, message: String) -> TaskError {

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
 
-use actinic::{prelude::*, TaskErrorKind};
+use actinic::{prelude::*, AcceptedWork, TaskErrorKind};
 use futures::{
     future::{self, select, BoxFuture, Either},
     stream::{self, BoxStream},
@@ -142,6 +142,8 @@ impl<T: Data> Sink<T> {
 
     /// As [`Sink::send`], for `async` methods.
     ///
+    /// It is not cancel safe: the item is sent at the first poll, and the wait for the reader follows. Do not repeat a dropped send.
+    ///
     /// # Errors
     /// As [`Sink::send`].
     pub async fn send_async(&self, item: T) -> Result<(), TaskError> {
@@ -205,6 +207,8 @@ impl Drop for Attempt {
 struct Reader<Q: Data, T: Data> {
     deployment: StreamingDeployment<Q, T>,
     request: Q,
+    /// From its creation to its first poll. The body of a response is polled after the end of its web request.
+    accepted: Option<AcceptedWork>,
     attempt: Option<Attempt>,
     items: VecDeque<Bytes>,
     /// When the pipe has last passed on items.
@@ -228,7 +232,11 @@ impl<Q: Data, T: Data> Reader<Q, T> {
     /// The first items. Until they arrive, the request can be sent again.
     async fn pull_first(&mut self) -> Result<Vec<Bytes>, TaskError> {
         let router = self.deployment.router().clone();
-        let admission = Arc::new(tokio::sync::Mutex::new(router.admit()?));
+        let admitted = match self.accepted.take() {
+            Some(_accepted) => router.rt.continue_work(|| router.admit()),
+            None => router.admit(),
+        };
+        let admission = Arc::new(tokio::sync::Mutex::new(admitted?));
         // A refused request must not cost a pipe.
         router.check_room()?;
         let mut retries = Retries::new(router.settings.retries_max);
@@ -316,10 +324,12 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
     /// The items of a request. An error, as of [`Deployment::call`], is the last item. Dropping the stream cancels the request.
     ///
     /// After the loss of its replica, a request is sent again only if no item has arrived.
+    /// The request starts at the first poll, but a drain of the runtime waits for it from now on.
     pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
         let reader = Reader {
             deployment: self.clone(),
             request,
+            accepted: self.router().rt.accept_work().ok(),
             attempt: None,
             items: VecDeque::new(),
             pulled_at: Instant::now(),

@@ -9,7 +9,7 @@ use std::{
 use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
 use futures::{future::BoxFuture, FutureExt};
 
-use crate::core::Intake;
+use crate::core::{Intake, Placement};
 
 /// The result of a call, without its type.
 pub(crate) trait Answer<R>: Send + Sync {
@@ -43,6 +43,7 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     }
     /// Whether a call has reached the actor, and has no answer.
     fn is_busy(&self) -> bool;
+    fn placement(&self) -> Placement;
     fn class(&self) -> &'static str;
     fn watch(&self) -> ObjectRef<Exit>;
     fn stop(&self) -> ObjectRef<Exit>;
@@ -80,6 +81,17 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
 
     fn is_busy(&self) -> bool {
         self.handle.raw().load().is_ok_and(|(_, running)| running > 0)
+    }
+
+    fn placement(&self) -> Placement {
+        let raw = self.handle.raw();
+        Placement {
+            demand: raw.demand(),
+            is_waiting: raw.waits_for_resources(),
+            node: raw.node_id(),
+            gpus: raw.gpu_ids(),
+            delays_drain: raw.delays_drain(),
+        }
     }
 
     fn class(&self) -> &'static str {

@@ -630,21 +630,51 @@ impl Movable {
 }
 
 #[test]
-fn no_request_waits_for_a_replica_that_cannot_move() {
+fn a_replica_serves_until_another_node_has_room() {
     let mut cluster = Cluster::with_resources(&[&[("GPU", 1.0)], &[("GPU", 1.0)]]).unwrap();
     let rt = Runtime::builder().address(cluster.address()).init().unwrap();
     let one_gpu = Version::new(|| Movable::options().num_gpus(1).remote(), |replica, _: Request| replica.answer());
     let model = Deployment::builder("model", one_gpu).replicas(2).start().unwrap();
     under_load(&model, &rt, |go_on| {
         go_on();
+        let mut obstacle = || cluster.nodes()[1].drain(Duration::from_secs(1)).unwrap_err().to_string();
+        wait_until("it is reported", || obstacle().contains("waits for free resources"));
+        assert_eq!(model.status().running_replicas, 2);
+        cluster.add_node(&[("GPU", 1.0)]).unwrap();
         cluster.nodes()[1].drain(Duration::from_secs(100)).unwrap();
-        wait_until("it counts as starting", || model.status().starting_replicas == 1);
         go_on();
     });
-    cluster.add_node(&[("GPU", 1.0)]).unwrap();
     wait_until("it runs again", || model.status().running_replicas == 2);
     cluster.nodes()[0].kill().unwrap();
     wait_until("the deployment ends", || model.scale(Autoscaling::fixed(2)).is_err());
+}
+
+#[test]
+fn a_replica_that_cannot_move_is_replaced_in_a_drain() {
+    let mut cluster = Cluster::local(2).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let model = Deployment::builder("model", version(1)).replicas(4).start().unwrap();
+    under_load(&model, &rt, |go_on| {
+        cluster.nodes()[1].drain(Duration::from_secs(100)).unwrap();
+        go_on();
+    });
+    assert_eq!((model.status().running_replicas, model.status().last_failure), (4, None));
+}
+
+#[test]
+fn a_wrong_path_method_or_type_gets_a_json_error() {
+    let rt = Runtime::init().unwrap();
+    let model = Deployment::builder("model", version(1)).start().unwrap();
+    let server = Server::start(Api::new("test", "1").post("model", &model), &rt);
+    let (agent, url) = (&server.2, |path| format!("http://{}/{path}", server.0));
+    let as_text = agent.post(url("model")).content_type("text/plain").send_empty();
+    for (response, status) in
+        [(agent.get(url("other")).call(), 404), (agent.get(url("model")).call(), 405), (as_text, 415)]
+    {
+        let mut response = response.unwrap();
+        assert_eq!(response.status(), status);
+        assert!(response.body_mut().read_to_string().unwrap().starts_with(r#"{"error":"#));
+    }
 }
 
 #[test]
@@ -662,6 +692,32 @@ both! {
         assert_eq!(items.next(), Some(Ok(0)));
         rt.shutdown();
         assert!(!items.last().unwrap().unwrap_err().is_safe_to_retry());
+    }
+
+    fn a_drain_waits_for_a_stream_before_its_first_poll(rt: Runtime) {
+        let streaming = Version::streaming(|| Model::remote(1), |replica, end: u32, sink| replica.count(end, sink));
+        let items = Deployment::builder("model", streaming).start().unwrap().stream(2);
+        let drained = rt.clone();
+        let drain = std::thread::spawn(move || drained.drain(Duration::from_secs(100)));
+        wait_until("the drain begins", || rt.is_draining());
+        assert_eq!(block_on_stream(items).collect::<Vec<_>>(), [Ok(0), Ok(1)]);
+        assert!(drain.join().unwrap());
+    }
+
+    fn a_spare_replica_gives_way_to_another_deployment(rt: Runtime) {
+        let half_cpu = || {
+            let create = || Model::options().num_cpus(0.5).remote(1);
+            Version::new(create, |replica, request: Request| replica.answer(request))
+        };
+        let eager = Autoscaling { target_requests: 1e-6, upscale_delay: Duration::ZERO, ..Autoscaling::between(1, 6) };
+        let greedy = Deployment::builder("greedy", half_cpu()).autoscaling(eager).start().unwrap();
+        under_load(&greedy, &rt, |go_on| {
+            wait_until("it has all CPUs", || greedy.status().running_replicas == 4);
+            let other = Deployment::builder("other", half_cpu()).start_timeout(Duration::from_secs(60)).start().unwrap();
+            other.update(half_cpu()).unwrap();
+            wait_until("it grows again", || greedy.status().running_replicas == 3);
+            go_on();
+        });
     }
 
     fn a_request_does_not_wait_for_a_killed_replica(_rt: Runtime) {

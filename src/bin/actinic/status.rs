@@ -127,6 +127,7 @@ pub(crate) fn to_json(found: &Found, status: &ClusterStatus) -> Value {
         "nodes": nodes,
         "jobs_with_driver_here": status.jobs.iter().map(|job| job.0).collect::<Vec<_>>(),
         "waiting": status.waiting,
+        "leases": status.leases,
         "control_store": {
             "replicas_wanted": status.gcs.wanted,
             "shards": shards,

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 32] = [
+    pub(crate) const SITUATIONS: [Self; 35] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -61,6 +61,9 @@ impl Make {
         Self::WaitsInFullGroups,
         Self::ReusedPlainNames,
         Self::SeatsOfEndedActors,
+        Self::KillsOfBusyActors,
+        Self::OversizedPools,
+        Self::OtherRuntimes,
     ];
 
     pub(crate) fn item(self) -> Item<MakeFn> {
@@ -131,6 +134,9 @@ impl Make {
             Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
             Self::ReusedPlainNames => ("reused_plain_names", &["block_on"], lib::handovers::reused_plain_names),
             Self::SeatsOfEndedActors => ("seats_of_ended_actors", &[], lib::handovers::seats_of_ended_actors),
+            Self::KillsOfBusyActors => ("kills_of_busy_actors", &[], lib::handovers::kills_of_busy_actors),
+            Self::OversizedPools => ("oversized_pools", &[], lib::handovers::oversized_pools),
+            Self::OtherRuntimes => ("other_runtimes", &["Counter"], lib::handovers::other_runtimes),
             Self::RetriesWithGroups => ("retries_with_groups", &[], situations::retries_with_groups),
             Self::StopsOfFullMailboxes => {
                 ("stops_of_full_mailboxes", &["Counter"], situations::stops_of_full_mailboxes)

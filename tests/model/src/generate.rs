@@ -17,7 +17,7 @@ const DEPTH_MAX: u32 = 3;
 pub(crate) fn generate(seed: u64) -> Vec<Step> {
     let mut rng = Rng(seed);
     let steps = 3 + rng.below(10);
-    let mut generator = Generator { rng, next: 0 };
+    let mut generator = Generator { rng, next: 0, has_group: false };
     let mut scope = Scope { is_main: true, is_outside: true, may_wait: true, ..Scope::default() };
     let mut list = Vec::new();
     // At the beginning, since the actors of a worker end with it.
@@ -68,6 +68,8 @@ impl Scope {
 struct Generator {
     rng: Rng,
     next: Var,
+    /// Whether a placement group may hold the seats.
+    has_group: bool,
 }
 
 impl Generator {
@@ -216,6 +218,7 @@ impl Generator {
         let Some(of) = self.one_of(&scope.groups).filter(|_| self.rng.chance(70)) else {
             let out = self.var();
             scope.groups.push(out);
+            self.has_group = true;
             return Step::Group { out, bundles: 2 };
         };
         match self.rng.below(5) {
@@ -294,7 +297,9 @@ impl Generator {
         }
         if scope.depth == 0 && self.rng.chance(20) {
             let make = *self.rng.pick(&Make::SITUATIONS);
-            return Step::Bulk { make, take: Take::Get, count: make.count_max(Take::Get) };
+            if !(self.has_group && matches!(make, Make::SeatsOfEndedActors | Make::OversizedPools)) {
+                return Step::Bulk { make, take: Take::Get, count: make.count_max(Take::Get) };
+            }
         }
         let makes = [
             Make::Tasks,

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::prelude::*;
+use actinic::{cluster::ClusterStatus, prelude::*};
 
 use crate::model::Machine;
 
@@ -65,11 +65,17 @@ fn meet(all: u32) -> bool {
     !met
 }
 
-/// The demands that still wait on this machine's nodes.
-fn waiting() -> String {
+/// The status of each node of the cluster.
+fn statuses(rt: &Runtime) -> impl Iterator<Item = ClusterStatus> {
     use actinic::cluster::{ask, find, Caller};
-    let waiting = find().into_iter().flatten().filter_map(|node| Some(ask(&node, Caller::Status).ok()?.waiting));
-    waiting.flatten().map(|demand| format!("; {demand}")).collect()
+    let members: Vec<_> = rt.list_nodes().unwrap_or_default().into_iter().map(|node| node.spec.address).collect();
+    let nodes = find().into_iter().flatten().filter(move |node| members.contains(&node.card.address));
+    nodes.filter_map(|node| ask(&node, Caller::Status).ok())
+}
+
+fn demands_and_leases(rt: &Runtime) -> String {
+    let lines = statuses(rt).flat_map(|status| [status.waiting, status.leases].concat());
+    lines.map(|line| format!("; {line}")).collect()
 }
 
 /// The tasks of all processes that may hold resources.
@@ -90,10 +96,7 @@ fn living_actors(rt: &Runtime) -> Option<String> {
 
 /// The memory of the cluster's object stores that is in use.
 fn stored_bytes(rt: &Runtime) -> Option<String> {
-    use actinic::cluster::{ask, find, Caller};
-    let members: Vec<_> = rt.list_nodes().unwrap_or_default().into_iter().map(|node| node.spec.address).collect();
-    let nodes = find().into_iter().flatten().filter(|node| members.contains(&node.card.address));
-    let bytes: u64 = nodes.filter_map(|node| Some(ask(&node, Caller::Status).ok()?.objects.used_bytes)).sum();
+    let bytes: u64 = statuses(rt).map(|status| status.objects.used_bytes).sum();
     (bytes > 0).then(|| format!("{bytes} bytes in the object stores"))
 }
 
@@ -107,9 +110,9 @@ pub(crate) fn of_runtime(rt: &Runtime, machine: Machine) -> Result<(), String> {
     nothing(|| (rt.actor_count() > 0).then(|| format!("{} actors", rt.actor_count())))?;
     nothing(|| {
         let (free, all) = (rt.available_resources(), rt.cluster_resources());
-        (free != all).then(|| format!("resources: {free} of {all} are free{}", waiting()))
+        (free != all).then(|| format!("resources: {free} of {all} are free"))
     })
-    .map_err(|left| left + &unfinished_tasks(rt))?;
+    .map_err(|left| left + &demands_and_leases(rt) + &unfinished_tasks(rt))?;
     if let Machine::Cluster(_) = machine {
         nothing(|| living_actors(rt))?;
         nothing(|| stored_bytes(rt))?;

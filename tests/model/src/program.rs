@@ -435,6 +435,12 @@ pub(crate) enum Make {
     ReusedPlainNames,
     /// Actors that need the resources of one that was just killed or stopped.
     SeatsOfEndedActors,
+    /// Actors that are killed together, each within a batch of calls.
+    KillsOfBusyActors,
+    /// A pool with more actors than there are resources for.
+    OversizedPools,
+    /// Calls and puts from a thread of another runtime, which ends before their results are read.
+    OtherRuntimes,
     /// Actors that are stopped before their start, with a full mailbox.
     StopsOfFullMailboxes,
     /// A plain Actix actor that panics after each answer, while further messages wait.

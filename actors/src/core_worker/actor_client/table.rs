@@ -28,6 +28,8 @@ pub(in crate::core_worker) struct ActorClient {
 #[derive(Default)]
 struct RemoteActors {
     known: FxHashMap<ActorId, Weak<RemoteActor>>,
+    /// Those that this process has created in a placement group.
+    by_group: BTreeSet<(PlacementGroupId, ActorId)>,
     /// Callbacks for the deaths of actors, with the owner. They remain when the last handle of this process is dropped.
     watched: FxHashMap<ActorId, (ProcessId, Vec<OnDeath>)>,
     /// The latest actors that this process has ended: it has killed them, or dropped the last handle. They get no more calls.
@@ -67,7 +69,9 @@ impl ActorClient {
     }
 
     pub(in crate::core_worker) fn insert(&self, actor: &Arc<RemoteActor>) {
-        self.state.lock().known.insert(actor.id(), Arc::downgrade(actor));
+        let mut state = self.state.lock();
+        state.known.insert(actor.id(), Arc::downgrade(actor));
+        state.by_group.extend(actor.group.map(|group| (group, actor.id())));
     }
 
     /// The actor, and whether it was inserted now.
@@ -132,6 +136,9 @@ impl ActorClient {
     /// The last handle of this process was dropped.
     pub(in crate::core_worker) fn on_dropped(&self, actor: &RemoteActor) {
         let mut state = self.state.lock();
+        if let Some(group) = actor.group {
+            state.by_group.remove(&(group, actor.id()));
+        }
         if state.known.get(&actor.id()).is_some_and(|known| known.strong_count() == 0) {
             state.known.remove(&actor.id());
         }
@@ -252,9 +259,9 @@ impl ActorClient {
 
     /// The actors that this process has created in a placement group.
     pub(in crate::core_worker) fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<RemoteActor>> {
-        let mut actors = self.all();
-        actors.retain(|actor| actor.group == Some(group));
-        actors
+        let state = self.state.lock();
+        let members = state.by_group.range((group, ActorId(0))..=(group, ActorId(u128::MAX)));
+        members.filter_map(|(_, actor)| state.known.get(actor)?.upgrade()).collect()
     }
 
     /// Whether any call of this process has no answer.

@@ -462,6 +462,10 @@ impl Drop for Pin {
 }
 
 impl ObjectAccess for ObjectClient {
+    fn cluster(&self) -> Option<u128> {
+        Some(self.core.upgrade()?.hello.cluster)
+    }
+
     fn places(&self, stored: StoredId) -> Vec<NodeId> {
         Self::places(self, stored)
     }

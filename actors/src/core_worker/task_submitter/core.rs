@@ -14,6 +14,8 @@
 //! - **Idle leases.** A lease without tasks is kept for [`LINGER_MS`], since more tasks often follow. A worker
 //!   without tasks of its own returns it earlier.
 //! - **Recall.** A recalled lease gets no more tasks and is returned when it is empty.
+//! - **Loans.** A lease that has lent its CPUs is returned when it is empty, unless the next task has the same function, and so will
+//!   probably wait, too. Otherwise many such leases would compute at once.
 //! - **Resource shortage.** If idle leases of this owner hold resources that another of its classes needs, the node sends a notice.
 //!   The owner then returns idle leases at once (`shortage`).
 //! - **Stealing.** A lease on which no task has ended for [`STALLED_MS`] has *stalled*. It gets no more tasks, and the owner takes
@@ -179,6 +181,17 @@ struct ClassIndex {
     next: u32,
 }
 
+/// The number of classes that are visited for each cancel, on average.
+const CLASSES_PER_CANCEL: usize = 16;
+
+#[derive(Default)]
+struct Cancels {
+    count: usize,
+    /// The count at the last pass over all classes, and at the last search of each queue.
+    passed_at: usize,
+    searched_at: BTreeMap<ClassId, usize>,
+}
+
 pub struct TaskSubmitterCore<T> {
     classes: BTreeMap<ClassId, Class<T>>,
     index: ClassIndex,
@@ -190,8 +203,7 @@ pub struct TaskSubmitterCore<T> {
     /// The numbers of queued tasks and of tasks in flight.
     queued: usize,
     under_way: usize,
-    /// The number of cancelled tasks, and its value when each queue was last searched for them.
-    cancelled: (usize, BTreeMap<ClassId, usize>),
+    cancels: Cancels,
     /// Classes that have changed since the last demand was computed.
     touched: Vec<ClassId>,
     /// Leases that have received a first task since the last tick.
@@ -215,7 +227,7 @@ impl<T> Default for TaskSubmitterCore<T> {
             submitted: 0,
             queued: 0,
             under_way: 0,
-            cancelled: (0, BTreeMap::new()),
+            cancels: Cancels::default(),
             touched: Vec::new(),
             fresh: Vec::new(),
             short: BTreeMap::new(),
@@ -308,8 +320,18 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
 
     /// A task that is done was cancelled. If it was never sent, it may still be queued and keep its class in demand.
     pub fn on_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        let (cancelled, searched) = &mut self.cancelled;
-        *cancelled += 1;
+        self.cancels.count += 1;
+        self.discard_cancelled(effects);
+        self.settle(effects);
+    }
+
+    /// Removes cancelled tasks from the queues, once that is worth a pass over all classes.
+    fn discard_cancelled(&mut self, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        let Cancels { count: cancelled, passed_at, searched_at: searched } = &mut self.cancels;
+        if self.queued == 0 || (*cancelled - *passed_at) * CLASSES_PER_CANCEL < self.classes.len().min(self.queued) {
+            return;
+        }
+        *passed_at = *cancelled;
         for (id, of) in self.classes.iter_mut().filter(|(_, of)| !of.queue.is_empty()) {
             let searched = searched.entry(*id).or_insert(0);
             // So the cost is constant on average, and a short queue is searched at once.
@@ -327,7 +349,6 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             over.iter().for_each(|entry| of.leave(entry));
             effects.extend(over.into_iter().map(|entry| TaskSubmitterEffect::Discard(entry.task)));
         }
-        self.settle(effects);
     }
 
     /// The node recalls a lease.
@@ -343,6 +364,12 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             of.shared.remove(slot);
             of.rank(slot, held);
         }
+    }
+
+    /// A lease has lent its CPUs for a while.
+    pub fn on_long_loan(&mut self, lease: LeaseId) {
+        let held = self.held.slot_of(lease).and_then(|slot| self.held.at(slot));
+        held.into_iter().for_each(|held| held.has_lent = true);
     }
 
     /// A task has ended after `ran_us` microseconds. Returns it if it was in flight under this lease.
@@ -391,13 +418,14 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             }
         };
         self.under_way -= 1;
-        let (class, empty, recalled) = (held.class, held.is_empty(), held.recalled);
+        let (class, empty, mut must_return) = (held.class, held.is_empty(), held.recalled);
         if empty {
             held.idle_since = now;
         }
         if let Some(of) = self.classes.get_mut(&class) {
             of.rank(slot, held);
             of.shared.update(slot, held);
+            must_return |= held.has_lent && of.queue.front().is_none_or(|next| next.key != done.key);
             match ran_us {
                 Some(ran_us) => of.end(&done, ran_us),
                 None => of.leave(&done),
@@ -405,7 +433,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
             of.touch(class, &mut self.touched);
         }
         if empty {
-            self.on_empty(slot, recalled, effects);
+            self.on_empty(slot, must_return, effects);
         }
         self.pump(class, effects);
         self.make_way_if_idle(slot, lease, effects);
@@ -478,6 +506,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
         busy.into_iter().for_each(|(slot, granted)| self.look_whether_stalled(now, slot, granted, effects));
         self.look_whether_held_back(now, effects);
+        self.discard_cancelled(effects);
         self.repeat_demands(now, effects);
         self.admit(now);
         self.settle(effects);
@@ -538,9 +567,9 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         }
     }
 
-    /// A lease has become empty. A recalled one is returned at once.
-    fn on_empty(&mut self, slot: Slot, recalled: bool, effects: &mut Vec<TaskSubmitterEffect<T>>) {
-        match recalled {
+    /// A lease has become empty.
+    fn on_empty(&mut self, slot: Slot, must_return: bool, effects: &mut Vec<TaskSubmitterEffect<T>>) {
+        match must_return {
             true => self.give_up(slot, effects),
             false => self.linger(slot),
         }

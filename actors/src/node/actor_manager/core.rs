@@ -14,7 +14,7 @@
 //!
 //! # Invariants
 //!
-//! - An actor has at most one lease, and runs only under that lease. Leases without an actor are returned.
+//! - An actor runs under one lease only. Before a move, it can have a second one. Leases without an actor are returned.
 //! - Messages from a former host of an actor are ignored.
 //! - A dead actor stays dead. Its death is remembered for the last [`DEAD_MAX`] actors.
 
@@ -25,6 +25,7 @@ mod moves;
 mod phases;
 mod requests;
 mod saved;
+mod targets;
 mod ties;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,7 +37,7 @@ use actinic_gcs::{
 };
 
 pub use self::journal::{LoadedActor, Root};
-use self::{moves::Move, phases::Phases, saved::SavedState, ties::Ties};
+use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties};
 use crate::{
     options::SchedulingStrategy,
     protocol::{
@@ -111,6 +112,14 @@ pub enum ActorManagerEffect {
         actor: ActorId,
         lease: LeaseId,
     },
+}
+
+/// A lease with its worker.
+struct Grant {
+    lease: LeaseId,
+    host: ProcessId,
+    endpoints: Endpoints,
+    gpus: Vec<u32>,
 }
 
 struct HostLease {
@@ -211,6 +220,7 @@ pub struct ActorManagerCore {
     early_links: Recent<ActorId, Vec<(LinkedActor, bool)>, DEAD_MAX>,
     lost_nodes: Recent<NodeId, (), DEAD_MAX>,
     moves: BTreeMap<ActorId, Move>,
+    targets: Targets,
     /// Numbers scheduling classes and the rounds of moves.
     next_class: u32,
     revision: u64,
@@ -236,6 +246,7 @@ impl ActorManagerCore {
             early_links: Recent::default(),
             lost_nodes: Recent::default(),
             moves: BTreeMap::new(),
+            targets: Targets::default(),
             next_class: 0,
             revision: 0,
         }
@@ -384,12 +395,22 @@ impl ActorManagerCore {
         gpus: Vec<u32>,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
-        let Some(actor) = self.placing.remove(&class) else { return effects.push(ActorManagerEffect::Return(lease)) };
-        let managing_node = self.me;
+        let grant = Grant { lease, host, endpoints, gpus };
+        let Some(actor) = self.placing.remove(&class) else { return self.on_target_granted(class, grant, effects) };
+        if let Some(record) = self.actors.get(&actor) {
+            self.revision += 1;
+            effects.push(unwanted(record, class, self.revision));
+        }
+        self.start_in_host(actor, grant, effects);
+    }
+
+    fn start_in_host(&mut self, actor: ActorId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
+        let (Grant { lease, host, endpoints, gpus }, managing_node) = (grant, self.me);
         let Some(record) = self.actors.get_mut(&actor) else { return effects.push(ActorManagerEffect::Return(lease)) };
+        if !record.requirements.demand.is_empty() && record.watchers.contains(&record.declared_by) {
+            effects.push(ActorManagerEffect::Notify(record.declared_by, actor, ActorNotice::Granted(gpus.clone())));
+        }
         self.of_process.insert((host, actor));
-        self.revision += 1;
-        effects.push(unwanted(record, class, self.revision));
         let restarts = &record.new.options.restarts;
         // With a window, the earlier restarts do not count for ever.
         let used = if restarts.window.is_some() { 0 } else { record.restarts.len() as u32 };
@@ -579,6 +600,7 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Step(actor, 0, ActorStep::Dead(ActorDeath::OwnerDied)));
             self.remember_dead(actor, reason, exit, effects);
         }
+        self.check_targets(now, effects);
         self.check_moves(now, effects);
         self.place(now, effects);
     }
@@ -600,7 +622,8 @@ impl ActorManagerCore {
     /// Whether [`ActorManagerCore::on_time`] has anything to do.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
-        !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || !self.moves.is_empty()
+        let has_moves = !self.moves.is_empty() || !self.targets.is_empty();
+        !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || has_moves
     }
 
     /// Asserts every invariant.

@@ -131,6 +131,12 @@ impl GlobalSchedulerCore {
         }
     }
 
+    /// Whether a report has more of some resource than the last one.
+    #[must_use]
+    pub fn is_freer(&self, node: NodeId, load: &NodeLoad) -> bool {
+        self.nodes.get(&node).is_some_and(|known| !known.load.free.covers(&load.free))
+    }
+
     /// A node disconnected.
     pub fn on_node_died(&mut self, node: NodeId) {
         self.nodes.remove(&node);

@@ -270,3 +270,17 @@ fn a_group_ends_with_the_process_that_has_created_it() {
     kit.core.on_process_died(asker().process, &mut kit.effects);
     assert!(kit.take().contains(&PlacementGroupEffect::Record(GROUP)));
 }
+
+#[test]
+fn a_waiting_group_follows_a_removed_one_at_once() {
+    let mut kit = kit(&[(1, 1.0)]);
+    kit.create(&[1.0], PlacementStrategy::Pack);
+    kit.create_with_id(LATER, &[1.0], PlacementStrategy::Pack);
+    let (_, round) = prepared(&kit.pass(0));
+    kit.answer(0, 1, round, true);
+    kit.core.on_resources_freed();
+    assert_eq!(kit.pass(1), []);
+    kit.core.on_remove(GROUP, &mut kit.effects);
+    kit.core.on_resources_freed();
+    assert_eq!(prepared(&kit.pass(2)).0, [1]);
+}

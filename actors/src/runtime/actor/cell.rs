@@ -174,6 +174,8 @@ pub trait AnyActor: Timed {
     fn is_held(&self) -> bool;
     /// Whether the actor is dead or will certainly end: it was killed, or has no handle and no call, or has crashed without restarts.
     fn is_ending(&self) -> bool;
+    /// Whether it was ended by a kill, and not by a crash or in order.
+    fn is_killed(&self) -> bool;
     /// Whether the actor ends after it has answered all calls: it was stopped, or no handle is left.
     fn ends_in_order(&self) -> bool;
     /// Whether the current life must start no further call: it has crashed, or is being restarted or ended. It takes no lock.
@@ -444,6 +446,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         };
         if !self.timers.is_empty() {
             return Err("it has set timers for itself, which end with its process".to_owned());
+        }
+        let timers = self.constructor.timers.lock().clone();
+        if timers.iter().any(|(timer, span)| *span == TimerSpan::Constructor && !timer.has_ended()) {
+            return Err("its constructor has set timers, which end with its process; set them in `started`".to_owned());
+        }
+        if self.node.actors.open_watches.lock().contains_key(&self.id) {
+            return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
         let (before, state) = (idle_since().ok_or_else(busy)?, self.state.try_read().ok_or_else(busy)?);
         let state = state.as_ref().ok_or_else(busy)?;

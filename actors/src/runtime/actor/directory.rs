@@ -4,18 +4,21 @@
 //! ensures that names are unique.
 
 use std::{
-    collections::{btree_map, BTreeMap},
-    sync::Arc,
+    collections::{btree_map, BTreeMap, BTreeSet},
+    sync::{atomic::AtomicUsize, Arc},
     time::Duration,
 };
 
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, PlacementGroupId};
 use actix::Addr;
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
 use super::{cell::AnyActor, user_actor::UserActor};
-use crate::runtime::services::ServicePort;
+use crate::runtime::{services::ServicePort, task::Task};
+
+/// Returns the function that fails a call of a dead actor, if that actor still runs a batch.
+pub(super) type DeadBatch = Box<dyn FnOnce() -> Option<Box<dyn Fn(&dyn Task)>> + Send>;
 
 struct Entry {
     cell: Arc<dyn AnyActor>,
@@ -26,6 +29,7 @@ struct Entry {
 struct Tables {
     by_id: FxHashMap<ActorId, Entry>,
     by_name: BTreeMap<(String, String), ActorId>,
+    by_group: BTreeSet<(PlacementGroupId, ActorId)>,
     /// The number of dead actors that drop their state, by namespace and name.
     dropping: BTreeMap<Option<(String, String)>, usize>,
 }
@@ -35,6 +39,12 @@ pub struct Directory {
     tables: Mutex<Tables>,
     /// Notified when an actor was added or removed.
     changed: Condvar,
+    /// Dead actors that wait for one common search for their calls.
+    pub(super) dead_batches: Mutex<Vec<(ActorId, DeadBatch)>>,
+    /// The number of [open watches](super::open_watch) of each actor that has some.
+    pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
+    /// The number of actors with CPUs that drop their state at present.
+    pub(crate) drops_with_cpus: AtomicUsize,
     /// The services that build on the actors.
     pub port: ServicePort,
 }
@@ -42,7 +52,10 @@ pub struct Directory {
 impl Directory {
     /// Adds an actor.
     pub fn insert(&self, cell: Arc<dyn AnyActor>, address: Addr<UserActor>) {
-        self.tables.lock().by_id.insert(cell.id(), Entry { cell, address });
+        let mut tables = self.tables.lock();
+        tables.by_group.extend(cell.options().strategy.group().map(|group| (group, cell.id())));
+        tables.by_id.insert(cell.id(), Entry { cell, address });
+        drop(tables);
         self.changed.notify_all();
     }
 
@@ -96,6 +109,14 @@ impl Directory {
         self.tables.lock().by_id.values().map(|entry| entry.cell.clone()).collect()
     }
 
+    /// The living actors of a placement group.
+    #[must_use]
+    pub fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<dyn AnyActor>> {
+        let tables = self.tables.lock();
+        let members = tables.by_group.range((group, ActorId(0))..=(group, ActorId(u128::MAX)));
+        members.filter_map(|(_, id)| Some(tables.by_id.get(id)?.cell.clone())).collect()
+    }
+
     #[must_use]
     pub fn len(&self) -> usize {
         self.tables.lock().by_id.len()
@@ -144,7 +165,11 @@ impl Directory {
                     tables.by_name.remove(&key);
                 }
             }
-            tables.by_id.remove(&id)
+            let removed = tables.by_id.remove(&id);
+            if let Some(group) = removed.as_ref().and_then(|entry| entry.cell.options().strategy.group()) {
+                tables.by_group.remove(&(group, id));
+            }
+            removed
         };
         self.changed.notify_all();
         // The drop may run user code, so the lock must be released before.

@@ -569,6 +569,14 @@ impl<T> SchedulerCore<T> {
         free
     }
 
+    /// The free resources, but fractions of several GPUs do not add up.
+    #[must_use]
+    pub fn largest_demand(&self) -> ResourceSet {
+        let (mut free, node) = (self.free(), self.placement.node(self.node));
+        node.and_then(|node| node.largest_free(GPU)).into_iter().for_each(|largest| free.set(GPU, largest));
+        free
+    }
+
     /// Checks all invariants.
     ///
     /// # Panics

@@ -24,7 +24,7 @@ use crate::{
         resumed::ResumedTasks,
         run_queue::{Turn, Work},
         task::Task,
-        thread_origin,
+        task_registry, thread_origin,
     },
 };
 
@@ -396,6 +396,7 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
             }
             ThreadPoolEffect::TickAgain(after) => thread::park_timeout(after),
             ThreadPoolEffect::Sleep => {
+                task_registry::release_spent();
                 if run_queue.monitor_sleeps() {
                     // A leader that has left since the view was made has not woken this thread.
                     if node.config.cluster.as_ref().is_none_or(|cluster| cluster.tick() == PollerState::Led) {

@@ -68,7 +68,7 @@ fn of_text(files: &[Stamp], format: Format, is_complete: impl Fn(&Fields) -> boo
 
 /// The columns of a piece of text, and the number of rows that were read. The first piece of a CSV file sets `header`.
 fn of_piece(piece: &Split, header: &mut Option<Fields>, rows_max: Option<usize>) -> Result<(Fields, usize)> {
-    let failed = |error| Error::of_file(&piece.file.path)(format!("after byte {}: {error}", piece.range.start));
+    let failed = |error| Error::of_file(&piece.file.path)(format!("{}: {error}", piece.origin()));
     let Format::Csv { delimiter, has_header } = piece.format else {
         let (schema, rows) =
             arrow::json::reader::infer_json_schema(piece.json()?.as_bytes(), rows_max).map_err(failed)?;

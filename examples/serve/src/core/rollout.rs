@@ -3,9 +3,11 @@
 //! An update starts a replica of the new version, and drains an old one when that runs. If the new version fails to start
 //! [`FAILURES_MAX`] times in a row, or keeps losing replicas, the former version is the intended one again.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use super::{Effect, Intake, Phase, Replica, ReplicaId, RouterCore, VersionId};
+use actinic::ResourceSet;
+
+use super::{sharing::fits, Effect, Intake, Phase, Replica, ReplicaId, Room, RouterCore, VersionId};
 use crate::Autoscaling;
 
 const FAILURES_MAX: u32 = 3;
@@ -13,6 +15,9 @@ const FAILURES_MAX: u32 = 3;
 const LOSSES_MAX: usize = 10;
 /// The first and the longest wait after a failed start.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+
+/// The wait for resources after which a deployment goes on with fewer replicas. Spare ones of others usually give way before.
+pub(super) const SHRINK_DELAY: Duration = Duration::from_secs(5);
 
 /// A change for which the program waits.
 #[derive(Clone, Copy)]
@@ -54,6 +59,10 @@ pub(super) struct Rollout {
     /// Whether no main replica has run since one has failed. The canary then takes all requests.
     pub(super) is_main_lost: bool,
     next_replica: u64,
+    /// The resources of the cluster, as last seen by the present update.
+    cluster: ResourceSet,
+    /// How often it has given up a replica since a new one has started. Each time doubles the next wait.
+    shrinks: u32,
 }
 
 impl Rollout {
@@ -67,6 +76,8 @@ impl Rollout {
             last_failure: None,
             is_main_lost: false,
             next_replica: 0,
+            cluster: ResourceSet::new(),
+            shrinks: 0,
         };
         rollout.add(first);
         rollout
@@ -87,6 +98,14 @@ impl Rollout {
     /// Whether another start of the main version is worth a try.
     fn can_start(&self) -> bool {
         self.versions.get(&self.main).is_some_and(|version| version.failures < FAILURES_MAX)
+    }
+
+    /// The version that the present change starts.
+    pub(super) fn tried(&self) -> Option<VersionId> {
+        Some(match (self.change?, self.canary) {
+            (Change::Canary { .. }, Some((canary, _))) => canary,
+            _ => self.main,
+        })
     }
 
     fn failure(&self) -> Result<(), String> {
@@ -128,6 +147,15 @@ impl<T> RouterCore<T> {
         self.rollout.change.is_some()
     }
 
+    pub(super) fn changing_pool(&self) -> Option<usize> {
+        self.rollout.tried().map(|version| self.rollout.pool_of(version))
+    }
+
+    /// Whether a change starts a replica before it ends another.
+    pub(super) fn has_surge(&self) -> bool {
+        self.limits.surge_max > 0 || self.has_canary()
+    }
+
     fn is_replacing(&self) -> bool {
         matches!(self.rollout.change, Some(Change::Update { .. } | Change::Rollback { .. }))
     }
@@ -164,6 +192,61 @@ impl<T> RouterCore<T> {
         self.on_pools_changed(now, effects);
     }
 
+    /// The total resources before a change.
+    pub(crate) fn on_cluster_resources(&mut self, total: ResourceSet) {
+        (self.rollout.cluster, self.rollout.shrinks) = (total, 0);
+    }
+
+    /// The present change goes on with at most so many main replicas. Returns whether they are fewer than before.
+    pub(super) fn limit_change(&mut self, size: usize) -> bool {
+        match &mut self.rollout.change {
+            None | Some(Change::Start) => false,
+            Some(
+                Change::Update { replicas_max, .. }
+                | Change::Rollback { replicas_max, .. }
+                | Change::Canary { replicas_max },
+            ) => std::mem::replace(replicas_max, size.min(*replicas_max)) > size,
+        }
+    }
+
+    /// A change waits for resources. If no spare replica can make room, it may go on with fewer replicas.
+    pub(crate) fn on_shortage(&mut self, now: Duration, total: ResourceSet, room: &Room, effects: &mut Vec<Effect<T>>) {
+        let is_known = !total.is_empty() && !room.is_empty();
+        let Some(claim) = self.claim_of_change(now).filter(|claim| is_known && !fits(&claim.demand, room)) else {
+            return;
+        };
+        let is_stuck = !self.is_conceding() && claim.waited >= SHRINK_DELAY * (1 << self.rollout.shrinks.min(16));
+        let has_lost_node = claim.demand.iter().any(|(name, _)| total.of(name) < self.rollout.cluster.of(name));
+        let can_make_room = self.placed(0).any(|replica| replica.demand.covers(&claim.demand))
+            && (!self.has_surge() || self.placed(0).count() > self.guaranteed(0));
+        match self.rollout.change {
+            // A canary that runs gets less than its share, as it would after a loss.
+            Some(Change::Canary { .. }) if is_stuck && self.has_running(1) => {
+                self.rollout.change = None;
+                effects.push(Effect::Settled(Ok(())));
+            }
+            Some(Change::Update { .. }) if has_lost_node || (is_stuck && can_make_room) => {
+                self.shrink_update(now, total, effects)
+            }
+            _ => {}
+        }
+    }
+
+    /// Limits an update to the replicas that have resources, less one for its surge.
+    fn shrink_update(&mut self, now: Duration, total: ResourceSet, effects: &mut Vec<Effect<T>>) {
+        let keeps_old = !self.has_surge() && self.placed(0).all(|replica| replica.version != self.rollout.main);
+        let least = if keeps_old { self.guaranteed(0).min(2) } else { 1 };
+        if !self.limit_change(self.placed(0).count().saturating_sub(usize::from(self.has_surge())).max(least)) {
+            return;
+        }
+        (self.rollout.cluster, self.rollout.shrinks) = (total, self.rollout.shrinks + 1);
+        // An old replica makes room only while no new one waits.
+        let mut waiting = self.live(|_| true);
+        waiting.retain(|id| self.replicas[id].waits_since.is_some());
+        waiting.into_iter().for_each(|id| self.drain(id, effects));
+        self.reconcile(now, effects);
+    }
+
     /// Starts a canary, or with `None` changes the share of the present one.
     pub(crate) fn on_canary(
         &mut self,
@@ -195,6 +278,7 @@ impl<T> RouterCore<T> {
     }
 
     fn on_pools_changed(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
+        self.replicas.values_mut().for_each(|replica| replica.is_leaving = false);
         self.rollout.forget_failures();
         self.rollout.is_main_lost &= !self.has_running(0);
         self.update_all(effects);
@@ -206,7 +290,8 @@ impl<T> RouterCore<T> {
     pub(crate) fn on_running(&mut self, now: Duration, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
         let is_starting = |replica: &&mut Replica| matches!(replica.phase, Phase::Starting { .. });
         let Some(replica) = self.replicas.get_mut(&id).filter(is_starting) else { return };
-        replica.phase = Phase::Running;
+        (replica.phase, replica.waits_since) = (Phase::Running, None);
+        self.rollout.shrinks = 0;
         self.rollout.is_main_lost &= self.rollout.pool_of(replica.version) != 0;
         self.rollout.versions.get_mut(&replica.version).into_iter().for_each(|version| version.failures = 0);
         self.update(id, effects);
@@ -270,7 +355,11 @@ impl<T> RouterCore<T> {
         let is_live = |replica: &Replica| matches!(replica.phase, Phase::Starting { .. } | Phase::Running);
         let mut live: Vec<_> =
             self.replicas.iter().filter(|(_, replica)| is_live(replica) && is_meant(replica.version)).collect();
-        live.sort_by_key(|(_, replica)| (replica.phase == Phase::Running, !replica.may_hang, replica.calls));
+        live.sort_by_key(|(id, replica)| {
+            // The newest starting replica has made the least progress.
+            let start = Reverse((replica.phase != Phase::Running).then_some(**id));
+            (replica.phase == Phase::Running, replica.waits_since.is_none(), !replica.may_hang, replica.calls, start)
+        });
         live.into_iter().map(|(id, _)| *id).collect()
     }
 
@@ -278,7 +367,7 @@ impl<T> RouterCore<T> {
         of.iter().filter(|id| self.replicas[id].phase == Phase::Running).count()
     }
 
-    fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
+    pub(super) fn drain(&mut self, id: ReplicaId, effects: &mut Vec<Effect<T>>) {
         self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Draining);
         self.update(id, effects);
     }
@@ -286,8 +375,16 @@ impl<T> RouterCore<T> {
     /// Gives calls to draining replicas again until `count` of their version run. New ones might have to wait for the same resources.
     fn revive(&mut self, version: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
         let in_phase = |phase| {
-            self.replicas.iter().filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase))
+            self.replicas
+                .iter()
+                .filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase) && !replica.is_leaving)
         };
+        // A replica that gives way does not stand in for one in its constructor.
+        let pool = self.rollout.pool_of(version);
+        let serving = || self.placed(pool).filter(|replica| replica.phase == Phase::Running).count();
+        if self.is_conceding() && serving() >= self.guaranteed(pool) {
+            return;
+        }
         let missing = count.saturating_sub(in_phase(Phase::Running).count());
         for id in in_phase(Phase::Draining).map(|(id, _)| *id).take(missing).collect::<Vec<_>>() {
             self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.phase = Phase::Running);
@@ -299,7 +396,17 @@ impl<T> RouterCore<T> {
     /// Starts or drains replicas of a version until it has `count`.
     fn scale(&mut self, now: Duration, id: VersionId, count: usize, effects: &mut Vec<Effect<T>>) {
         self.revive(id, count, effects);
-        let live = self.live(|version| version == id);
+        let (leaving, live): (Vec<_>, Vec<_>) =
+            self.live(|version| version == id).into_iter().partition(|replica| self.replicas[replica].is_leaving);
+        // A spare replica does not delay the drain while its replacement lacks resources.
+        let placed = live
+            .iter()
+            .filter(|replica| self.replicas[replica].waits_since.is_none_or(|since| now < since + SHRINK_DELAY))
+            .count();
+        let needed =
+            count.min(placed.max(self.guaranteed(self.rollout.pool_of(id)))).saturating_sub(self.running(&live));
+        let ends = if live.len() < count { 0 } else { leaving.len().saturating_sub(needed) };
+        leaving.iter().take(ends).for_each(|replica| self.drain(*replica, effects));
         live.iter().take(live.len().saturating_sub(count)).for_each(|replica| self.drain(*replica, effects));
         let Some(version) = self.rollout.versions.get(&id).filter(|version| now >= version.next_start) else { return };
         for _ in live.len()..count {
@@ -309,6 +416,12 @@ impl<T> RouterCore<T> {
                 version: id,
                 intake: version.intake,
                 phase,
+                demand: ResourceSet::new(),
+                waits_since: Some(now),
+                node: None,
+                gpus: Vec::new(),
+                delays_drain_since: None,
+                is_leaving: false,
                 calls: 0,
                 may_hang: false,
                 models: [].into(),
@@ -339,7 +452,8 @@ impl<T> RouterCore<T> {
             .map(|(id, replica)| (*id, replica.version))
             .collect();
         for (id, version) in late {
-            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources beside the other replicas (see `max_surge`)");
+            let hint = if self.is_replacing() && self.limits.surge_max > 0 { " (see `max_surge`)" } else { "" };
+            let reason = format!("a replica has not started within {timeout:?}; check that a node has its resources beside the other replicas{hint}");
             self.fail(now, id, &reason, effects);
             if let Some(version) = self.rollout.versions.get_mut(&version) {
                 (version.failures, version.next_start) = (FAILURES_MAX, now);
@@ -356,7 +470,7 @@ impl<T> RouterCore<T> {
         }
         let (main, canary) = (self.rollout.main, self.rollout.canary);
         let target = match self.rollout.change {
-            None => self.autoscaler.target(),
+            None => self.autoscaler.target().min(self.ceiling(0)),
             Some(
                 Change::Update { replicas_max, .. }
                 | Change::Rollback { replicas_max, .. }
@@ -394,7 +508,7 @@ impl<T> RouterCore<T> {
         let [main, running] =
             [0, 1].map(|pool| self.running(&self.live(|version| self.rollout.pool_of(version) == pool)));
         // It grows only after the main version, which can take its requests if resources are scarce.
-        let count = share_of(target).min(share_of(main).max(running));
+        let count = share_of(target).min(share_of(main).max(running)).min(self.ceiling(1));
         self.scale(now, canary.0, count, effects);
         running >= count
     }
@@ -436,11 +550,7 @@ impl<T> RouterCore<T> {
     fn give_up_if_failing(&mut self, effects: &mut Vec<Effect<T>>) {
         let replicas_max = self.status().running_replicas;
         let rollout = &mut self.rollout;
-        let tried = match (rollout.change, rollout.canary) {
-            (None, _) => return,
-            (Some(Change::Canary { .. }), Some((canary, _))) => canary,
-            _ => rollout.main,
-        };
+        let Some(tried) = rollout.tried() else { return };
         let losses_max = LOSSES_MAX + self.autoscaler.target();
         if rollout
             .versions

@@ -1,5 +1,8 @@
 //! Tests of the router in virtual time.
 
+mod contention;
+mod sharing;
+mod tenants;
 mod worlds;
 
 use std::collections::BTreeSet;
@@ -643,4 +646,11 @@ fn a_request_wakes_the_former_version_during_an_update() {
     kit.event(|core, now, effects| core.on_update(now, Some((VersionId(1), intake(1, 1))), effects));
     kit.request(0, None);
     assert_eq!(kit.live_versions(), [1, 0]);
+}
+
+#[test]
+fn one_load_serves_the_requests_that_wait_for_its_model() {
+    let mut kit = Kit::new(limits(Autoscaling::fixed(1)), intake(1, 1));
+    (0..100).for_each(|n| _ = kit.request(n, Some(&(n % 10).to_string())));
+    assert_eq!((std::iter::from_fn(|| kit.end_call()).count(), kit.core.loads), (100, 10));
 }

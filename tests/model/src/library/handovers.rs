@@ -15,6 +15,11 @@ pub(crate) fn waits_in_full_groups(count: u64) -> Vec<ObjectRef<u64>> {
         fn waits(&self) -> u64 {
             one.remote().get().unwrap()
         }
+
+        #[hook]
+        fn stopping(&mut self) {
+            one.remote().get().unwrap();
+        }
     }
 
     let rt = Runtime::current().unwrap();
@@ -22,6 +27,7 @@ pub(crate) fn waits_in_full_groups(count: u64) -> Vec<ObjectRef<u64>> {
     let group = rt.placement_group(all, PlacementStrategy::Pack).unwrap();
     let parent = Parent::options().num_cpus(1).placement_group(&group, 0).remote();
     let answers = (0..count).map(|_| actinic::put(parent.waits().get().unwrap()).unwrap()).collect();
+    parent.stop().get().unwrap();
     rt.remove_placement_group(&group);
     answers
 }
@@ -73,13 +79,20 @@ pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
         fn new(driver: u32) -> Self {
             let node = Runtime::current().unwrap().node_id();
             let file = std::env::temp_dir().join(format!("actinic-model-{driver}-{node}"));
-            std::fs::File::create_new(&file).expect("the former holder is dropped");
+            // A kill during a call can end the worker without a drop.
+            let former = std::fs::read_to_string(&file).map(|pid| format!("/proc/{pid}/exe"));
+            assert!(!former.is_ok_and(|exe| std::fs::read_link(exe).is_ok()), "the former holder is dropped");
+            std::fs::write(&file, std::process::id().to_string()).unwrap();
             Self(file)
         }
 
         fn work(&mut self, ms: u64) -> u64 {
             std::thread::sleep(Duration::from_millis(ms));
             1
+        }
+
+        fn consume(&mut self, queue: actinic::util::Queue<u64>) {
+            while queue.get().is_ok() {}
         }
     }
 
@@ -91,17 +104,90 @@ pub(crate) fn seats_of_ended_actors(count: u64) -> Vec<ObjectRef<u64>> {
     }
 
     let rt = Runtime::current().unwrap();
+    let queue = actinic::util::Queue::new(1);
     let hold = |round| {
         let supervisor = rt.supervisor().start().unwrap();
         let holder = Holder::options().resource("seat", 2).supervisor(&supervisor).remote(std::process::id());
         let answer = holder.work(0_u64).get().unwrap();
-        match round % 3 {
+        match round % 4 {
             0 => holder.kill(),
             1 => drop(holder.work(20_u64)),
+            2 => {
+                holder.consume(&queue);
+                (0..2).for_each(|item| queue.put(item).unwrap());
+                holder.kill();
+                while queue.get_timeout(Duration::ZERO).is_ok() {}
+            }
             _ => drop(holder.stop()),
         }
         supervisor.stop();
         actinic::put(answer).unwrap()
     };
     (0..count).map(hold).collect()
+}
+
+pub(crate) fn kills_of_busy_actors(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    struct Busy;
+
+    #[remote]
+    impl Busy {
+        fn new() -> Self {
+            Self
+        }
+
+        fn wait_for_removal(&mut self, file: std::path::PathBuf) {
+            while file.exists() {
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        }
+    }
+
+    let gate = std::env::temp_dir().join(format!("actinic-model-{}-gate", std::process::id()));
+    std::fs::write(&gate, "").unwrap();
+    let actors: Vec<_> = (0..count).map(|_| Busy::remote()).collect();
+    let files = || [Default::default(), gate.clone(), gate.clone()];
+    let calls: Vec<_> = actors.iter().map(|actor| files().map(|file| actor.wait_for_removal(file))).collect();
+    calls.iter().for_each(|[first, ..]| first.get_timeout(Duration::from_secs(60)).unwrap());
+    actors.iter().for_each(|actor| actor.kill());
+    // The last call fails while the one before it still runs.
+    let answers = calls.iter().map(|[.., last]| actinic::put(u64::from(last.get().is_err())).unwrap()).collect();
+    std::fs::remove_file(&gate).unwrap();
+    answers
+}
+
+pub(crate) fn oversized_pools(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    struct Seated;
+
+    #[remote]
+    impl Seated {
+        fn new() -> Self {
+            Self
+        }
+
+        fn one(&self) -> u64 {
+            1
+        }
+    }
+
+    let actors: Vec<_> = (0..4).map(|_| Seated::options().resource("seat", 2).remote()).collect();
+    let mut pool = actinic::util::ActorPool::new(actors.clone());
+    let answers =
+        pool.map(0..count, |actor, _| actor.one()).map(|answer| actinic::put(answer.unwrap()).unwrap()).collect();
+    actors.iter().for_each(|actor| actor.kill());
+    answers
+}
+
+pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
+    let (counter, queue) = (Counter::remote(), actinic::util::Queue::new(0));
+    let in_other = || {
+        let _other = Runtime::builder().num_cpus(1).init().unwrap();
+        assert!(Counter::remote() != counter);
+        queue.put(vec![1_u64; 30_000]).unwrap();
+        (0..count).map(|_| counter.add()).collect()
+    };
+    let answers = std::thread::scope(|scope| scope.spawn(in_other).join().unwrap());
+    assert_eq!(queue.get().unwrap().len(), 30_000);
+    answers
 }

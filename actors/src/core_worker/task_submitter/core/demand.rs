@@ -74,7 +74,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
                 if let Some(group) = removed.spec.strategy.group() {
                     self.index.by_group.remove(&(group, id));
                 }
-                self.cancelled.1.remove(&id);
+                self.cancels.searched_at.remove(&id);
             }
         }
     }

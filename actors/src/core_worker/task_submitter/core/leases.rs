@@ -35,6 +35,8 @@ pub(super) struct HeldLease<T> {
     /// The expected duration of all tasks in flight.
     pub(super) load_us: u64,
     pub(super) recalled: bool,
+    /// Whether it has lent its CPUs for a while, so that it may run without them.
+    pub(super) has_lent: bool,
     pub(super) idle_since: Millis,
     pub(super) stall: StallState,
     /// The function of the first task, if the lease has stalled and is counted as such.
@@ -57,6 +59,7 @@ impl<T> HeldLease<T> {
             additional: AdditionalTasks::default(),
             load_us: 0,
             recalled: false,
+            has_lent: false,
             idle_since: now,
             stall: StallState::default(),
             counted: None,

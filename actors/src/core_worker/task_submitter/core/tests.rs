@@ -626,3 +626,16 @@ fn an_owner_without_leases_rests_until_something_changes() {
     kit.grant(1);
     assert!((0..100).all(|_| pace.on_tick(&kit.core) == Some(Activity::Queueing)));
 }
+
+#[test]
+fn a_lease_that_has_lent_its_cpus_runs_no_other_function() {
+    for (next, expected) in [(1..2, vec![]), (1..1, vec![1]), (FUNCTION_BASE..FUNCTION_BASE + 1, vec![1])] {
+        let mut kit = kit();
+        kit.submit(0..1);
+        kit.grant(1);
+        kit.core.on_long_loan(lease(1));
+        kit.submit(next);
+        kit.done(1, 0, 100_000);
+        assert_eq!(returned(kit.take()), expected);
+    }
+}

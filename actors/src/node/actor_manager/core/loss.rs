@@ -108,6 +108,7 @@ impl ActorManagerCore {
         for actor in hostless {
             self.host_lost(now, actor, reason, effects);
         }
+        self.lose_targets(is_lost, effects);
     }
 
     /// Restarts an actor without a host, or ends it.
@@ -119,6 +120,7 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         self.moves.remove(&actor);
+        self.release_target(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if let Some((reason, exit)) = record.ties.verdict.as_deref().cloned() {
             return self.bury(actor, &reason, exit, ActorDeath::Killed, effects);
@@ -180,6 +182,7 @@ impl ActorManagerCore {
     ) {
         let Some(mut record) = self.actors.remove(&actor) else { return };
         self.moves.remove(&actor);
+        self.release_target(actor, effects);
         record.end_links(&exit, effects);
         self.phases.leave(actor, &record);
         for process in record.watchers.iter().copied().chain(record.host()).chain([record.new.owner]) {

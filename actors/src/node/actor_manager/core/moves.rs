@@ -1,9 +1,10 @@
 //! Moves actors away from a node that is drained.
 //!
-//! 1. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
+//! 1. Unless any node can take the actor, its next host is [reserved](super::targets).
+//! 2. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
 //!    calls are answered.
-//! 2. The host saves the state.
-//! 3. The actor is placed again, and continues with that state. This is no restart.
+//! 3. The host saves the state.
+//! 4. The actor continues with that state in its new host. This is no restart.
 //!
 //! A call may wait for one that is held back. So a round has a time limit. After it the callers continue, and the next round gets twice
 //! the time.
@@ -15,7 +16,7 @@ use std::collections::BTreeSet;
 use actinic_gcs::{tables::ActorStep, ActorId, Millis};
 use bytes::Bytes;
 
-use super::{notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
+use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
 use crate::{
     options::SchedulingStrategy,
     protocol::{checkpoint_bytes_max, ActorNotice, LeaseId, ProcessId, StateUpdate},
@@ -25,6 +26,8 @@ use crate::{
 const ROUND_MS: u64 = 1_000;
 /// How often that time is doubled.
 const DOUBLINGS_MAX: u32 = 6;
+
+const NO_TARGET: &str = "it waits for free resources and a worker on another node";
 
 pub(super) struct Move {
     lease: LeaseId,
@@ -56,10 +59,13 @@ impl Move {
 impl Record {
     /// Why the actor can never leave its node.
     fn immobility(&self) -> Option<&'static str> {
+        const NO_SERDE: &str = "its state does not implement Serialize and Deserialize, or it is a plain Actix actor";
+        (!self.new.is_movable).then_some(NO_SERDE).or(self.binding())
+    }
+
+    /// Why a new actor with the same options would come to the same node.
+    fn binding(&self) -> Option<&'static str> {
         match self.new.options.strategy {
-            _ if !self.new.is_movable => {
-                Some("its state does not implement Serialize and Deserialize, or it is a plain Actix actor")
-            }
             SchedulingStrategy::PlacementGroup { .. } => Some("it belongs to a placement group"),
             SchedulingStrategy::NodeAffinity { soft: false, .. } => Some("it is bound to this node"),
             _ => None,
@@ -92,22 +98,37 @@ impl Record {
 impl ActorManagerCore {
     /// The node of a lease is drained. It repeats this request.
     pub fn on_vacate(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(actor) = self.phases.holder(lease) else { return };
-        let Some(record) = self.actors.get_mut(&actor) else { return };
+        let Some(actor) = self.phases.holder(lease) else {
+            return self.lose_targets(&|host| host.node == lease.node, effects);
+        };
+        let Some(record) = self.actors.get(&actor) else { return };
         let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
-        let obstacle = record.immobility().or(earlier.and_then(|earlier| earlier.obstacle.as_deref()));
-        if let Some(obstacle) = obstacle {
+        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
+        let can_move = record.immobility().is_none() && runs && !record.is_ending();
+        let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
+        let is_resting = !is_due && earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting);
+        let (failures, obstacle) = earlier.map_or((0, None), |earlier| (earlier.failures, earlier.obstacle.clone()));
+        let lacks_target =
+            can_move && !is_resting && !is_light(record) && !self.reserve_target(now, (actor, lease), effects);
+        let Some(record) = self.actors.get_mut(&actor) else { return };
+        if let Some(obstacle) = record.immobility().or(lacks_target.then_some(NO_TARGET)).or(obstacle.as_deref()) {
             let name = record.new.spec.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
             let text = format!("actor {}{name} cannot move: {obstacle}", record.new.spec.class_name);
             effects.push(ActorManagerEffect::Stays(lease, text));
+            if record.binding().is_none() && record.watchers.contains(&record.declared_by) {
+                effects.push(ActorManagerEffect::Notify(
+                    record.declared_by,
+                    actor,
+                    ActorNotice::DelaysDrain(lease.node),
+                ));
+            }
+        } else if is_due && !is_light(record) {
+            effects.push(ActorManagerEffect::Stays(lease, "an actor is about to move".to_owned()));
         }
-        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
-        let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
-        if record.immobility().is_some() || !runs || record.is_ending() || !is_due {
+        if !can_move || !is_due || lacks_target {
             return;
         }
         self.next_class = self.next_class.wrapping_add(1);
-        let (failures, obstacle) = earlier.map_or((0, None), |earlier| (earlier.failures, earlier.obstacle.clone()));
         let (round, step) = (self.next_class, MoveStep::Pausing(record.watchers.clone()));
         let mut next = Move { lease, round, failures, obstacle, until: now, step };
         next.until = now.after(next.limit_ms());
@@ -177,18 +198,23 @@ impl ActorManagerCore {
         self.phases.turn(actor, record, phase);
         record.save(|_| (), effects);
         notify_all_watchers(actor, record, effects);
+        if let Some(grant) = self.take_target(actor, effects) {
+            self.start_in_host(actor, grant, effects);
+        }
     }
 
-    /// A round has failed.
+    /// A round has failed. Its target is released, since a running call may wait for those resources.
     fn rest(&mut self, now: Millis, actor: ActorId, obstacle: String, effects: &mut Vec<ActorManagerEffect>) {
         let (Some(record), Some(current)) = (self.actors.get_mut(&actor), self.moves.get_mut(&actor)) else { return };
         (current.step, current.until) = (MoveStep::Resting, now.after(current.limit_ms()));
         (current.failures, current.obstacle) = (current.failures + 1, Some(obstacle));
         record.set_round(None, effects);
+        self.release_target(actor, effects);
     }
 
-    /// The present life of an actor ends, so its state is not worth a move.
+    /// The actor stays: its present life ends, or it has lost its target.
     pub(super) fn cancel_move(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        self.release_target(actor, effects);
         if let Some((_, record)) = self.moves.remove(&actor).zip(self.actors.get_mut(&actor)) {
             record.set_round(None, effects);
         }
@@ -196,7 +222,9 @@ impl ActorManagerCore {
 
     /// Ends overdue rounds, and forgets moves that are no longer requested.
     pub(super) fn check_moves(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
-        self.moves.retain(|_, at| at.step != MoveStep::Resting || now < at.until.after(10 * ROUND_MS));
+        self.moves.retain(|actor, at| {
+            at.step != MoveStep::Resting || self.targets.contains(*actor) || now < at.until.after(10 * ROUND_MS)
+        });
         let active = self.moves.iter().filter(|(_, at)| at.step != MoveStep::Resting);
         for (actor, until) in active.map(|(actor, at)| (*actor, at.until)).collect::<Vec<_>>() {
             match now >= until {

@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod detached;
+mod moves;
 
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);

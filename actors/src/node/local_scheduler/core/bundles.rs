@@ -27,6 +27,8 @@ use crate::{
 
 /// Prepared bundles are released if they are not committed within this time.
 pub(super) const PREPARED_MS_MAX: u64 = crate::net::session::DELAY_MS_MAX;
+/// After the release of a bundle, its requester gets each change of the load for this time. The leases of the bundle end meanwhile.
+const HANDOVER_MS: u64 = 20;
 /// Number of removed groups that are remembered.
 pub(super) const GONE_MAX: usize = 4_096;
 
@@ -47,6 +49,8 @@ pub(super) struct Groups {
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
     /// Leases of removed groups, with the time at which their workers are ended.
     pub(super) revoked: BTreeMap<u64, Option<Millis>>,
+    /// The node that has last released a bundle, and the end of its [`HANDOVER_MS`].
+    handover: Option<(NodeId, Millis)>,
     pub(super) room: Option<RoomRequest>,
     /// The bundles that are kept for a starving demand until a time, by their id in the placement core.
     pub(super) kept: BTreeMap<PlacementGroupId, (DemandKey, Millis)>,
@@ -76,6 +80,12 @@ pub(super) fn group_of(wanted: &ClassDemand) -> Option<(PlacementGroupId, Option
 }
 
 impl LocalSchedulerCore {
+    /// The node that needs a changed load at once, since its next placement group may wait for the released resources.
+    #[must_use]
+    pub fn urgent_load_receiver(&self, now: Millis) -> Option<NodeId> {
+        self.groups.handover.filter(|(_, until)| now < *until).map(|(node, _)| node)
+    }
+
     /// Another node, or this one, sent a message about a placement group.
     pub fn on_group(
         &mut self,
@@ -97,6 +107,7 @@ impl LocalSchedulerCore {
                 ours.for_each(|(_, bundle)| bundle.committed = true);
             }
             PlacementGroupMessage::Release(group, bundles) => {
+                self.groups.handover = Some((from, now.after(HANDOVER_MS)));
                 bundles.into_iter().for_each(|index| self.release_bundle((group, index)))
             }
             PlacementGroupMessage::Where(site) => {

@@ -89,15 +89,18 @@ impl LocalSchedulerCore {
             .collect()
     }
 
-    /// All leases, for users.
+    /// The oldest leases, for users.
     #[must_use]
     pub fn held(&self) -> Vec<String> {
-        let all = self.leases.iter();
-        all.map(|(number, granted)| match granted.worker {
-            Some(worker) => format!("{}: lease {number} at {worker}", granted.key.owner),
-            None => format!("{}: lease {number}, which waits for a worker", granted.key.owner),
-        })
-        .collect()
+        const SHOWN_MAX: usize = 256;
+        let shown = self.leases.iter().take(SHOWN_MAX).map(|(number, granted)| {
+            let demand = self.wanted.get(&granted.key).map(|wanted| format!(" of {}", wanted.spec.demand));
+            let place =
+                granted.worker.map_or(", which waits for a worker".to_owned(), |worker| format!(" at {worker}"));
+            let loan = if granted.lends { ", which lends its CPUs" } else { "" };
+            format!("{}: lease {number}{}{place}{loan}", granted.key.owner, demand.unwrap_or_default())
+        });
+        shown.collect()
     }
 
     /// Asserts every invariant.

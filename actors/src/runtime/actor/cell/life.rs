@@ -1,6 +1,7 @@
 //! Changes in the life of an actor: creation, crash, restart and death. Every call gets an answer.
 
 use std::{
+    collections::BTreeMap,
     ops::RangeInclusive,
     sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
@@ -17,6 +18,7 @@ use crate::{
     runtime::actor::names,
     runtime::{
         actor::{
+            directory::DeadBatch,
             mailbox::{Access, ActorPhase, Place},
             timer::{Tick, Timed},
             user_actor::Crashed,
@@ -45,6 +47,21 @@ const STARTED_ATTEMPTS: u32 = 1 << 29;
 #[must_use]
 pub fn life_of(head: &TaskHead) -> u32 {
     head.attempts() & !(REPLAY_ATTEMPTS | STARTED_ATTEMPTS)
+}
+
+/// Fails the unstarted calls in the batches of dead actors. One pass over all tasks serves all of them.
+fn fail_dead_batches(node: &Arc<Engine>) {
+    let batches = std::mem::take(&mut *node.actors.dead_batches.lock());
+    let running: BTreeMap<_, _> = batches.into_iter().filter_map(|(actor, batch)| Some((actor, batch()?))).collect();
+    if running.is_empty() {
+        return;
+    }
+    for call in task_registry::snapshot(node.tag) {
+        let TaskKind::Method(actor) = call.head().kind else { continue };
+        if let Some(fail) = running.get(&actor).filter(|_| call.head().end_unstarted()) {
+            fail(&*call);
+        }
+    }
 }
 
 /// The minimum time between two log lines about constructors that fail.
@@ -207,13 +224,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
-        let mut state = self.state.write().take();
+        let Some(mut state) = self.state.write().take() else { return };
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
         let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
-        names::dropping(self.id, has_successor, || {
-            if let Some((stopping, state)) = stopping.zip(state.as_mut()) {
-                if let Err(Panic { message, location }) = panics::catch(|| stopping(state)) {
+        let end = || {
+            if let Some(stopping) = stopping {
+                if let Err(Panic { message, location }) = panics::catch(|| stopping(&mut state)) {
                     tracing::error!(actor = %self.label, message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
@@ -222,7 +239,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 }
             }
             panics::contain_drop(state);
-        });
+        };
+        self.with_resources(|| names::dropping(self.id, has_successor, end));
     }
 
     pub(super) fn discard(&self) {
@@ -308,18 +326,19 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Fails the calls that a turn has taken from the mailbox, if the call before them runs on. Only a search of all tasks finds them.
     fn fail_batch_soon(self: &Arc<Self>, reason: String) {
         let cell = Arc::downgrade(self);
-        let fail = move |node: &Arc<Engine>| {
-            let Some(cell) = cell.upgrade().filter(|cell| cell.inner.lock().core.is_serving()) else { return };
-            for call in task_registry::snapshot(node.tag) {
-                if call.head().kind == TaskKind::Method(cell.id) && call.head().end_unstarted() {
-                    cell.fail_dead(&*call, &reason);
-                }
-            }
-        };
+        let batch: DeadBatch = Box::new(move || {
+            let cell = cell.upgrade().filter(|cell| cell.inner.lock().core.is_serving())?;
+            Some(Box::new(move |call: &dyn Task| cell.fail_dead(call, &reason)))
+        });
+        let mut batches = self.node.actors.dead_batches.lock();
+        batches.push((self.id, batch));
+        if batches.len() > 1 {
+            return;
+        }
         let node = Arc::downgrade(&self.node);
         self.node.io.spawn(async move {
             tokio::time::sleep(BATCH_WAIT).await;
-            node.upgrade().inspect(|node| node.call_back("the calls of a dead actor", fail));
+            node.upgrade().inspect(|node| node.call_back("the calls of a dead actor", fail_dead_batches));
         });
     }
 
@@ -448,8 +467,6 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn on_moved(&self) {
-        // The constructor does not run at the next host, so its timers continue here.
-        self.constructor.timers.lock().retain(|(_, span)| *span == TimerSpan::Life);
         self.signals.skips_stopping.store(true, Ordering::Relaxed);
     }
 
@@ -586,6 +603,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn is_ending(&self) -> bool {
         let inner = self.inner.lock();
         inner.core.is_ending() || (self.is_built_once() && inner.core.phase() == ActorPhase::Crashed)
+    }
+
+    fn is_killed(&self) -> bool {
+        self.inner.lock().core.is_killed()
     }
 
     fn ends_in_order(&self) -> bool {

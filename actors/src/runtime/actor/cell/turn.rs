@@ -318,6 +318,19 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         result
     }
 
+    /// Runs the drop of the state, which must not panic, with the resources of the actor. Like a method, it lends the CPUs while it waits.
+    pub(super) fn with_resources(&self, drop_state: impl FnOnce()) {
+        context::with_gpus(self.gpus(), || {
+            let cpu = self.cpu();
+            if cpu == Cpu::None {
+                return drop_state();
+            }
+            self.node.actors.drops_with_cpus.fetch_add(1, Ordering::SeqCst);
+            self.node.scheduler.run_on(cpu, drop_state);
+            self.node.actors.drops_with_cpus.fetch_sub(1, Ordering::SeqCst);
+        });
+    }
+
     /// The CPUs that the actor has for its life. A method lends them while it waits.
     fn cpu(&self) -> Cpu {
         let with_cpus =

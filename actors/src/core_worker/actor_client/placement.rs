@@ -1,0 +1,72 @@
+//! What the creator of an actor knows of its placement.
+
+use std::time::{Duration, Instant};
+
+use actinic_gcs::{NodeId, ResourceSet};
+
+use super::RemoteActor;
+use crate::protocol::ActorStatus;
+
+/// A notice of a drain counts for this time. The drained node repeats it much more often.
+const DRAIN_NOTICE_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct KnownPlacement {
+    pub(super) demand: ResourceSet,
+    /// `None` before the first grant.
+    gpus: Option<Vec<u32>>,
+    /// Why no node could take the actor.
+    pub(super) unschedulable: Option<String>,
+    /// The latest notice that a drained node waits for the actor.
+    drain: Option<(NodeId, Instant)>,
+}
+
+impl RemoteActor {
+    pub(in crate::core_worker) fn on_granted(&self, gpus: Vec<u32>) {
+        self.placement.lock().gpus = Some(gpus);
+    }
+
+    pub(in crate::core_worker) fn on_delays_drain(&self, node: NodeId) {
+        self.placement.lock().drain = Some((node, Instant::now()));
+    }
+
+    /// Empty unless this process has created the actor.
+    #[must_use]
+    pub fn demand(&self) -> ResourceSet {
+        self.placement.lock().demand.clone()
+    }
+
+    /// Whether the actor has got its [demand](RemoteActor::demand).
+    #[must_use]
+    pub fn is_granted(&self) -> bool {
+        !self.is_pending() || self.placement.lock().gpus.is_some()
+    }
+
+    /// Whether it was lost, or its constructor has failed, and it does not run again yet.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        matches!(self.inner.lock().core.place(), ActorStatus::Unavailable { .. })
+    }
+
+    /// The GPUs of its latest grant.
+    #[must_use]
+    pub fn gpus(&self) -> Vec<u32> {
+        self.placement.lock().gpus.clone().unwrap_or_default()
+    }
+
+    /// The node on which it runs.
+    #[must_use]
+    pub fn node(&self) -> Option<NodeId> {
+        match self.inner.lock().core.place() {
+            ActorStatus::Alive { process, .. } => Some(process.node),
+            _ => None,
+        }
+    }
+
+    /// Whether its node is drained, and it cannot move at present.
+    #[must_use]
+    pub fn delays_drain(&self) -> bool {
+        let notice = self.placement.lock().drain;
+        notice.is_some_and(|(node, at)| at.elapsed() < DRAIN_NOTICE_TIME && self.node() == Some(node))
+    }
+}

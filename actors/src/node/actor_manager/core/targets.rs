@@ -1,0 +1,119 @@
+//! Reserves the next host of an actor before its move begins. So the actor keeps running while no other node has room for it.
+//!
+//! Invariant: each reserved lease becomes the lease of its actor, or is returned.
+
+use std::collections::BTreeMap;
+
+use actinic_gcs::{ActorId, Millis};
+
+use super::{demand_of, ActorManagerCore, ActorManagerEffect, Grant, PLACING_MAX, RETELL_MS};
+use crate::protocol::{ClassId, Demand, JobCode, LeaseId, ProcessId};
+
+/// A reservation ends if the drained node has not repeated its request for this time.
+const UNREQUESTED_MS_MAX: u64 = 2_000;
+
+struct Target {
+    /// The lease that the actor is to leave.
+    origin: LeaseId,
+    code: JobCode,
+    demand: Demand,
+    requested_at: Millis,
+    sent_at: Option<Millis>,
+    grant: Option<Grant>,
+}
+
+#[derive(Default)]
+pub(super) struct Targets {
+    of_actor: BTreeMap<ActorId, Target>,
+    /// Those without a grant.
+    waiting: BTreeMap<ClassId, ActorId>,
+}
+
+impl Targets {
+    pub(super) fn contains(&self, actor: ActorId) -> bool {
+        self.of_actor.contains_key(&actor)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.of_actor.is_empty()
+    }
+}
+
+impl Target {
+    fn demand(&self, want: u32, revision: &mut u64) -> ActorManagerEffect {
+        *revision += 1;
+        let demand = Demand { want, revision: *revision, ..self.demand.clone() };
+        ActorManagerEffect::Demand(Box::new(self.code.clone()), demand)
+    }
+}
+
+impl ActorManagerCore {
+    /// Requests a target for the actor with the lease `origin`. Returns whether it has one.
+    pub(super) fn reserve_target(
+        &mut self,
+        now: Millis,
+        (actor, origin): (ActorId, LeaseId),
+        effects: &mut Vec<ActorManagerEffect>,
+    ) -> bool {
+        let has_room = self.targets.waiting.len() < PLACING_MAX || self.targets.contains(actor);
+        let Some(record) = self.actors.get(&actor).filter(|_| has_room) else { return false };
+        let target = self.targets.of_actor.entry(actor).or_insert_with(|| {
+            self.next_class = self.next_class.wrapping_add(1);
+            let demand = demand_of(record, ClassId(self.next_class), None, 1, 0);
+            self.targets.waiting.insert(demand.class, actor);
+            Target { origin, code: record.code.clone(), demand, requested_at: now, sent_at: None, grant: None }
+        });
+        target.requested_at = now;
+        if target.grant.is_none() && target.sent_at.is_none_or(|at| now >= at.after(RETELL_MS)) {
+            target.sent_at = Some(now);
+            effects.push(target.demand(1, &mut self.revision));
+        }
+        target.grant.is_some()
+    }
+
+    /// A lease was granted for a class that places no actor.
+    pub(super) fn on_target_granted(&mut self, class: ClassId, grant: Grant, effects: &mut Vec<ActorManagerEffect>) {
+        let actor = self.targets.waiting.remove(&class);
+        let Some((actor, target)) = actor.and_then(|actor| Some((actor, self.targets.of_actor.get_mut(&actor)?)))
+        else {
+            return effects.push(ActorManagerEffect::Return(grant.lease));
+        };
+        effects.push(target.demand(0, &mut self.revision));
+        let is_useless = grant.lease.node == target.origin.node || self.gone.contains(&grant.host);
+        target.grant = Some(grant);
+        if is_useless {
+            self.release_target(actor, effects);
+        }
+    }
+
+    /// Ends a reservation. Returns its grant.
+    pub(super) fn take_target(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) -> Option<Grant> {
+        let target = self.targets.of_actor.remove(&actor)?;
+        if self.targets.waiting.remove(&target.demand.class).is_some() {
+            effects.push(target.demand(0, &mut self.revision));
+        }
+        target.grant
+    }
+
+    pub(super) fn release_target(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        let grant = self.take_target(actor, effects);
+        effects.extend(grant.map(|grant| ActorManagerEffect::Return(grant.lease)));
+    }
+
+    /// Cancels the moves to processes that are lost or drained.
+    pub(super) fn lose_targets(&mut self, is_lost: &dyn Fn(ProcessId) -> bool, effects: &mut Vec<ActorManagerEffect>) {
+        self.cancel_moves(|target| target.grant.as_ref().is_some_and(|grant| is_lost(grant.host)), effects);
+    }
+
+    /// Cancels the moves of a drain that has ended.
+    pub(super) fn check_targets(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
+        self.cancel_moves(|target| now >= target.requested_at.after(UNREQUESTED_MS_MAX), effects);
+    }
+
+    fn cancel_moves(&mut self, is_meant: impl Fn(&Target) -> bool, effects: &mut Vec<ActorManagerEffect>) {
+        let meant = self.targets.of_actor.iter().filter(|(_, target)| is_meant(target));
+        for actor in meant.map(|(actor, _)| *actor).collect::<Vec<_>>() {
+            self.cancel_move(actor, effects);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Counts the callbacks that an actor has registered for the deaths of others. They end with its process, so it must not move.
+
+use std::{
+    collections::hash_map::Entry,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::ActorId;
+
+use super::cell::life_of;
+use crate::runtime::{context, engine::Engine, task::TaskKind};
+
+/// One callback, until this is dropped.
+pub struct OpenWatch(Weak<Engine>, ActorId);
+
+impl OpenWatch {
+    /// `None` outside of the actors of a cluster, and in the hook `started`, which runs again after a move.
+    #[must_use]
+    pub fn of_current_actor() -> Option<Self> {
+        let task = context::current_task().filter(|task| life_of(task.head()) == task.head().attempts())?;
+        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = task.head().kind else { return None };
+        let node = context::with_thread(|thread| thread.node.clone()).ok()?;
+        node.managing_worker(actor)?;
+        *node.actors.open_watches.lock().entry(actor).or_default() += 1;
+        Some(Self(Arc::downgrade(&node), actor))
+    }
+}
+
+impl Drop for OpenWatch {
+    fn drop(&mut self) {
+        let Some(node) = self.0.upgrade() else { return };
+        let mut counts = node.actors.open_watches.lock();
+        if let Entry::Occupied(mut count) = counts.entry(self.1) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Lets `perf record` sample only the measured parts of a row.
+//!
+//! The start of nodes and the first touch of memory take longer than most measurements, and would hide them. `scripts/profile.sh` starts
+//! `perf` with its events disabled, and this module switches them through the control pipes of perf-record(1).
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::row::{Ctx, Outcome, Row};
+use crate::run;
+
+/// The row is repeated for this time.
+const DURATION: Duration = Duration::from_secs(4);
+
+/// The pipes for commands and for their acknowledgements.
+static PIPES: Mutex<Option<(File, BufReader<File>)>> = Mutex::new(None);
+
+/// Switches the sampling on or off, if a row is being profiled.
+pub(crate) fn sample(is_on: bool) -> Outcome<()> {
+    if let Some((commands, replies)) = &mut *PIPES.lock().unwrap_or_else(PoisonError::into_inner) {
+        commands.write_all(if is_on { b"enable\n" } else { b"disable\n" })?;
+        replies.skip_until(b'\n')?;
+    }
+    Ok(())
+}
+
+/// Warms a row up, repeats it under `perf`, and prints its median. `folder` has the pipes.
+pub(crate) fn run(row: &Row, folder: &Path) -> Outcome<()> {
+    let (mut ctx, mut figures) = (Ctx::new(false), Vec::new());
+    run::caught(row.measure, &mut ctx)?;
+    let commands = File::options().write(true).open(folder.join("commands"))?;
+    let replies = BufReader::new(File::open(folder.join("replies"))?);
+    *PIPES.lock().unwrap_or_else(PoisonError::into_inner) = Some((commands, replies));
+    let began = Instant::now();
+    while figures.is_empty() || began.elapsed() < DURATION {
+        figures.push(run::caught(row.measure, &mut ctx)?);
+    }
+    figures.sort_by(f64::total_cmp);
+    println!("{}: {:.3e} {} in {} runs", row.name, figures[figures.len() / 2], row.unit.sign(), figures.len());
+    Ok(())
+}

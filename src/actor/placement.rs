@@ -1,0 +1,83 @@
+//! The resources and the node of an actor, as its handle sees them.
+
+use std::sync::Arc;
+
+use actinic_actors::runtime::{actor::AnyActor, context, engine::Engine, shutdown};
+
+use super::{ActorHandle, Place};
+use crate::{NodeId, ResourceSet, TaskError};
+
+impl<A: Send + Sync + 'static> ActorHandle<A> {
+    /// The engine of the actor if that runs, and otherwise that of this thread.
+    pub(crate) fn engine(&self) -> Result<Arc<Engine>, TaskError> {
+        let own = match self.place() {
+            Ok(Place::Here(cell)) => Some(cell.node().clone()),
+            Ok(Place::There(remote)) => remote.engine(),
+            Ok(Place::Entity(_)) | Err(_) => None,
+        };
+        own.filter(|engine| !engine.is_down()).map_or_else(|| context::with_thread(|thread| thread.node.clone()), Ok)
+    }
+
+    /// Runs `f` in the runtime of the actor.
+    pub(crate) fn in_its_runtime<R>(&self, f: impl FnOnce() -> R) -> R {
+        let _entered = self.engine().map(|engine| context::enter_if_other(&engine));
+        f()
+    }
+
+    /// The resources that the actor reserves for its life. On a cluster, it is empty in any process but that of the creator.
+    #[must_use]
+    pub fn demand(&self) -> ResourceSet {
+        match self.place() {
+            Ok(Place::Here(cell)) => cell.options().demand.clone(),
+            Ok(Place::There(remote)) => remote.demand(),
+            Ok(Place::Entity(_)) | Err(_) => ResourceSet::new(),
+        }
+    }
+
+    /// The node on which the actor runs, as far as this process knows. On a cluster, it is `None` before the start, and for an entity.
+    #[must_use]
+    pub fn node_id(&self) -> Option<NodeId> {
+        match self.place().ok()? {
+            Place::Here(cell) => {
+                Some(cell.node().config.cluster.as_ref().map_or(cell.node().id, |cluster| cluster.me().node))
+            }
+            Place::There(remote) => remote.node(),
+            Place::Entity(_) => None,
+        }
+    }
+
+    /// What [`gpu_ids`](crate::gpu_ids) returns in the actor. It is empty before its start, and on a cluster outside of the creator's process.
+    #[must_use]
+    pub fn gpu_ids(&self) -> Vec<u32> {
+        match self.place() {
+            Ok(Place::Here(cell)) => {
+                cell.clone().creation().head().grant().map(|grant| grant.gpus.to_vec()).unwrap_or_default()
+            }
+            Ok(Place::There(remote)) => remote.gpus(),
+            Ok(Place::Entity(_)) | Err(_) => Vec::new(),
+        }
+    }
+
+    /// Whether the drain of its node waits for the actor, while a new one would start elsewhere. Only the creator's process learns of it.
+    #[must_use]
+    pub fn delays_drain(&self) -> bool {
+        matches!(self.place(), Ok(Place::There(remote)) if remote.delays_drain())
+    }
+
+    /// Whether an actor of another process waits for its restart. After the loss of a node, there may be no resources for it.
+    pub(crate) fn is_restarting(&self) -> bool {
+        matches!(self.place(), Ok(Place::There(remote)) if remote.is_restarting()) && !self.is_dead()
+    }
+
+    /// Whether the first start of the actor still waits for its [demand](ActorHandle::demand). It is `false` while the constructor runs.
+    /// On a cluster, the wait includes that for the constructor's arguments, and the start of a worker.
+    #[must_use]
+    pub fn waits_for_resources(&self) -> bool {
+        match self.place() {
+            _ if self.demand().is_empty() || self.is_dead() => false,
+            Ok(Place::Here(cell)) => shutdown::lacks_resources(cell.clone().creation().head()),
+            Ok(Place::There(remote)) => !remote.is_granted(),
+            Ok(Place::Entity(_)) | Err(_) => false,
+        }
+    }
+}
