@@ -39,6 +39,11 @@ impl Log {
     fn entries(&self) -> Vec<i64> {
         self.entries.clone()
     }
+
+    #[remote(inline)]
+    fn runtime_id(&self) -> String {
+        current_id()
+    }
 }
 
 #[test]
@@ -215,4 +220,30 @@ fn a_named_timer_belongs_to_the_runtime_of_its_actor() {
     log.start_timer("late", PATIENCE, |log| log.push(1));
     drop(other);
     assert!(log.cancel_timer("late"));
+}
+
+fn current_id() -> String {
+    Runtime::current().unwrap().node_id().to_string()
+}
+
+#[remote]
+fn append_runtime(mut ids: Vec<String>) -> Vec<String> {
+    ids.push(current_id());
+    ids
+}
+
+#[test]
+fn a_waiting_thread_runs_no_work_of_another_runtime() {
+    let _serial = SERIAL.lock();
+    let (first, log, second) = (runtime(), Log::remote(), runtime());
+    let ids = [&first, &second].map(|rt| rt.node_id().to_string());
+    let of_first = || {
+        let _entered = first.enter();
+        append_runtime.remote(Vec::<String>::new())
+    };
+    for _ in 0..20 {
+        assert_eq!(of_first().get().unwrap(), ids[..1]);
+        assert_eq!(append_runtime.remote(of_first()).get().unwrap(), ids);
+        assert_eq!(log.runtime_id().get().unwrap(), ids[0]);
+    }
 }

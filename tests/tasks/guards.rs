@@ -295,7 +295,11 @@ fn the_drop_of_a_result_may_wait_for_a_task() {
         for _ in 0..20 {
             // The waiting thread runs both tasks, so the run queue may have the last reference to the first one.
             let consumed = consume.remote(waits.remote());
-            std::thread::scope(|scope| scope.spawn(|| consumed.get()).join().unwrap().unwrap());
+            let get = || {
+                let _entered = rt.enter();
+                consumed.get()
+            };
+            std::thread::scope(|scope| scope.spawn(get).join().unwrap().unwrap());
         }
         assert!(rt.drain(PATIENCE));
     });

@@ -8,6 +8,8 @@
 //! *Blocking:* if the task already runs elsewhere, the thread registers as a waiter, enters the [wait
 //! graph](crate::runtime::wait_graph), returns its CPU permit and sleeps. A wait that would close a cycle returns the error
 //! `Deadlock`.
+//!
+//! Invariant: a thread helps only with tasks of its own engine. The end of that engine does not end a wait for a task of another one.
 
 use std::{
     sync::Arc,
@@ -132,12 +134,18 @@ impl Drop for BorrowedPermit<'_> {
     }
 }
 
+/// The task that produces `object`, unless it belongs to another engine. On this thread, its children and results would belong to `node`.
+#[inline]
+fn own_producer(node: &Engine, object: Arc<dyn Object>) -> Option<Arc<dyn Task>> {
+    object.producer().filter(|task| !task.head().live().is_foreign_to(node.tag))
+}
+
 /// A task with the missing inputs that it had when it was examined.
 type Examined = (Arc<dyn Task>, Option<Vec<Arc<dyn Object>>>);
 
 /// Runs the tasks that `object` depends on, as far as this thread may.
 fn help_toward(node: &Arc<Engine>, object: Arc<dyn Object>) {
-    let Some(producer) = object.producer() else { return };
+    let Some(producer) = own_producer(node, object) else { return };
     if producer.head().state() == TaskState::Queued {
         // The usual case needs no allocation.
         producer.help(node);
@@ -163,7 +171,7 @@ fn help_toward(node: &Arc<Engine>, object: Arc<dyn Object>) {
                     all
                 });
                 let next = std::iter::from_fn(|| missing.pop()).find(|object| !object.is_ready());
-                match next.and_then(|object| object.producer()) {
+                match next.and_then(|object| own_producer(node, object)) {
                     Some(next) if chain.len() < HELP_CHAIN_MAX => chain.push((next, None)),
                     _ => return,
                 }
@@ -232,7 +240,8 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
     let signal = Latch::after(1);
     let Some(key) = object.register(Waiter::Latch(signal.clone())) else { return Ok(()) };
     cancel::on_wait(object);
-    if node.is_down() {
+    let has_running_engine = || object.clone().producer().is_some_and(|task| context::engine_of(task.head()).is_some());
+    if node.is_down() && !has_running_engine() {
         // The object was submitted during the shutdown. Its task will not run, and has no error yet.
         object.unregister(key);
         return Err(shutdown::unavailable(object, Some(node)));

@@ -38,6 +38,10 @@ const STAY: usize = 64;
 /// The dropped tasks that a shard keeps for its submitting thread.
 const SPENT_MAX: usize = 4 * STAY;
 const NONE: u64 = u64::MAX;
+/// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the low bits of the engine's number.
+const SHARD_SHIFT: u32 = 32;
+const ENGINE_SHIFT: u32 = 40;
+const PLACE_MASK: u64 = (1 << ENGINE_SHIFT) - 1;
 
 struct Entry {
     node: u32,
@@ -86,6 +90,13 @@ impl Drop for LiveKey {
 }
 
 impl LiveKey {
+    /// Whether the task is registered with another engine than the one with the number `node`. It takes no lock.
+    #[inline]
+    pub(super) fn is_foreign_to(&self, node: u32) -> bool {
+        let packed = self.0.load(Ordering::Relaxed);
+        packed & !PLACE_MASK != u64::from(node) << ENGINE_SHIFT && packed != NONE
+    }
+
     /// The number of the engine with which the task is registered.
     pub(super) fn engine(&self) -> Option<u32> {
         let (shard, key) = unpack(self.0.load(Ordering::Relaxed));
@@ -103,7 +114,7 @@ pub struct Children(Mutex<Vec<u64>>);
 impl Children {
     /// Adds a child that was just registered.
     pub fn add(&self, child: &LiveKey) {
-        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed), |all| {
+        push_pruned(&mut self.0.lock(), child.0.load(Ordering::Relaxed) & PLACE_MASK, |all| {
             // Several children may have had the same key, one after the other.
             all.sort_unstable();
             all.dedup();
@@ -154,7 +165,7 @@ fn task_at(place: u64) -> Option<Weak<dyn Task>> {
 }
 
 fn unpack(place: u64) -> (usize, usize) {
-    ((place >> 48) as usize, (place & ((1 << 48) - 1)) as usize)
+    (((place & PLACE_MASK) >> SHARD_SHIFT) as usize, (place & ((1 << SHARD_SHIFT) - 1)) as usize)
 }
 
 /// Registers `task`, which belongs to the engine with the number `node`. `live` is its key.
@@ -166,7 +177,7 @@ pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
         let mut shard = LIVE[shard].lock();
         (shard.entries.insert(Entry { node, task }), shard.spent.get_or_insert_default().pop())
     };
-    live.0.store(((shard as u64) << 48) | key as u64, Ordering::Relaxed);
+    live.0.store((u64::from(node) << ENGINE_SHIFT) | ((shard as u64) << SHARD_SHIFT) | key as u64, Ordering::Relaxed);
 }
 
 /// Frees the memory of all dropped tasks. An engine calls it when it becomes idle.

@@ -180,9 +180,19 @@ pub(crate) fn oversized_pools(count: u64) -> Vec<ObjectRef<u64>> {
 }
 
 pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
-    let (counter, queue) = (Counter::remote(), actinic::util::Queue::new(0));
+    #[remote]
+    fn node_of_task() -> String {
+        Runtime::current().unwrap().node_id().to_string()
+    }
+
+    let (rt, counter, queue) = (Runtime::current().unwrap(), Counter::remote(), actinic::util::Queue::new(0));
     let in_other = || {
-        let _other = Runtime::builder().num_cpus(1).init().unwrap();
+        let other = Runtime::builder().num_cpus(1).init().unwrap();
+        let node = {
+            let _entered = rt.enter();
+            node_of_task.remote()
+        };
+        assert_ne!(node.get().unwrap(), other.node_id().to_string());
         assert!(Counter::remote() != counter);
         queue.put(vec![1_u64; 30_000]).unwrap();
         (0..count).map(|_| counter.add()).collect()

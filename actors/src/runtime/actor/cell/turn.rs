@@ -61,7 +61,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call<A>>, thread: &context::ThreadState) {
         let (head, method) = (call.head(), call.method());
         let (group, access) = (self.rules.group_of(method), self.rules.access_of(method));
-        let may_run = context::depth() < 64 && !self.signals.callers.has_precedence();
+        let is_own_thread = Arc::ptr_eq(&thread.node, &self.node);
+        let may_run = is_own_thread && context::depth() < 64 && !self.signals.callers.has_precedence();
         let mut inner = self.inner.lock();
         let Some((sequence, access)) = may_run.then(|| inner.core.start_inline(group, access)).flatten() else {
             drop(inner);
