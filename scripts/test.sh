@@ -53,6 +53,7 @@ tests() {
     failed=$((failed + f))
     ignored=$((ignored + i))
     if ((f > 0)); then failures+=("$name"); fi
+    sed -n '/^failures:$/,/^test result:/p' "$log" >>"$results/failures"
 }
 
 # What the caller's shell says to programs of a cluster does not concern the tests.
@@ -122,7 +123,9 @@ else
     skip "the scripts beside Ray" "there is no python3"
 fi
 
+# The output of failed tests once more, since it is thousands of lines above.
 echo
+tail -n 200 "$results/failures"
 for name in ${failures[@]+"${failures[@]}"}; do echo "failed: $name"; done
 echo "$passed passed, $failed failed, $ignored skipped"
 ((failed == 0))
