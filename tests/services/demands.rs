@@ -109,6 +109,24 @@ fn a_killed_actor_keeps_its_gpu_until_its_state_is_dropped() {
 }
 
 #[test]
+fn a_gpu_is_free_soon_after_the_drop_of_its_killed_actor() {
+    let cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
+    let (rt, folder) = (crate::on_cluster(&cluster), tempfile::tempdir().unwrap());
+    let free_gpus = || rt.available_resources().of("GPU").units();
+    let time_until_free = || {
+        let user = DeviceUser::options().num_gpus(1).remote(folder.path().join("gpu"));
+        user.ready().get_timeout(PATIENCE).unwrap();
+        wait_until("the GPU is taken", || free_gpus() < 1.0);
+        let killed_at = std::time::Instant::now();
+        user.kill();
+        wait_until("the GPU is free", || free_gpus() >= 1.0);
+        killed_at.elapsed()
+    };
+    // The node asks a retired worker again after a second. A busy machine can delay single rounds for that long.
+    assert!((0..10).any(|_| time_until_free() < Duration::from_millis(900)));
+}
+
+#[test]
 fn free_fractions_of_several_gpus_do_not_add_up() {
     let node = [("CPU", 1.0), ("GPU", 2.0)];
     let mut cluster = actinic::cluster::Cluster::with_resources(&[&[("CPU", 1.0)], &node]).unwrap();

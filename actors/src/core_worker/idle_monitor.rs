@@ -265,29 +265,43 @@ impl CoreWorker {
     /// Whether this process may exit. `retired` means that its actor has ended, or that the owner of its task was lost: then received
     /// tasks and calls do not matter, but those that it has submitted itself do.
     pub(super) fn may_exit(&self, retired: bool) -> bool {
-        let has_unsent = self.peers.poller().has_unsent();
         if !retired {
-            return !has_unsent && !self.is_needed();
+            return !self.peers.poller().has_unsent() && !self.is_needed();
         }
+        let process = self.retired_process(self.hosted.on_exit_asked());
+        if !self.report_if_vacated(&process) {
+            // The next question comes only after a second, so the regular checks continue until then.
+            self.submitter.wake();
+        }
+        process.may_exit()
+    }
+
+    fn retired_process(&self, questions: u32) -> RetiredProcess {
         let (runs_task, runs_call) = self.receiver.is_serving();
         let departure = self.hosted.departure();
-        let process = RetiredProcess {
+        RetiredProcess {
             has_due_calls: departure == Some(Departure::Ended) && self.actors.has_calls(),
             is_owner: self.is_owner(),
-            has_unsent,
+            has_unsent: self.peers.poller().has_unsent(),
             uses_workers: self.submitter.uses_workers(),
             is_for_actor: self.receiver.is_for_actor() && departure != Some(Departure::Moved),
             uses_actors: self.actors.timers.is_needed() || self.actors.has_calls(),
             runs_task,
             runs_call,
             has_state: self.hosted.has_any_state(),
-            questions: self.hosted.on_exit_asked(),
-        };
+            questions,
+        }
+    }
+
+    /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether it has.
+    fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
         let is_dropping = self.engine().is_some_and(|node| node.actors.port.has_side_work());
-        if process.has_vacated(is_dropping || self.hosted.is_starting_any()) {
+        let has_vacated = process.has_vacated(is_dropping || self.hosted.is_starting_any());
+        if has_vacated {
+            self.hosted.on_vacated();
             self.to_node(&WorkerToNode::Vacated);
         }
-        process.may_exit()
+        has_vacated
     }
 
     /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns the time
@@ -308,7 +322,9 @@ impl CoreWorker {
             // Without this message, the owner only sends fewer tasks.
             let _ = self.to_process(owner, &WorkerToWorker::WaitingTasks { lease, count });
         }
-        checked.runs.then_some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
+        let retired = self.hosted.questions_while_vacating().map(|questions| self.retired_process(questions));
+        let is_vacating = retired.is_some_and(|process| !self.report_if_vacated(&process));
+        (checked.runs || is_vacating).then_some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
     }
 }
 

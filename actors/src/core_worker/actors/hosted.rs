@@ -67,6 +67,8 @@ pub(super) struct HostedState {
     pub(super) ended: Recent<ActorId, Arc<str>, ENDED_MAX>,
     /// How often the node has asked this process to exit because its actor has ended.
     pub(super) exits_asked: u32,
+    /// Whether the process has returned its resources since the first such request.
+    has_vacated: bool,
     /// How an actor has left this process in order.
     pub(super) departure: Option<Departure>,
     /// The latest actors with a lost managing node. It may live, and then it reports to the callers what happens to their calls.
@@ -88,6 +90,16 @@ impl HostedActors {
         let mut state = self.state.lock();
         state.exits_asked += 1;
         state.exits_asked - 1
+    }
+
+    /// The latest result of [`HostedActors::on_exit_asked`], until the process has returned its resources.
+    pub(in crate::core_worker) fn questions_while_vacating(&self) -> Option<u32> {
+        let state = self.state.lock();
+        state.exits_asked.checked_sub(1).filter(|_| !state.has_vacated)
+    }
+
+    pub(in crate::core_worker) fn on_vacated(&self) {
+        self.state.lock().has_vacated = true;
     }
 
     pub(in crate::core_worker) fn departure(&self) -> Option<Departure> {
