@@ -102,7 +102,8 @@ macro_rules! __task_options {
                 self
             }
             /// Labels that apply to the task if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
-            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy.
+            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy,
+            /// and a later strategy replaces the fallbacks.
             pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
                 $crate::options::add_fallback(&mut self.options.strategy, labels_);
                 self
@@ -238,7 +239,8 @@ macro_rules! __actor_options {
                 self
             }
             /// Labels that apply to the actor if no node has its resources and meets `label_selector` or an earlier fallback (Ray's
-            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy.
+            /// `fallback_strategy`). `&[]` allows any node. A busy node causes no fallback. This replaces the scheduling strategy,
+            /// and a later strategy replaces the fallbacks.
             pub fn fallback(mut self, labels_: &[(&str, &str)]) -> Self {
                 $crate::options::add_fallback(&mut self.creation.options.strategy, labels_);
                 self

@@ -247,3 +247,14 @@ fn a_waiting_thread_runs_no_work_of_another_runtime() {
         assert_eq!(log.runtime_id().get().unwrap(), ids[0]);
     }
 }
+
+#[test]
+fn the_supervisor_of_another_runtime_is_refused() {
+    let _serial = SERIAL.lock();
+    let (first, second) = (runtime(), runtime());
+    let [foreign, own] = [&first, &second].map(|rt| rt.supervisor().start().unwrap());
+    assert_ne!(foreign.id(), own.id());
+    let log = Log::options().supervisor(&foreign).remote();
+    let exit = log.watch().get_timeout(PATIENCE).unwrap();
+    assert!(format!("{exit:?}").contains("another runtime"), "{exit:?}");
+}

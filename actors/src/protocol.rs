@@ -331,6 +331,8 @@ pub enum NodeToWorker {
     Recall(LeaseId),
     /// To the worker of a lease: its placement group was removed, so its tasks must end.
     Revoked(LeaseId),
+    /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
+    Yield(LeaseId),
     /// A node lacks resources for a class for which it has granted the owner no lease yet, while the owner holds other leases
     /// there.
     ResourceShortage {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use actinic_actors::core_worker::connect::DrainObserver;
 use actinic_gcs::NodeId;
 
 use super::{ask, Caller, ConnectError, Found};
@@ -9,13 +10,16 @@ use super::{ask, Caller, ConnectError, Found};
 /// The interval between two requests for the progress.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Why a node has not ended after a drain.
+/// Why a node has not completed its drain.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DrainError {
     /// The time is over. The drain goes on.
     #[error("the node still waits: {}", .0.join("; "))]
     Blocked(Vec<String>),
+    /// The node has crashed, was stopped, or lost its connection before the drain was complete.
+    #[error("the node is gone, but has not completed its drain; `actinic list actors` shows whether actors were lost")]
+    Interrupted,
     /// The request did not reach the cluster.
     #[error(transparent)]
     Connect(#[from] ConnectError),
@@ -37,16 +41,18 @@ pub fn drain_node(
     mut progress: impl FnMut(&[String]),
 ) -> Result<(), DrainError> {
     let (began, mut obstacles) = (Instant::now(), vec!["it has reported no obstacle yet".to_owned()]);
+    let observer = DrainObserver::connect(via, node)?;
+    let outcome = || if observer.is_confirmed() { Ok(()) } else { Err(DrainError::Interrupted) };
     ask(via, Caller::Drain { node, is_on: true })?;
     loop {
         std::thread::sleep(POLL);
         let nodes = match ask(via, Caller::Status) {
             Ok(status) => status.nodes,
-            Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => return Ok(()),
+            Err(ConnectError::Io { .. }) if via.card.node == node.to_string() => return outcome(),
             Err(error) => return Err(error.into()),
         };
         // A node that is ending lists no nodes.
-        let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { return Ok(()) };
+        let Some(status) = nodes.into_iter().find(|status| status.spec.id == node) else { return outcome() };
         if let Some(latest) = status.load.draining.filter(|latest| !latest.is_empty() && *latest != obstacles) {
             progress(&latest);
             obstacles = latest;

@@ -262,7 +262,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`].
     pub fn add_node(&mut self, resources: &[(&str, f64)]) -> Result<&mut LocalNode, ClusterError> {
-        self.add(resources, false)
+        self.add(resources, |_| ())
     }
 
     /// As [`Cluster::add_node`], but the node can only be reached over TCP, as if it were on another machine.
@@ -270,7 +270,20 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`].
     pub fn add_node_apart(&mut self, resources: &[(&str, f64)]) -> Result<&mut LocalNode, ClusterError> {
-        self.add(resources, true)
+        self.add(resources, |settings| settings.apart = true)
+    }
+
+    /// As [`Cluster::add_node`], with labels for `label_selector`.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub fn add_node_with_labels(
+        &mut self,
+        resources: &[(&str, f64)],
+        labels: &[(&str, &str)],
+    ) -> Result<&mut LocalNode, ClusterError> {
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        self.add(resources, |settings| settings.labels.extend(labels))
     }
 
     /// Stops a node if it runs, and starts it again from its [folder](ClusterBuilder::gcs_folder). This waits until most nodes with
@@ -287,9 +300,15 @@ impl Cluster {
         Ok(node)
     }
 
-    fn add(&mut self, resources: &[(&str, f64)], apart: bool) -> Result<&mut LocalNode, ClusterError> {
+    fn add(
+        &mut self,
+        resources: &[(&str, f64)],
+        adjust: impl FnOnce(&mut NodeSettings),
+    ) -> Result<&mut LocalNode, ClusterError> {
         let last = self.nodes.len();
-        self.nodes.push(spawn_node(NodeSettings { apart, ..self.settings_of(last, resources) }, None)?);
+        let mut settings = self.settings_of(last, resources);
+        adjust(&mut settings);
+        self.nodes.push(spawn_node(settings, None)?);
         Ok(&mut self.nodes[last])
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use actinic::{
-    cluster::{ask, node_of, Caller, Cluster, DrainError},
+    cluster::{ask, drain_node, node_of, Caller, Cluster, DrainError},
     prelude::*,
 };
 use serde::{Deserialize, Serialize};
@@ -140,6 +140,23 @@ fn a_drain_waits_for_running_tasks_and_starts_no_others() {
     let_go(folder.path());
     cluster.nodes()[2].drain(PATIENCE).unwrap();
     rt.get(running).unwrap();
+}
+
+#[test]
+fn a_drain_succeeds_only_if_its_node_has_completed_it() {
+    for (via, is_killed) in [(0, true), (2, true), (0, false)] {
+        let mut cluster = cluster();
+        let rt = connect(cluster.address());
+        let opaque = Opaque::options().resource("x", 1.0).remote();
+        rt.get(opaque.ping()).unwrap();
+        let [via, own] = [via, 2].map(|index| node_of(&cluster.nodes()[index].card.address).unwrap());
+        let node = ask(&own, Caller::Status).unwrap().nodes[0].spec.id;
+        let drained = drain_node(&via, node, PATIENCE, |_| match is_killed {
+            true => drop(cluster.nodes()[2].kill()),
+            false => opaque.kill(),
+        });
+        assert!(matches!((is_killed, &drained), (true, Err(DrainError::Interrupted)) | (false, Ok(()))), "{drained:?}");
+    }
 }
 
 #[test]

@@ -21,28 +21,24 @@ fn no_task_waits_behind_an_unexpectedly_long_one() {
 #[test]
 fn labels_choose_a_task_s_node() {
     let mut cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
-    let token = cluster.nodes()[0].card.token.clone();
-    let mut labelled = node_settings(Some(cluster.address()), Some(&token));
-    labelled.resources = [("CPU".to_owned(), 2.0)].into();
-    labelled.labels = [("zone".to_owned(), "b".to_owned())].into();
-    let other = spawn_node(labelled, None).unwrap();
+    let other = cluster.add_node_with_labels(&[("CPU", 2.0)], &[("zone", "b")]).unwrap().pid();
     let rt = connect(&cluster);
     let node_of = |task: ObjectRef<u32>| parent_of(rt.get_timeout(&task, Duration::from_secs(30)).unwrap());
-    assert_eq!(node_of(pid.options().label_selector("zone", "in(a, b)").remote()), other.pid());
+    assert_eq!(node_of(pid.options().label_selector("zone", "in(a, b)").remote()), other);
     assert_eq!(node_of(pid.options().label_selector("zone", "!b").remote()), cluster.pids()[0]);
     let soft = SchedulingStrategy::NodeLabel {
         hard: LabelSelector::default(),
         soft: LabelSelector::default().with("zone", "b"),
     };
     // On a busy machine the preferred node may answer too late. Then the task runs on the driver's node.
-    assert!([cluster.pids()[0], other.pid()].contains(&node_of(pid.options().scheduling_strategy(soft).remote())));
+    assert!([cluster.pids()[0], other].contains(&node_of(pid.options().scheduling_strategy(soft).remote())));
     let nowhere = pid.options().label_selector("zone", "c").remote();
     assert!(rt.get_timeout(&nowhere, Duration::from_millis(300)).unwrap_err().is_timeout());
     let (missing, head, labelled) = ([("zone", "d")], [("zone", "!b")], [("zone", "b")]);
     let in_zone = |zone| pid.options().label_selector("zone", zone);
-    assert_eq!(node_of(in_zone("c").fallback(&missing).fallback(&labelled).fallback(&head).remote()), other.pid());
+    assert_eq!(node_of(in_zone("c").fallback(&missing).fallback(&labelled).fallback(&head).remote()), other);
     assert_eq!(node_of(in_zone("c").fallback(&head).fallback(&labelled).remote()), cluster.pids()[0]);
-    assert_eq!(node_of(in_zone("b").fallback(&head).remote()), other.pid());
+    assert_eq!(node_of(in_zone("b").fallback(&head).remote()), other);
 }
 
 #[test]
@@ -100,6 +96,46 @@ fn a_job_with_priority_takes_all_nodes_from_a_busy_one() {
     assert_eq!(urgent.get(&tasks).unwrap().into_iter().collect::<BTreeSet<_>>().len(), 4);
     assert!(backlog.iter().filter(|task| task.is_ready()).count() < 15_000);
     batch.cancel(&backlog);
+}
+
+/// Waits for one child after the other. It starts when both such tasks run.
+#[remote]
+fn waits_for_children(together: std::path::PathBuf) {
+    meets.call(together, 2);
+    while !actinic::is_cancelled() && computes.remote().get().is_ok() {}
+}
+
+#[test]
+fn a_job_with_nested_tasks_leaves_other_jobs_their_share() {
+    for (priority, share) in [(0, 1), (1, 2)] {
+        let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+        let (batch, [began, together]) = (connect(&cluster), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+        let parents: Vec<_> = (0..2).map(|_| waits_for_children.remote(began.path().to_owned())).collect();
+        wait_until("the first job has all CPUs", || std::fs::read_dir(began.path()).unwrap().count() >= 2);
+        let other = Runtime::builder().address(cluster.address()).priority(priority).init().unwrap();
+        let tasks: Vec<_> = (0..share).map(|_| meets.remote(together.path().to_owned(), share)).collect();
+        other.get_timeout(&tasks, Duration::from_secs(60)).unwrap();
+        assert!(!parents.iter().any(ObjectRef::is_ready));
+        batch.cancel(&parents);
+    }
+}
+
+#[remote]
+fn computes_on_node() -> u32 {
+    parent_of(computes.call())
+}
+
+#[test]
+fn a_backlog_leaves_its_fallback_when_a_better_node_joins() {
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    cluster.add_node_with_labels(&[("CPU", 1.0)], &[("zone", "b")]).unwrap();
+    let rt = connect(&cluster);
+    let submit = |_| computes_on_node.options().label_selector("zone", "a").fallback(&[("zone", "b")]).remote();
+    let backlog: Vec<_> = (0..3_000).map(submit).collect();
+    rt.get(&backlog[0]).unwrap();
+    let better = cluster.add_node_with_labels(&[("CPU", 1.0)], &[("zone", "a")]).unwrap().pid();
+    assert!(backlog.chunks(30).any(|tasks| tasks.iter().all(|task| task.get() == Ok(better))));
+    rt.cancel(&backlog);
 }
 
 /// A chain of tasks that wait for each other in different processes, so that no task runs its own dependency.

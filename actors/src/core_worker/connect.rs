@@ -9,6 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_gcs::NodeId;
+
 use crate::{
     core_worker::poller::Poller,
     net::{
@@ -247,6 +249,28 @@ pub fn ask_state(node: &Found, want: &Want) -> Result<Report, ConnectError> {
     match exchange(&node.socket(), Caller::State(want.encode()), ANSWER_MAX)? {
         NodeToWorker::State(StateMessage::Report { report, .. }) => Ok(Report::decode(&report)),
         other => Err(refusal(other)),
+    }
+}
+
+/// A connection on which a node of this machine confirms that a drain is complete.
+pub struct DrainObserver(UnixStream);
+
+impl DrainObserver {
+    /// Call it before the drain of `node` is requested through `via`.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub fn connect(via: &Found, node: NodeId) -> Result<Self, ConnectError> {
+        let (socket, hello) = (via.socket(), Hello { version: PROTOCOL_VERSION, caller: Caller::ObserveDrain(node) });
+        connect_unix(&socket, &hello).map(Self).map_err(|source| ConnectError::Io { socket, source })
+    }
+
+    /// Whether the confirmation has arrived, or does so within a second. It precedes the end of the drained node.
+    #[must_use]
+    pub fn is_confirmed(mut self) -> bool {
+        // Some systems refuse a timeout for a closed connection, where a read does not block.
+        let _ = self.0.set_read_timeout(Some(Duration::from_secs(1)));
+        self.0.read_exact(&mut [0]).is_ok()
     }
 }
 

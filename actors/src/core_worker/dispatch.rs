@@ -402,6 +402,7 @@ impl FrameHandler for NodeHandler {
                         core.recalled(lease);
                     }
                 }
+                NodeToWorker::Yield(lease) => core.receiver.on_yield(lease),
                 NodeToWorker::Revoked(lease) => core.run_user_code(move |core| core.revoked(lease)),
                 NodeToWorker::ResourceShortage { class, node, lacking } => {
                     core.carry_out(core.submitter.on_resource_shortage(class, node, lacking));

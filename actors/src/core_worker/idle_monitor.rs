@@ -123,6 +123,8 @@ pub(super) struct BlockedDetector {
     owner: Option<ProcessId>,
     /// Whether the lease has a CPU or a part of one, and is for tasks.
     has_cpu: bool,
+    /// The latest lease with resources that another job claims.
+    yielding: Option<LeaseId>,
     progress: u64,
     looks: u32,
     notified: Option<LeaseId>,
@@ -136,8 +138,13 @@ impl BlockedDetector {
         (self.serving, self.owner, self.has_cpu) = (Some(lease), owner, has_cpu);
     }
 
+    pub(super) fn on_yield(&mut self, lease: LeaseId) {
+        self.yielding = Some(lease);
+    }
+
+    /// Whether the worker may run its own tasks under the latest lease.
     pub(super) fn has_cpu(&self) -> bool {
-        self.has_cpu
+        self.has_cpu && self.yielding != self.serving
     }
 
     /// Whether the latest lease is for an actor.
@@ -231,7 +238,7 @@ impl CoreWorker {
         self.receiver.is_for_actor()
     }
 
-    /// Whether the latest lease of this worker is for tasks with a CPU.
+    /// Whether the latest lease of this worker is for tasks with a CPU that no other job claims.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
         self.receiver.has_cpu()

@@ -122,6 +122,11 @@ impl TaskReceiver {
         self.blocked_detector.lock().serve(lease, owner, has_cpu);
     }
 
+    /// This worker may run no more tasks of its own under this lease.
+    pub(super) fn on_yield(&self, lease: LeaseId) {
+        self.blocked_detector.lock().on_yield(lease);
+    }
+
     /// Whether this process hosts an actor, or has hosted one last.
     pub(super) fn is_for_actor(&self) -> bool {
         self.blocked_detector.lock().is_for_actor()

@@ -85,7 +85,8 @@ impl FrameHandler for WorkerHandler {
                     self.shared.router.to_node(lease.node, &NodeToNode::Return(lease, end));
                 }
                 WorkerToNode::Group(ask) => {
-                    let requester = Requester { process: self.process, job: self.code.job };
+                    let requester =
+                        Requester { process: self.process, job: self.code.job, priority: self.code.share.priority };
                     self.shared.global(GlobalSchedulerEvent::GroupRequest(requester, Box::new(ask)));
                 }
                 WorkerToNode::Blocked(lease) => self.shared.local(LocalSchedulerEvent::Blocked(lease)),

@@ -9,14 +9,15 @@
 //! The load report of the node names everything that it still waits for. All nodes know which others are drained, and avoid them.
 
 mod core;
+mod observers;
 
 use std::{sync::Arc, time::Duration};
 
 use actinic_gcs::NodeId;
 use actix::prelude::*;
 
-pub(super) use self::core::Survey;
 use self::core::{DrainEffect, DrainerCore};
+pub(super) use self::{core::Survey, observers::DrainObservers};
 use super::{
     actor_manager::ActorManagerEvent, local_scheduler::LocalSchedulerEvent, worker_pool::WorkerPoolEvent, NodeShared,
 };
@@ -94,7 +95,10 @@ impl Drainer {
                     shared.router.to_node(node, &NodeToNode::Object(ObjectMessage::Adopt { stored, owner, bytes }));
                 }
                 DrainEffect::Report(obstacles) => shared.local(LocalSchedulerEvent::DrainObstacles(obstacles)),
+                DrainEffect::Send(node, message) => shared.to_drainer(node, message),
+                DrainEffect::Confirm(node) => shared.lifecycle.drains.lock().on_completed(node),
                 DrainEffect::End => {
+                    shared.lifecycle.drains.lock().on_completed(shared.spec.id);
                     tracing::info!("the node is drained");
                     shared.lifecycle.stop();
                 }

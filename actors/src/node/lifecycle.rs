@@ -9,7 +9,10 @@ use std::{
 };
 
 use actinic_gcs::Millis;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::drainer::DrainObservers;
 
 pub(super) struct Lifecycle {
     began: Instant,
@@ -18,12 +21,20 @@ pub(super) struct Lifecycle {
     stop: Notify,
     /// Why other nodes take over the work of this one.
     fenced: OnceLock<String>,
+    /// They outlast the actors of the node, since a tool can connect while it ends.
+    pub(super) drains: Mutex<DrainObservers>,
 }
 
 impl Lifecycle {
     /// A node that starts now.
     pub(super) fn begin() -> Self {
-        Self { began: Instant::now(), renewed: AtomicU64::new(0), stop: Notify::new(), fenced: OnceLock::new() }
+        Self {
+            began: Instant::now(),
+            renewed: AtomicU64::new(0),
+            stop: Notify::new(),
+            fenced: OnceLock::new(),
+            drains: Mutex::default(),
+        }
     }
 
     /// Time since the node started.

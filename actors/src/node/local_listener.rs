@@ -101,6 +101,12 @@ async fn answer(stream: UnixStream, read_hello: Result<Hello, String>, shared: A
                 shared.to_drainer(node, DrainMessage::Request(is_on));
                 return reply(stream, NodeToWorker::Status(Box::default()));
             }
+            Caller::ObserveDrain(node) => {
+                return stream
+                    .into_std()
+                    .into_iter()
+                    .for_each(|stream| shared.lifecycle.drains.lock().add(node, stream));
+            }
             Caller::State(want) => match shared.addresses.report(want).await {
                 Some(report) => return reply(stream, NodeToWorker::State(StateMessage::Report { number: 0, report })),
                 None => return,

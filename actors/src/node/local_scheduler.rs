@@ -152,6 +152,9 @@ impl LocalScheduler {
                 LocalSchedulerEffect::Recall(owner, lease) => {
                     self.shared.router.to_process(owner, NodeToWorker::Recall(lease))
                 }
+                LocalSchedulerEffect::Yield(worker, lease) => {
+                    self.shared.router.to_process(worker, NodeToWorker::Yield(lease))
+                }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
                     // A lease outlasts its manager only if this node takes the actor over.
                     let is_lost = !self.shared.router.has_node(owner.node);

@@ -15,9 +15,12 @@
 //! - The bundles of a failed attempt are released on all nodes.
 //! - A node places at most [`GROUPS_MAX`] groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, ResourceSet};
+use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet};
 
 use crate::{
     placement::{explain::list_first, plan_bundles, GroupRequest, NodeResources, PlacementStrategy},
@@ -54,12 +57,26 @@ pub enum PlacementGroupEffect {
 }
 
 /// The resources of a node.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct ReportedResources {
     pub free: ResourceSet,
     /// What is free once the running tasks have ended.
     pub after_recalls: ResourceSet,
+    /// The resources of those tasks for each job, with its priority.
+    pub holders: Vec<(i32, ResourceSet)>,
     pub total: ResourceSet,
+}
+
+impl ReportedResources {
+    /// The resources that a job of this priority can get by recalls.
+    fn claimable(&self, priority: i32) -> ResourceSet {
+        let mut claimable = self.after_recalls.clone();
+        for (name, held) in self.holders.iter().filter(|(other, _)| *other > priority).flat_map(|(_, held)| held.iter())
+        {
+            claimable.set(name, Quantity(claimable.of(name).0.saturating_sub(held.0)));
+        }
+        claimable
+    }
 }
 
 /// An attempt in progress.
@@ -277,7 +294,7 @@ impl PlacementGroupCore {
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
-    /// Tries to place groups with missing bundles, the oldest first. `nodes` returns the reported resources of each node.
+    /// Tries to place groups with missing bundles, by priority and then by age. `nodes` returns the reported resources of each node.
     pub fn pass(
         &mut self,
         now: Millis,
@@ -314,10 +331,11 @@ impl PlacementGroupCore {
         }
     }
 
-    /// The groups to try, the oldest first: those that are due, and earlier ones that these could overtake.
+    /// The groups to try, by priority and then by age: those that are due, and earlier ones that these could overtake.
     fn candidates(&self, now: Millis) -> Vec<PlacementGroupId> {
         let waiting = self.groups.iter().filter(|(_, group)| !group.is_placed() && group.attempt.is_none());
-        let mut waiting: Vec<_> = waiting.map(|(id, group)| (group.age, *id, now >= group.next)).collect();
+        let mut waiting: Vec<_> =
+            waiting.map(|(id, group)| ((Reverse(group.asker.priority), group.age), *id, now >= group.next)).collect();
         waiting.sort_unstable();
         let count = waiting.iter().rposition(|(_, _, due)| *due).map_or(0, |last| last + 1);
         let mut early = 0;
@@ -410,13 +428,14 @@ fn request_room(
     if nodes.values().all(|known| known.after_recalls == known.free) {
         return false;
     }
-    let mut nodes =
-        nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.after_recalls.clone()))).collect();
+    let priority = group.asker.priority;
+    let mut nodes = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.claimable(priority)))).collect();
     let Some(plan) = group.plan(&mut nodes) else { return false };
     let mut by_node: BTreeMap<NodeId, ResourceSet> = BTreeMap::new();
     plan.into_iter().for_each(|(index, node)| by_node.entry(node).or_default().add(&group.bundles[index]));
     for (node, resources) in by_node {
-        effects.push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom(id, resources)));
+        effects
+            .push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { group: id, resources, priority }));
     }
     true
 }

@@ -55,6 +55,8 @@ pub enum Caller {
     Drain { node: NodeId, is_on: bool },
     /// A tool sends a request of the state API.
     State(Bytes),
+    /// A tool waits until a node has completed the drain that it requests through this one. The answer is one byte.
+    ObserveDrain(NodeId),
 }
 
 /// The first message on a Unix socket.

@@ -150,6 +150,10 @@ pub enum DrainMessage {
     Adopted(StoredId, Adoption),
     /// The reply to [`NodeToWorker::Vacate`] while the actor stays, with the reason.
     ActorStays(LeaseId, String),
+    /// To a node that has requested the drain: the sender has nothing left to lose, and is about to end.
+    Completed,
+    /// The reply to [`DrainMessage::Completed`].
+    CompletionSeen,
 }
 
 /// The progress of an [`ObjectMessage::Adopt`].

@@ -71,7 +71,12 @@ pub enum PlacementGroupMessage {
         taken: bool,
     },
     /// Recall leases until these resources are free, and keep them for the group. Repeated until the group is placed.
-    MakeRoom(PlacementGroupId, ResourceSet),
+    MakeRoom {
+        group: PlacementGroupId,
+        resources: ResourceSet,
+        /// The priority of the group's job. Jobs with a higher one are not affected.
+        priority: i32,
+    },
     /// All nodes have reserved their bundles; keep them.
     Commit(PlacementGroupId),
     /// Free these bundles as soon as nothing runs in them.
@@ -89,4 +94,6 @@ pub struct Requester {
     pub process: super::ProcessId,
     /// The job with which the group ends.
     pub job: JobId,
+    /// The priority of the job.
+    pub priority: i32,
 }

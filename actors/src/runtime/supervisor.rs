@@ -262,7 +262,8 @@ impl NodeSupervisor {
     /// Creates the supervisor for the actors of `node`.
     #[must_use]
     pub fn new(node: Arc<Engine>) -> Self {
-        let core = SupervisionCore::new(SupervisorSpec::default(), node.config.seed);
+        let core =
+            SupervisionCore::new(SupervisorSpec::default(), node.config.seed).with_id_range(node.tag.saturating_sub(1));
         Self {
             node,
             core,

@@ -66,6 +66,14 @@ pub struct SupervisionCore {
 }
 
 impl SupervisionCore {
+    /// Takes the ids of supervisors from the range with this index. So a supervisor of another core is unknown to this one.
+    #[must_use]
+    pub fn with_id_range(mut self, index: u32) -> Self {
+        const RANGE_BITS: u32 = 40;
+        self.tree.next += u64::from(index) << RANGE_BITS;
+        self
+    }
+
     /// Each actor that is not directly below the root, with its supervisors, the outermost first.
     pub fn supervised(&self) -> impl Iterator<Item = (ActorId, Vec<String>)> + '_ {
         let below_root = |id: SupervisorId| {

@@ -139,7 +139,7 @@ pub enum SupervisionError {
     #[error("actor {0} cannot be linked to itself, or watch itself")]
     SameActor(ActorId),
     /// The supervisor does not exist.
-    #[error("there is no {0}")]
+    #[error("there is no {0}: it has ended, or belongs to another runtime")]
     UnknownSupervisor(SupervisorId),
     /// The supervisor is being stopped and accepts no children.
     #[error("{0} is being stopped")]

@@ -130,7 +130,8 @@ pub(super) struct Tree {
     pub(super) branches: BTreeMap<SupervisorId, Branch>,
     /// Consecutive actors share equal specs.
     latest_spec: Arc<ActorSpec>,
-    next: u64,
+    /// The number of the next child. It is also the id of a supervisor.
+    pub(super) next: u64,
 }
 
 impl Tree {

@@ -16,6 +16,8 @@ const OBSTACLES_MAX: usize = 20;
 const ANNOUNCE_TICKS: u64 = 10;
 /// The node ends after so many surveys in a row without obstacles. Work that passes between two components escapes one survey.
 const CLEAR_SURVEYS_MIN: u32 = 3;
+/// After so many it ends even if a node that has requested the drain has not acknowledged its completion.
+const CLEAR_SURVEYS_MAX: u32 = 30;
 
 /// An object with its owner and its size in bytes.
 type NeededObject = (StoredId, ProcessId, u64);
@@ -48,12 +50,17 @@ pub(super) enum DrainEffect {
     Adopt(NodeId, NeededObject),
     /// Put what the node waits for into its load report.
     Report(Vec<String>),
+    Send(NodeId, DrainMessage),
+    /// Notify the waiting tools that another node has completed its drain.
+    Confirm(NodeId),
     End,
 }
 
 pub(super) struct DrainerCore {
     me: NodeId,
     draining: BTreeSet<NodeId>,
+    /// Other nodes that have requested the drain, until they acknowledge its completion.
+    requesters: BTreeSet<NodeId>,
     /// The node that adopts each object, and its last reply.
     adopters: BTreeMap<StoredId, (NodeId, Option<Adoption>)>,
     /// Why actors have not moved.
@@ -67,7 +74,7 @@ pub(super) struct DrainerCore {
 impl DrainerCore {
     pub(super) fn new(me: NodeId) -> Self {
         let (draining, adopters, staying) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Self { me, draining, adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
+        Self { me, draining, requesters: BTreeSet::new(), adopters, staying, turn: 0, ticks: 0, clear_surveys: 0 }
     }
 
     pub(super) fn is_draining(&self) -> bool {
@@ -79,7 +86,15 @@ impl DrainerCore {
             DrainMessage::Request(is_on) => {
                 self.set_draining(self.me, is_on, effects);
                 self.clear_surveys = 0;
+                self.requesters.extend((from != self.me).then_some(from));
                 effects.push(DrainEffect::Announce(is_on));
+            }
+            DrainMessage::Completed => {
+                effects.extend([DrainEffect::Confirm(from), DrainEffect::Send(from, DrainMessage::CompletionSeen)]);
+            }
+            DrainMessage::CompletionSeen => {
+                let is_last = self.requesters.remove(&from) && self.requesters.is_empty();
+                effects.extend((is_last && self.clear_surveys >= CLEAR_SURVEYS_MIN).then_some(DrainEffect::End));
             }
             DrainMessage::IsDraining(is_on) => self.set_draining(from, is_on, effects),
             DrainMessage::ActorStays(lease, why) => drop(self.staying.insert(lease, why)),
@@ -111,7 +126,11 @@ impl DrainerCore {
         let obstacles = self.obstacles(survey, objects);
         self.clear_surveys = if obstacles.is_empty() { self.clear_surveys + 1 } else { 0 };
         effects.push(DrainEffect::Report(obstacles));
-        effects.extend((self.clear_surveys >= CLEAR_SURVEYS_MIN).then_some(DrainEffect::End));
+        if self.clear_surveys >= CLEAR_SURVEYS_MIN {
+            self.requesters.retain(|node| survey.nodes.contains(node) && self.clear_surveys < CLEAR_SURVEYS_MAX);
+            effects.extend(self.requesters.iter().map(|node| DrainEffect::Send(*node, DrainMessage::Completed)));
+            effects.extend(self.requesters.is_empty().then_some(DrainEffect::End));
+        }
     }
 
     /// Returns the number of objects without a copy elsewhere.
@@ -178,6 +197,23 @@ mod tests {
         core.on_survey(&survey, &mut effects);
         let adopter = |effect: &DrainEffect| if let DrainEffect::Adopt(node, _) = effect { Some(node.0) } else { None };
         (effects.iter().find_map(adopter), effects.contains(&DrainEffect::End))
+    }
+
+    #[test]
+    fn a_node_stays_until_the_requester_has_its_completion() {
+        for is_acknowledged in [true, false] {
+            let (mut core, mut effects) = (DrainerCore::new(NodeId(1)), Vec::new());
+            let survey = Survey { nodes: vec![NodeId(2)], is_gcs_safe: true, ..Survey::default() };
+            core.on_message(NodeId(2), DrainMessage::Request(true), &mut effects);
+            (1..CLEAR_SURVEYS_MAX).for_each(|_| core.on_survey(&survey, &mut effects));
+            assert!(effects.contains(&DrainEffect::Send(NodeId(2), DrainMessage::Completed)));
+            assert!(!effects.contains(&DrainEffect::End));
+            match is_acknowledged {
+                true => core.on_message(NodeId(2), DrainMessage::CompletionSeen, &mut effects),
+                false => core.on_survey(&survey, &mut effects),
+            }
+            assert_eq!(effects.last(), Some(&DrainEffect::End));
+        }
     }
 
     #[test]

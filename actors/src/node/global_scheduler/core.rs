@@ -36,7 +36,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
-use actinic_gcs::{spec::NodeSpec, Millis, NodeId, ResourceSet};
+use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 
 use self::{
     cost::NodeEstimate,
@@ -244,9 +244,10 @@ impl GlobalSchedulerCore {
             after_recalls.add(&known.load.recallable);
             after_recalls.min_with(&total);
             if known.load.draining.is_some() {
-                return ReportedResources { free: ResourceSet::new(), after_recalls: ResourceSet::new(), total };
+                return ReportedResources { total, ..ReportedResources::default() };
             }
-            ReportedResources { free: known.load.free.clone(), after_recalls, total }
+            let holders = known.load.holders.iter().map(|(_, share, held)| (share.priority, held.clone())).collect();
+            ReportedResources { free: known.load.free.clone(), after_recalls, holders, total }
         };
         self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()
     }

@@ -131,6 +131,8 @@ pub enum LocalSchedulerEffect {
     Ended(LeaseId, LeaseEnd),
     /// Request a lease back from its owner.
     Recall(ProcessId, LeaseId),
+    /// Request the worker of a lease to run no more of its own tasks under it.
+    Yield(ProcessId, LeaseId),
     /// Request an actor manager to move the actor of a lease to another node.
     Vacate(ProcessId, LeaseId),
     /// Notify an owner that these resources are missing for one of its classes, while its other leases hold some of them.
@@ -218,6 +220,8 @@ struct GrantedLease {
     worker: Option<ProcessId>,
     /// The time of the recall.
     recalled: Option<Millis>,
+    /// Whether it was recalled for another job ([`LocalSchedulerEffect::Yield`]).
+    yields: bool,
 }
 
 impl GrantedLease {
@@ -525,6 +529,7 @@ impl LocalSchedulerCore {
         self.lend();
         self.take_cpus_back();
         self.recall_for_debts(now, effects);
+        self.recall_from_fallbacks(now, effects);
         self.place_in_groups(now, effects);
         self.make_room(now, effects);
         self.make_room_in_bundles(now, effects);

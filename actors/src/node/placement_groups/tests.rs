@@ -16,7 +16,7 @@ struct Kit {
 }
 
 fn asker() -> Requester {
-    Requester { process: ProcessId { node: NodeId(1), worker: WorkerId(1) }, job: JobId(1) }
+    Requester { process: ProcessId { node: NodeId(1), worker: WorkerId(1) }, job: JobId(1), priority: 0 }
 }
 
 fn cpus(units: f64) -> ResourceSet {
@@ -46,6 +46,7 @@ impl Kit {
                 ReportedResources {
                     free: free.clone(),
                     after_recalls: free.clone(),
+                    holders: Vec::new(),
                     total: self.total.get(id).unwrap_or(free).clone(),
                 },
             )

@@ -42,7 +42,9 @@ pub const FAILURES_MAX: u32 = 3;
 /// Ticks without workers for a job after too many failed starts. The cause, such as a full disk, may be gone afterwards.
 pub const UNFIT_LOOKS: u32 = 30;
 /// Interval at which a retired worker is asked whether it may exit.
-const RETIRED_MS: u64 = 1_000;
+///
+/// The ticks come once a second. With a full second, their jitter would skip every other question.
+const RETIRED_MS: u64 = 900;
 /// Why the demand of an ended job gets no worker.
 const JOB_ENDED: &str = "its job has ended";
 /// How often this time is doubled if further starts fail.

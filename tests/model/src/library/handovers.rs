@@ -194,6 +194,9 @@ pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
         };
         assert_ne!(node.get().unwrap(), other.node_id().to_string());
         assert!(Counter::remote() != counter);
+        let supervisors = [&rt, &other].map(|rt| rt.supervisor().start().unwrap());
+        assert_ne!(supervisors[0].id(), supervisors[1].id());
+        supervisors.iter().for_each(|supervisor| supervisor.stop());
         queue.put(vec![1_u64; 30_000]).unwrap();
         (0..count).map(|_| counter.add()).collect()
     };

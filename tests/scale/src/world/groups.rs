@@ -75,7 +75,7 @@ impl World {
 
     pub(super) fn request_group(&mut self, at: u32, process: u32, ask: PlacementGroupRequest) {
         let proc = &self.procs[process as usize];
-        let requester = Requester { process: proc.id, job: proc.code.job };
+        let requester = Requester { process: proc.id, job: proc.code.job, priority: proc.code.share.priority };
         self.send_to_global_at(at, MAIN, self.now, GlobalSchedulerEvent::GroupRequest(requester, Box::new(ask)));
     }
 

@@ -307,6 +307,8 @@ impl World {
                 LocalSchedulerEffect::Revoke(worker, _) | LocalSchedulerEffect::Kill(worker, _) => {
                     self.kill(at, worker.worker)
                 }
+                // Simulated workers do not run their own tasks.
+                LocalSchedulerEffect::Yield(..) => {}
                 // The simulation has no detached actors.
                 LocalSchedulerEffect::Orphaned(..) => {}
                 LocalSchedulerEffect::CannotRunJob(node, job) => self.to_node(at, node, NodeToNode::CannotRunJob(job)),

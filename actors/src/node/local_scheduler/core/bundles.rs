@@ -100,7 +100,9 @@ impl LocalSchedulerCore {
                 effects
                     .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));
             }
-            PlacementGroupMessage::MakeRoom(group, resources) => self.on_room_request(now, group, resources),
+            PlacementGroupMessage::MakeRoom { group, resources, priority } => {
+                self.on_room_request(now, group, resources, priority)
+            }
             PlacementGroupMessage::Commit(group) => {
                 let ours =
                     self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);

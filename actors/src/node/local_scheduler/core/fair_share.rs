@@ -7,6 +7,8 @@
 //! - For tasks, a job without a running task counts as holding nothing. So its actors cannot starve its tasks.
 //! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
 //!   keeps their resources for that demand. No task is interrupted.
+//! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running them itself.
+//! - A job that holds nothing also takes the last lease of a job of its priority. So they take turns.
 //! - A node with one job computes no shares.
 
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -49,6 +51,11 @@ pub(super) struct Shares {
 }
 
 impl Shares {
+    /// Whether several jobs have demands, and one of them waits.
+    pub(super) fn is_contended(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
     pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {
         let Some(usage) = self.jobs.get(&job) else { return Rank::default() };
         let fraction =
@@ -136,7 +143,7 @@ impl LocalSchedulerCore {
 
     /// Finds the waiting demand with the best claim that justifies a recall. Recalls leases for it, and reserves their resources.
     pub(super) fn rebalance(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
-        if shares.jobs.is_empty() {
+        if !shares.is_contended() {
             return;
         }
         let has_waited = |wanted: &ClassDemand| {
@@ -155,11 +162,7 @@ impl LocalSchedulerCore {
         let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
         let Some((job, reserved, recalled)) = plan else { return };
         shares.reserved = Some((job, reserved));
-        for number in recalled {
-            if self.recalls.candidates().contains(&number) {
-                self.recall_lease(now, number, effects);
-            }
-        }
+        recalled.into_iter().for_each(|number| self.recall_for_other_job(now, number, effects));
     }
 
     /// The resources that a demand can claim, and the leases that must end for it. `None` if no lease must or may.
@@ -178,7 +181,8 @@ impl LocalSchedulerCore {
                 let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
                 let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
                 shares.on_returned(victim.job, victim.demand);
-                if shares.rank(victim.job, false) <= claim {
+                let (left, holds_nothing) = (shares.rank(victim.job, false), claim.1 == 0);
+                if left < claim || (left == claim && !holds_nothing) {
                     break 'leases;
                 }
                 available.add(victim.demand);
@@ -193,13 +197,14 @@ impl LocalSchedulerCore {
         (needed > 0).then_some((job, reserved, recalled))
     }
 
-    /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago.
+    /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Of the last,
+    /// those come first that do not yield yet.
     fn victims(&self, now: Millis, claimant: JobId) -> Vec<Victim<'_>> {
         let ordered = self.recallable_leases().filter_map(|(number, lease, demand)| {
             let order = match lease.recalled.map(|at| now.since(at)) {
                 Some(waited) if waited < RECALL_AGAIN_MS => 0,
                 None if lease.worker.is_some() => 1,
-                Some(waited) if waited < EXPECT_MS_MAX => 2,
+                Some(waited) if waited < EXPECT_MS_MAX || !lease.yields => 2 + u8::from(lease.yields),
                 _ => return None,
             };
             let job = self.wanted.get(&lease.key)?.code.job;

@@ -115,7 +115,10 @@ impl LocalSchedulerCore {
         loop {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
             let best = waiting.min_by_key(|((job, is_actor), turns)| {
-                (shares.rank(*job, *is_actor), turns.peek().map(|Reverse(turn)| *turn))
+                let turn = turns.peek().map(|Reverse(turn)| *turn);
+                // A blocking demand comes first only within its job.
+                let among_jobs = turn.filter(|_| shares.is_contended()).map(|(_, held, ticket, _)| (held, ticket));
+                (shares.rank(*job, *is_actor), among_jobs, turn)
             });
             let Some((&(job, is_actor), turns)) = best else { return };
             let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
@@ -244,8 +247,9 @@ impl LocalSchedulerCore {
             self.loans.wait_for_cpus(number);
         }
         self.of_process.insert((key.owner, number));
-        let (lends, worker, recalled) = (false, None, None);
-        let granted = GrantedLease { key, rest, cpus, cpu_demand, lends, group: of_group, bundle, worker, recalled };
+        let (lends, worker, recalled, yields) = (false, None, None, false);
+        let granted =
+            GrantedLease { key, rest, cpus, cpu_demand, lends, group: of_group, bundle, worker, recalled, yields };
         self.leases.insert(number, granted);
         effects.push(LocalSchedulerEffect::NeedWorker { lease: LeaseId { node: self.node, number }, purpose, code });
         true
@@ -374,14 +378,43 @@ impl LocalSchedulerCore {
             let may = self.recalls.candidates().iter().filter_map(|number| Some((*number, self.leases.get(number)?)));
             let held = |of: &DemandKey| self.wanted.get(of).map_or(0, |wanted| wanted.held);
             let rank = |of: &DemandKey| self.wanted.get(of).map(|wanted| shares.rank(wanted.code.job, false));
+            let job = |of: &DemandKey| self.wanted.get(of).map(|wanted| wanted.code.job);
             let richest = may
                 .filter(|(_, granted)| granted.key != key && !granted.lends)
-                .filter(|(_, granted)| self.priority_of(&granted.key) <= self.priority_of(&key))
+                // Another job without a worse claim would get the lease back at once.
+                .filter(|(_, granted)| job(&granted.key) == job(&key) || rank(&granted.key) > rank(&key))
                 .max_by_key(|(number, granted)| (rank(&granted.key), held(&granted.key), u64::MAX - *number))
                 .map(|(number, _)| number);
             let Some(number) = richest else { continue };
             self.recall_lease(now, number, effects);
         }
+    }
+
+    /// Recalls the leases of demands with a fallback that a global scheduler has withdrawn. A node with better labels may have joined.
+    pub(super) fn recall_from_fallbacks(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+        let withdrawn = self.wanted.active().filter(|(key, wanted)| {
+            let has_fallback = matches!(wanted.spec.strategy, SchedulingStrategy::LabelFallback(_));
+            has_fallback && key.placed && !key.owner.is_manager() && wanted.want == 0 && wanted.held > 0
+        });
+        let leases = &self.leases;
+        let numbers = withdrawn.flat_map(|(key, _)| {
+            self.recalls
+                .candidates()
+                .iter()
+                .filter(move |number| leases.get(number).is_some_and(|lease| lease.key == *key))
+        });
+        for number in numbers.copied().collect::<Vec<u64>>() {
+            self.recall_lease(now, number, effects);
+        }
+    }
+
+    /// Recalls a lease for another job, once. Its task may have thousands of children, which need leases of their own from now on.
+    pub(super) fn recall_for_other_job(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {
+        let Some(granted) = self.leases.get_mut(&number).filter(|granted| !granted.yields) else { return };
+        let Some(worker) = granted.worker else { return };
+        granted.yields = true;
+        effects.push(LocalSchedulerEffect::Yield(worker, LeaseId { node: self.node, number }));
+        self.recall_lease(now, number, effects);
     }
 
     pub(super) fn recall_lease(&mut self, now: Millis, number: u64, effects: &mut Vec<LocalSchedulerEffect>) {

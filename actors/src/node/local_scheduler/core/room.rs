@@ -1,7 +1,7 @@
 //! Frees resources for a placement group that waits behind tasks, or for a demand that smaller ones keep from starting.
 //!
 //! An owner keeps its leases as long as it has tasks, so their resources would never be reported as free. On request, the node recalls
-//! leases, and keeps the resources from other demands until the group is placed.
+//! leases, and keeps the resources from other demands until the group is placed. Jobs with a higher priority are not affected.
 //!
 //! A running task may wait for one that is held back. So after [`HOLD_MS_MIN`], and each time that the waiting time has doubled,
 //! one pass grants leases as usual. For a demand, [`starvation`] decides when resources are kept.
@@ -28,6 +28,7 @@ pub(super) enum Claimant {
 pub(super) struct RoomRequest {
     pub(super) claimant: Claimant,
     resources: ResourceSet,
+    priority: i32,
     since: Millis,
     pub(super) expires: Millis,
     /// The time of the next pass that ignores the request.
@@ -36,18 +37,31 @@ pub(super) struct RoomRequest {
 }
 
 impl LocalSchedulerCore {
-    /// The node serves one request at a time.
-    pub(super) fn on_room_request(&mut self, now: Millis, group: PlacementGroupId, resources: ResourceSet) {
+    /// The node serves one request at a time. One with a higher priority replaces it.
+    pub(super) fn on_room_request(
+        &mut self,
+        now: Millis,
+        group: PlacementGroupId,
+        resources: ResourceSet,
+        priority: i32,
+    ) {
         let (expires, next_exception) = (now.after(REPEAT_MS_MAX), now.after(HOLD_MS_MIN));
         let claimant = Claimant::Group(group);
         match &mut self.groups.room {
             Some(request) if request.claimant == claimant => {
                 (request.resources, request.expires) = (resources, expires)
             }
-            Some(RoomRequest { claimant: Claimant::Group(_), .. }) => {}
+            Some(RoomRequest { claimant: Claimant::Group(_), priority: served, .. }) if *served >= priority => {}
             room => {
-                *room =
-                    Some(RoomRequest { claimant, resources, since: now, expires, next_exception, is_ignored: false })
+                *room = Some(RoomRequest {
+                    claimant,
+                    resources,
+                    priority,
+                    since: now,
+                    expires,
+                    next_exception,
+                    is_ignored: false,
+                })
             }
         }
     }
@@ -71,8 +85,8 @@ impl LocalSchedulerCore {
         let (since, key, _, demand) =
             due.into_iter().find(|(_, _, begin, demand)| self.is_overtaken(demand, *begin))?;
         let expires = since.after(starvation::next_change(now.since(since)));
-        let (claimant, resources) = (Claimant::Demand(key), demand.clone());
-        Some(RoomRequest { claimant, resources, since, expires, next_exception: expires, is_ignored: false })
+        let (claimant, resources, priority) = (Claimant::Demand(key), demand.clone(), self.priority_of(&key));
+        Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
     }
 
     /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
@@ -104,7 +118,11 @@ impl LocalSchedulerCore {
 
     /// Whether a demand would take resources that are kept for a group or for another demand.
     pub(super) fn is_held_back(&self, key: DemandKey, demand: &ResourceSet) -> bool {
-        let applies = |request: &&RoomRequest| !request.is_ignored && request.claimant != Claimant::Demand(key);
+        let applies = |request: &&RoomRequest| {
+            !request.is_ignored
+                && request.claimant != Claimant::Demand(key)
+                && self.priority_of(&key) <= request.priority
+        };
         let Some(request) = self.groups.room.as_ref().filter(applies) else { return false };
         let mut both = request.resources.clone();
         both.add(demand);
@@ -122,20 +140,27 @@ impl LocalSchedulerCore {
         if request.is_ignored {
             request.next_exception = now.after(now.since(request.since));
         }
-        let resources = request.resources.clone();
+        let (resources, priority) = (request.resources.clone(), request.priority);
         let (lacking, mut expected, mut chosen) = (self.lacking(&resources), ResourceSet::new(), Vec::new());
-        for (_, lease, demand) in self.recallable_leases() {
+        let leases = || self.recallable_leases().filter(|(_, lease, _)| self.priority_of(&lease.key) <= priority);
+        for (_, lease, demand) in leases() {
             if lease.recalled.is_some_and(|at| now.since(at) < RECALL_AGAIN_MS) {
                 expected.add(demand);
             }
         }
-        for (number, _, demand) in self.recallable_leases() {
+        for (number, lease, demand) in leases() {
             let helps = demand.iter().any(|(name, _)| expected.of(name) < lacking.of(name));
-            if helps && self.recalls.candidates().contains(&number) {
+            let must_yield = self.priority_of(&lease.key) < priority && lease.worker.is_some() && !lease.yields;
+            if helps && (must_yield || self.recalls.candidates().contains(&number)) {
                 expected.add(demand);
-                chosen.push(number);
+                chosen.push((number, must_yield));
             }
         }
-        chosen.into_iter().for_each(|number| self.recall_lease(now, number, effects));
+        for (number, must_yield) in chosen {
+            match must_yield {
+                true => self.recall_for_other_job(now, number, effects),
+                false => self.recall_lease(now, number, effects),
+            }
+        }
     }
 }

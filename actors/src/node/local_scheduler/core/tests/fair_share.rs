@@ -17,14 +17,18 @@ impl Busy {
         Self { kit: kit(cpus), now: 0, recalls: 0 }
     }
 
+    fn join(&mut self, owner: u32, share: (i32, u32), cpus: f64) {
+        self.demand(owner, share, cpus);
+        self.run(200);
+    }
+
     /// The owners of a job have numbers from 100 times its id.
-    fn join(&mut self, owner: u32, (priority, weight): (i32, u32), cpus: f64) {
+    fn demand(&mut self, owner: u32, (priority, weight): (i32, u32), cpus: f64) {
         let share = JobShare { priority, weight: NonZeroU32::new(weight).unwrap() };
         let code = JobCode { job: JobId(owner / 100), share, ..code(process(1, owner)) };
         let (spec, work) = (spec(cpus, SchedulingStrategy::Default), Workload::default());
         let demand = Demand { class: ClassId(0), spec, want: 1_000, elsewhere: 0, work, revision: 1 };
         self.kit.core.on_demand(Millis(self.now), process(1, owner), &code, demand, &mut self.kit.effects);
-        self.run(200);
     }
 
     /// Returns the mean number of CPUs of the jobs 1 and 2.
@@ -93,4 +97,50 @@ fn jobs_of_one_priority_take_turns_on_one_cpu() {
     busy.join(100, (0, 1), 1.0);
     busy.join(200, (0, 1), 1.0);
     assert!(busy.run(500).iter().all(|cpus| *cpus > 0.4));
+}
+
+#[test]
+fn tasks_that_need_the_whole_node_get_equal_turns() {
+    let mut busy = Busy::new(2.0);
+    busy.join(100, (0, 1), 1.0);
+    busy.join(200, (0, 1), 2.0);
+    let cpus = busy.run(500);
+    assert!(cpus.iter().all(|cpus| *cpus > 0.7), "{cpus:?}");
+}
+
+#[test]
+fn a_parent_yields_to_another_job_after_an_old_recall() {
+    let (mut kit, parent) = (kit(1.0), process(1, 50));
+    let number = needed(&kit.demand(0, 1, 1.0, 1))[0];
+    kit.core.on_worker(lease(number), parent, &mut kit.effects);
+    kit.demand(0, 50, 1.0, 100);
+    assert_eq!(kit.pass(1_000), [LocalSchedulerEffect::Recall(process(1, 1), lease(number))]);
+
+    let mut busy = Busy { kit, now: 60_000, recalls: 0 };
+    busy.demand(200, (0, 1), 1.0);
+    let Busy { mut kit, now, .. } = busy;
+    kit.pass(now);
+    let mut yields = |now| kit.pass(now).contains(&LocalSchedulerEffect::Yield(parent, lease(number)));
+    assert_eq!([yields(now + 100), yields(now + 1_000)], [true, false]);
+    kit.core.on_blocked(lease(number));
+    // The children have waited longer, so they have the first turn.
+    let mut owners = Vec::new();
+    for now in [now + 2_000, now + 3_000] {
+        let next = needed(&kit.pass(now))[0];
+        owners.push(kit.core.leases[&next].key.owner);
+        kit.core.on_return(lease(next), LeaseEnd::Idle, &mut kit.effects);
+    }
+    assert_eq!(owners, [parent, process(1, 200)]);
+}
+
+#[test]
+fn a_group_takes_no_resources_from_a_higher_priority() {
+    for (priority, expected) in [(0, 2.0), (1, 0.0), (2, 0.0)] {
+        let mut busy = Busy::new(2.0);
+        busy.join(100, (1, 1), 1.0);
+        let resources = ResourceSet::new().with(CPU, 2.0);
+        busy.kit.core.on_room_request(Millis(busy.now), PlacementGroupId(1), resources, priority);
+        busy.run(4);
+        assert_eq!(busy.run(1), [expected, 0.0]);
+    }
 }

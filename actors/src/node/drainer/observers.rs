@@ -1,0 +1,45 @@
+//! Tools that wait for the completion of a drain. The end of a node alone does not distinguish it from a crash.
+//!
+//! Invariant: a confirmation is written before [`DrainObservers::on_completed`] returns, so the node can end right afterwards.
+
+use std::{
+    io::{ErrorKind, Read, Write},
+    os::unix::net::UnixStream,
+};
+
+use actinic_gcs::NodeId;
+
+use crate::recent::Recent;
+
+/// The limit of the waiting tools, and of the remembered drains.
+const DRAINS_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(in crate::node) struct DrainObservers {
+    completed: Recent<NodeId, (), DRAINS_MAX>,
+    waiting: Vec<(NodeId, UnixStream)>,
+}
+
+impl DrainObservers {
+    /// Writes one byte to `stream` when `node` has completed its drain. The stream must not block.
+    pub(in crate::node) fn add(&mut self, node: NodeId, stream: UnixStream) {
+        let is_open =
+            |mut stream: &UnixStream| stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.waiting.retain(|(_, stream)| is_open(stream));
+        if self.completed.contains(&node) {
+            confirm(stream);
+        } else if self.waiting.len() < DRAINS_MAX {
+            self.waiting.push((node, stream));
+        }
+    }
+
+    pub(super) fn on_completed(&mut self, node: NodeId) {
+        self.completed.insert(node, ());
+        self.waiting.extract_if(.., |(awaited, _)| *awaited == node).for_each(|(_, stream)| confirm(stream));
+    }
+}
+
+fn confirm(mut stream: UnixStream) {
+    // The tool may have ended.
+    let _ = stream.write_all(&[1]);
+}
