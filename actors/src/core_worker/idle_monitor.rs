@@ -302,8 +302,10 @@ impl CoreWorker {
 
     /// Sends `Vacated` to the node if the user code of this retired worker has ended. Returns whether it has.
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
-        let is_dropping = self.engine().is_some_and(|node| node.actors.port.has_side_work());
-        let has_vacated = process.has_vacated(is_dropping || self.hosted.is_starting_any());
+        // In the order in which a state passes through them.
+        let builds_or_drops =
+            !self.hosted.is_empty() || self.engine().is_some_and(|node| node.actors.port.has_side_work());
+        let has_vacated = process.has_vacated(builds_or_drops);
         if has_vacated {
             self.hosted.on_vacated();
             self.to_node(&WorkerToNode::Vacated);

@@ -110,9 +110,12 @@ async fn attend<Q: Data, R: Data>(
         return router.decide(|state, now, effects| state.core.on_ended(now, id, RUNTIME_ENDS, effects));
     }
     let own = router.clone();
-    let Ok(replica) = spawn_blocking(move || own.entered(|| factory())).await else {
-        let reason = "the closure that creates a replica has panicked";
-        return router.decide(|state, now, effects| state.core.on_ended(now, id, reason, effects));
+    let replica = match spawn_blocking(move || own.entered(|| factory())).await {
+        Ok(replica) => replica,
+        Err(panic) => {
+            let reason = format!("the closure that creates a replica has panicked: {panic}");
+            return router.decide(|state, now, effects| state.core.on_ended(now, id, &reason, effects));
+        }
     };
     router.state.lock().replicas.insert(id, replica.clone());
     let mut is_left_to_runtime = false;

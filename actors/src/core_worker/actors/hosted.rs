@@ -136,6 +136,10 @@ impl HostedActors {
         };
     }
 
+    pub(in crate::core_worker) fn is_empty(&self) -> bool {
+        self.state.lock().hosted.is_empty()
+    }
+
     /// Whether the state of any actor is being built.
     pub(in crate::core_worker) fn is_starting_any(&self) -> bool {
         !self.state.lock().starting.is_empty()

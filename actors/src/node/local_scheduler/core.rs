@@ -218,6 +218,8 @@ struct GrantedLease {
     /// The bundle's id in the placement core.
     bundle: Option<PlacementGroupId>,
     worker: Option<ProcessId>,
+    /// Until this time, the lease need not give way to a job with an equal claim.
+    turn_ends: Millis,
     /// The time of the recall.
     recalled: Option<Millis>,
     /// Whether it was recalled for another job ([`LocalSchedulerEffect::Yield`]).

@@ -8,7 +8,7 @@
 //! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
 //!   keeps their resources for that demand. No task is interrupted.
 //! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running them itself.
-//! - A job that holds nothing also takes the last lease of a job of its priority. So they take turns.
+//! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
 //! - A node with one job computes no shares.
 
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -46,14 +46,18 @@ struct Usage {
 pub(super) struct Shares {
     total: ResourceSet,
     jobs: BTreeMap<JobId, Usage>,
-    /// Resources that only this job may take.
+    /// Resources that only this job and those of higher priority may take.
     reserved: Option<(JobId, ResourceSet)>,
 }
 
 impl Shares {
-    /// Whether several jobs have demands, and one of them waits.
-    pub(super) fn is_contended(&self) -> bool {
-        !self.jobs.is_empty()
+    /// Whether the job competes with others, and has no running task.
+    pub(super) fn is_unserved(&self, job: JobId) -> bool {
+        self.jobs.get(&job).is_some_and(|usage| usage.running == 0)
+    }
+
+    fn priority(&self, job: JobId) -> i32 {
+        self.jobs.get(&job).map_or(0, |usage| usage.share.priority)
     }
 
     pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {
@@ -88,7 +92,10 @@ impl Shares {
         demand: &ResourceSet,
         lacking: impl Fn(&ResourceSet) -> ResourceSet,
     ) -> bool {
-        let Some((_, reserved)) = self.reserved.as_ref().filter(|(claimant, _)| *claimant != job) else { return false };
+        let applies = |claimant: JobId| claimant != job && self.priority(claimant) >= self.priority(job);
+        let Some((_, reserved)) = self.reserved.as_ref().filter(|(claimant, _)| applies(*claimant)) else {
+            return false;
+        };
         let mut both = reserved.clone();
         both.add(demand);
         lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero() && !reserved.of(name).is_zero())
@@ -100,6 +107,7 @@ struct Victim<'a> {
     number: u64,
     job: JobId,
     demand: &'a ResourceSet,
+    turn_ends: Millis,
 }
 
 impl LocalSchedulerCore {
@@ -143,7 +151,7 @@ impl LocalSchedulerCore {
 
     /// Finds the waiting demand with the best claim that justifies a recall. Recalls leases for it, and reserves their resources.
     pub(super) fn rebalance(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
-        if !shares.is_contended() {
+        if shares.jobs.is_empty() {
             return;
         }
         let has_waited = |wanted: &ClassDemand| {
@@ -181,8 +189,10 @@ impl LocalSchedulerCore {
                 let worst = helpful.max_by_key(|(at, victim)| (shares.rank(victim.job, false), Reverse(*at)));
                 let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
                 shares.on_returned(victim.job, victim.demand);
-                let (left, holds_nothing) = (shares.rank(victim.job, false), claim.1 == 0);
-                if left < claim || (left == claim && !holds_nothing) {
+                // An actor would never end its turn.
+                let has_turn = !is_actor && shares.is_unserved(job) && now >= victim.turn_ends;
+                let left = shares.rank(victim.job, false);
+                if left < claim || (left == claim && !has_turn) {
                     break 'leases;
                 }
                 available.add(victim.demand);
@@ -208,7 +218,7 @@ impl LocalSchedulerCore {
                 _ => return None,
             };
             let job = self.wanted.get(&lease.key)?.code.job;
-            (job != claimant).then_some((order, Victim { number, job, demand }))
+            (job != claimant).then_some((order, Victim { number, job, demand, turn_ends: lease.turn_ends }))
         });
         let mut ordered: Vec<_> = ordered.collect();
         ordered.sort_by_key(|(order, _)| *order);

@@ -115,10 +115,8 @@ impl LocalSchedulerCore {
         loop {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
             let best = waiting.min_by_key(|((job, is_actor), turns)| {
-                let turn = turns.peek().map(|Reverse(turn)| *turn);
-                // A blocking demand comes first only within its job.
-                let among_jobs = turn.filter(|_| shares.is_contended()).map(|(_, held, ticket, _)| (held, ticket));
-                (shares.rank(*job, *is_actor), among_jobs, turn)
+                let latest_lease = self.recalls.latest_leases.get(job).copied();
+                (shares.rank(*job, *is_actor), latest_lease, turns.peek().map(|Reverse(turn)| *turn))
             });
             let Some((&(job, is_actor), turns)) = best else { return };
             let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
@@ -129,7 +127,7 @@ impl LocalSchedulerCore {
             if (is_refused && !self.has_spare_cpu_for(key)) || self.has_enough_parents(key, wanted) {
                 continue;
             }
-            let is_granted = self.grant(now, key, effects);
+            let is_granted = self.grant(now, key, shares, effects);
             let Some(wanted) = self.wanted.get(&key) else { continue };
             if !is_granted {
                 too_large.extend((too_large.len() < KINDS_MAX).then(|| (group, wanted.spec.demand.clone())));
@@ -195,13 +193,20 @@ impl LocalSchedulerCore {
             && self.leases.values().any(|lease| lease.lends && lease.bundle.is_some() && is_of_job(lease))
     }
 
-    pub(super) fn grant(&mut self, now: Millis, key: DemandKey, effects: &mut Vec<LocalSchedulerEffect>) -> bool {
+    pub(super) fn grant(
+        &mut self,
+        now: Millis,
+        key: DemandKey,
+        shares: &Shares,
+        effects: &mut Vec<LocalSchedulerEffect>,
+    ) -> bool {
         let Some(wanted) = self.wanted.get(&key) else { return false };
         let (demand, group, job) = (wanted.spec.demand.clone(), group_of(wanted), wanted.code.job);
         // Actors do not come back again and again.
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
-        let is_paused = is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted));
+        let is_paused =
+            is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted) || shares.is_unserved(job));
         if is_paused || (group.is_none() && self.is_held_back(key, &demand) && !self.has_spare_cpu_for(key)) {
             return false;
         }
@@ -247,9 +252,22 @@ impl LocalSchedulerCore {
             self.loans.wait_for_cpus(number);
         }
         self.of_process.insert((key.owner, number));
+        self.recalls.latest_leases.insert(job, number);
+        let turn_ends = now.after(RECALL_AFTER_MS);
         let (lends, worker, recalled, yields) = (false, None, None, false);
-        let granted =
-            GrantedLease { key, rest, cpus, cpu_demand, lends, group: of_group, bundle, worker, recalled, yields };
+        let granted = GrantedLease {
+            key,
+            rest,
+            cpus,
+            cpu_demand,
+            lends,
+            group: of_group,
+            bundle,
+            worker,
+            turn_ends,
+            recalled,
+            yields,
+        };
         self.leases.insert(number, granted);
         effects.push(LocalSchedulerEffect::NeedWorker { lease: LeaseId { node: self.node, number }, purpose, code });
         true
@@ -382,7 +400,9 @@ impl LocalSchedulerCore {
             let richest = may
                 .filter(|(_, granted)| granted.key != key && !granted.lends)
                 // Another job without a worse claim would get the lease back at once.
-                .filter(|(_, granted)| job(&granted.key) == job(&key) || rank(&granted.key) > rank(&key))
+                .filter(|(_, granted)| {
+                    job(&granted.key) == job(&key) || (rank(&granted.key) > rank(&key) && now >= granted.turn_ends)
+                })
                 .max_by_key(|(number, granted)| (rank(&granted.key), held(&granted.key), u64::MAX - *number))
                 .map(|(number, _)| number);
             let Some(number) = richest else { continue };

@@ -8,7 +8,10 @@ use super::{
     fair_share::EXPECT_MS_MAX, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX,
     RECALL_AGAIN_MS, STILL_MS,
 };
-use crate::protocol::ProcessId;
+use crate::{protocol::ProcessId, recent::Recent};
+
+/// The number of jobs for which the order of turns is kept.
+const JOBS_MAX: usize = 1_024;
 
 /// Workers without a lease. The next leases of their job get them and need no further process.
 #[derive(Default)]
@@ -237,6 +240,8 @@ pub(super) struct Recalls {
     candidates: BTreeSet<u64>,
     /// Recalled leases that hold CPUs, with the time of the recall.
     pending: BTreeMap<u64, Millis>,
+    /// The latest lease of each job. Of jobs with equal claims, the one with the oldest has the next turn.
+    pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
 }
 
 impl Recalls {

@@ -6,7 +6,7 @@
 //!
 //! Invariant: every demand that this node can serve is served here in the end, if no other node serves it.
 
-use std::collections::BTreeMap;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use actinic_gcs::{Millis, NodeId};
 
@@ -224,6 +224,9 @@ impl LocalSchedulerCore {
             .chain(self.groups.kept.values().map(|(_, until)| *until))
             .min();
         let (next_grant, next_recall) = (self.loans.next_grant(), self.recalls.next_overdue(now));
+        let next_turn = LazyCell::new(|| {
+            self.recallable_leases().map(|(_, lease, _)| lease.turn_ends).filter(|at| *at > now).min()
+        });
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();
             let mut at = |millis: u64| {
@@ -242,7 +245,7 @@ impl LocalSchedulerCore {
                 if !served_elsewhere && self.wanted.has_several_jobs() {
                     at(since.0 + RECALL_AFTER_MS);
                     next_recall.into_iter().for_each(|next| at(next.0));
-                    self.recalls.next_expired(now).into_iter().for_each(|next| at(next.0));
+                    self.recalls.next_expired(now).into_iter().chain(*next_turn).for_each(|next| at(next.0));
                 }
                 if !served_elsewhere && wanted.held == 0 {
                     // Also the time after which this node serves a demand that prefers another one.

@@ -123,14 +123,13 @@ fn a_parent_yields_to_another_job_after_an_old_recall() {
     let mut yields = |now| kit.pass(now).contains(&LocalSchedulerEffect::Yield(parent, lease(number)));
     assert_eq!([yields(now + 100), yields(now + 1_000)], [true, false]);
     kit.core.on_blocked(lease(number));
-    // The children have waited longer, so they have the first turn.
     let mut owners = Vec::new();
     for now in [now + 2_000, now + 3_000] {
         let next = needed(&kit.pass(now))[0];
         owners.push(kit.core.leases[&next].key.owner);
         kit.core.on_return(lease(next), LeaseEnd::Idle, &mut kit.effects);
     }
-    assert_eq!(owners, [parent, process(1, 200)]);
+    assert_eq!(owners, [process(1, 200), parent]);
 }
 
 #[test]
@@ -143,4 +142,41 @@ fn a_group_takes_no_resources_from_a_higher_priority() {
         busy.run(4);
         assert_eq!(busy.run(1), [expected, 0.0]);
     }
+}
+
+/// A node on which the job 1 runs one long task.
+fn with_long_task(cpus: f64) -> (Busy, LeaseId) {
+    let mut busy = Busy::new(cpus);
+    let number = needed(&busy.kit.demand(0, 100, 1.0, 1))[0];
+    busy.kit.core.on_worker(lease(number), process(1, 50), &mut Vec::new());
+    (busy, lease(number))
+}
+
+#[test]
+fn a_job_with_a_blocked_task_gets_its_turns() {
+    let (mut busy, long) = with_long_task(1.0);
+    busy.kit.core.on_blocked(long);
+    busy.join(200, (0, 1), 1.0);
+    busy.join(100, (0, 1), 1.0);
+    let [with_blocked, other] = busy.run(500);
+    assert!(with_blocked > 1.35 && other > 0.35, "{with_blocked} and {other}");
+}
+
+#[test]
+fn a_reservation_does_not_delay_a_higher_priority() {
+    let (mut busy, _) = with_long_task(4.0);
+    busy.demand(200, (0, 1), 4.0);
+    assert_eq!([0, 200].map(|now| needed(&busy.kit.pass(now)).len()), [0, 0]);
+    busy.demand(300, (1, 1), 1.0);
+    assert_eq!(needed(&busy.kit.pass(210)).len(), 3);
+}
+
+#[test]
+fn the_last_task_of_a_job_does_not_yield_to_an_equal_actor() {
+    let (Busy { mut kit, .. }, long) = with_long_task(1.0);
+    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
+    kit.core.on_demand(Millis(0), manager, &JobCode { job: JobId(2), ..code(manager) }, demand, &mut kit.effects);
+    let effects: Vec<_> = (0..20).flat_map(|second| kit.pass(second * 1_000)).collect();
+    assert_eq!(effects, [LocalSchedulerEffect::Recall(process(1, 100), long)]);
 }
