@@ -6,9 +6,44 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{de, Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
+
+/// Human-readable formats get a text, since neither `serde_json::Value` nor the content of a tagged enum can hold a `u128`.
+fn serialize_wide<S: Serializer>(id: &u128, serializer: S) -> Result<S::Ok, S::Error> {
+    match serializer.is_human_readable() {
+        true => serializer.collect_str(&format_args!("{id:032x}")),
+        false => serializer.serialize_u128(*id),
+    }
+}
+
+fn deserialize_wide<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u128, D::Error> {
+    match deserializer.is_human_readable() {
+        true => deserializer.deserialize_any(WideVisitor),
+        false => u128::deserialize(deserializer),
+    }
+}
+
+struct WideVisitor;
+
+impl de::Visitor<'_> for WideVisitor {
+    type Value = u128;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an id of 32 hexadecimal digits")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<u128, E> {
+        let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
+        id.ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
+    }
+
+    /// The form of a `u128` in MessagePack. Stored states can contain it.
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<u128, E> {
+        bytes.try_into().map(u128::from_be_bytes).map_err(|_| E::invalid_length(bytes.len(), &self))
+    }
+}
 
 /// Defines an id of 128 bits, printed as 32 hexadecimal digits.
 macro_rules! wide_id {
@@ -16,7 +51,7 @@ macro_rules! wide_id {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
-        pub struct $name(pub u128);
+        pub struct $name(#[serde(serialize_with = "serialize_wide", deserialize_with = "deserialize_wide")] pub u128);
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -309,7 +309,7 @@ pub(crate) fn block_on<T>(future: impl std::future::Future<Output = T>) -> T {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub(crate) enum Tagged {
-    Joined { ip: IpAddr, at: SocketAddr },
+    Joined { ip: IpAddr, at: SocketAddr, node: actinic::NodeId },
     Left { after: Duration, why: Option<String> },
 }
 
@@ -356,7 +356,7 @@ fn echo(payload: Vec<Payload>) -> Vec<Payload> {
 pub(crate) fn payload(shape: u32, number: u64) -> Payload {
     let ip: IpAddr = [10, 0, 0, number as u8].into();
     match shape % 11 {
-        0 => Payload::Tagged(Tagged::Joined { ip, at: (ip, 80).into() }),
+        0 => Payload::Tagged(Tagged::Joined { ip, at: (ip, 80).into(), node: actinic::NodeId(!u128::from(number)) }),
         1 => Payload::Tagged(Tagged::Left { after: Duration::from_millis(number), why: None }),
         2 => Payload::Untagged(Untagged::Address { ip }),
         3 => Payload::Untagged(Untagged::Number(-(number as i64))),

@@ -381,3 +381,20 @@ fn bulk_in_a_tagged_enum_travels_out_of_band() {
     };
     assert_eq!(encode(&Tagged::Joined(peer)).unwrap().buffers.len(), 1);
 }
+
+#[test]
+fn an_id_is_decoded_in_a_tagged_enum_and_from_its_bytes() {
+    use actinic_gcs::NodeId;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Event {
+        Joined { node: NodeId },
+    }
+
+    let node = NodeId(u128::MAX - 1);
+    let event = Event::Joined { node };
+    assert_eq!(decode::<Event>(&encode(&event).unwrap().into()).unwrap(), event);
+    assert_eq!(decode::<NodeId>(&encode(&node.0).unwrap().into()).unwrap(), node);
+    assert_eq!(serde_json::to_value(node).unwrap(), node.to_string());
+}
