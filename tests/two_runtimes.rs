@@ -255,6 +255,6 @@ fn the_supervisor_of_another_runtime_is_refused() {
     let [foreign, own] = [&first, &second].map(|rt| rt.supervisor().start().unwrap());
     assert_ne!(foreign.id(), own.id());
     let log = Log::options().supervisor(&foreign).remote();
-    let exit = log.watch().get_timeout(PATIENCE).unwrap();
-    assert!(format!("{exit:?}").contains("another runtime"), "{exit:?}");
+    let error = log.entries().get().unwrap_err();
+    assert!(error.to_string().contains("another runtime"), "{error}");
 }

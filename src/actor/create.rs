@@ -24,7 +24,7 @@ use actinic_actors::{
         resource_scheduler::invalid_demand,
         task::{TaskHead, TaskKind},
     },
-    supervision::Exit,
+    supervision::{Exit, SupervisorId},
 };
 use actinic_gcs::{
     spec::{self, ActorSpec, Limit},
@@ -94,6 +94,12 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
     check::<A>(&creation)?;
     context::with_thread(|thread| {
         let node = &thread.node;
+        if let Some(id) =
+            creation.options.supervisor.filter(|id| !SupervisorId(*id).is_in_range(node.supervisor_range()))
+        {
+            let hint = "it belongs to another runtime; call `enter` on that runtime first".to_owned();
+            return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
+        }
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
             let namespace = creation.options.namespace.as_ref().unwrap_or(&node.config.namespace);

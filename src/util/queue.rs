@@ -396,6 +396,8 @@ impl<T: Data> Queue<T> {
     /// Removes the oldest item, for `async` code. If the future is dropped, for example by a timeout, the item stays in the queue.
     /// Other consumers may already have got newer ones then.
     ///
+    /// It always needs a call to the queue's actor, so a shorter timeout never gives an item. To poll, use [`Queue::get_timeout`] with zero.
+    ///
     /// # Errors
     /// If the actor of the queue has ended.
     pub async fn get_async(&self) -> Result<T, QueueError> {
@@ -438,7 +440,7 @@ impl<T: Data> Queue<T> {
         Ok(decoded.map_err(|error| TaskErrorKind::codec("a queue's item", error.to_string()))?)
     }
 
-    /// The number of items, which may change at any time.
+    /// The number of items, which may change at any time. Items that a dropped [`Queue::get_async`] has returned can exceed the bound.
     ///
     /// # Errors
     /// If the actor of the queue has ended.

@@ -350,6 +350,12 @@ impl Engine {
         }
     }
 
+    /// The index of the range with the ids of its supervisors. The first engine of a process has the small numbers.
+    #[must_use]
+    pub fn supervisor_range(&self) -> u32 {
+        self.tag.saturating_sub(1)
+    }
+
     /// The number of whole CPUs.
     #[must_use]
     pub fn cpus_whole(&self) -> usize {

@@ -263,7 +263,7 @@ impl NodeSupervisor {
     #[must_use]
     pub fn new(node: Arc<Engine>) -> Self {
         let core =
-            SupervisionCore::new(SupervisorSpec::default(), node.config.seed).with_id_range(node.tag.saturating_sub(1));
+            SupervisionCore::new(SupervisorSpec::default(), node.config.seed).with_id_range(node.supervisor_range());
         Self {
             node,
             core,

@@ -69,8 +69,7 @@ impl SupervisionCore {
     /// Takes the ids of supervisors from the range with this index. So a supervisor of another core is unknown to this one.
     #[must_use]
     pub fn with_id_range(mut self, index: u32) -> Self {
-        const RANGE_BITS: u32 = 40;
-        self.tree.next += u64::from(index) << RANGE_BITS;
+        self.tree.next += u64::from(index) << SupervisorId::RANGE_BITS;
         self
     }
 

@@ -17,6 +17,14 @@ pub struct SupervisorId(pub u64);
 impl SupervisorId {
     /// The root. It always exists, and supervises every actor without a supervisor of its own, one for one.
     pub const ROOT: Self = Self(0);
+    /// The bits of an id below the index of its range.
+    pub(super) const RANGE_BITS: u32 = 40;
+
+    /// Whether the id is from a core with this [range](super::SupervisionCore::with_id_range).
+    #[must_use]
+    pub fn is_in_range(self, index: u32) -> bool {
+        self.0 >> Self::RANGE_BITS << Self::RANGE_BITS == u64::from(index) << Self::RANGE_BITS
+    }
 }
 
 impl fmt::Display for SupervisorId {
@@ -139,7 +147,7 @@ pub enum SupervisionError {
     #[error("actor {0} cannot be linked to itself, or watch itself")]
     SameActor(ActorId),
     /// The supervisor does not exist.
-    #[error("there is no {0}: it has ended, or belongs to another runtime")]
+    #[error("there is no {0}")]
     UnknownSupervisor(SupervisorId),
     /// The supervisor is being stopped and accepts no children.
     #[error("{0} is being stopped")]

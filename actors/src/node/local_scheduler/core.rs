@@ -535,14 +535,14 @@ impl LocalSchedulerCore {
         self.place_in_groups(now, effects);
         self.make_room(now, effects);
         self.make_room_in_bundles(now, effects);
-        let mut shares = self.job_shares();
+        let mut shares = self.job_shares(now);
         self.rebalance(now, &mut shares, effects);
         self.grant_in_turn(now, &mut shares, effects);
         self.spill(now, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
         self.wanted.settle();
-        self.due = self.next_due(now);
+        self.due = self.next_due(now).into_iter().chain(shares.next_due()).min();
     }
 }
 

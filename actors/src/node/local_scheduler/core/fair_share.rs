@@ -9,9 +9,14 @@
 //!   keeps their resources for that demand. No task is interrupted.
 //! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running them itself.
 //! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
+//! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
+//!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
 //! - A node with one job computes no shares.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use actinic_gcs::{resources::CPU, JobId, Millis, Quantity, ResourceSet};
 
@@ -23,6 +28,8 @@ use crate::protocol::JobShare;
 
 /// The longest time for which the node keeps resources idle while it waits for a recalled lease.
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
+/// The time between two leases of a deferred demand, for each of its blocked leases and divided by the number of CPUs.
+const DEFERRAL_MS: u64 = 1_000;
 /// The number of leases for which one pass makes room.
 const PLANNED_MAX: u32 = 64;
 /// The number of waiting demands that one pass examines.
@@ -48,12 +55,23 @@ pub(super) struct Shares {
     jobs: BTreeMap<JobId, Usage>,
     /// Resources that only this job and those of higher priority may take.
     reserved: Option<(JobId, ResourceSet)>,
+    /// The deferred demands, each with the end of its deferral.
+    deferred: BTreeMap<DemandKey, Millis>,
 }
 
 impl Shares {
     /// Whether the job competes with others, and has no running task.
     pub(super) fn is_unserved(&self, job: JobId) -> bool {
         self.jobs.get(&job).is_some_and(|usage| usage.running == 0)
+    }
+
+    pub(super) fn is_deferred(&self, key: &DemandKey) -> bool {
+        self.deferred.contains_key(key)
+    }
+
+    /// The earliest end of a deferral.
+    pub(super) fn next_due(&self) -> Option<Millis> {
+        self.deferred.values().min().copied()
     }
 
     fn priority(&self, job: JobId) -> i32 {
@@ -107,7 +125,8 @@ struct Victim<'a> {
     number: u64,
     job: JobId,
     demand: &'a ResourceSet,
-    turn_ends: Millis,
+    /// Whether a job with an equal claim may wait for it: its turn is over, and its task is not known to be long.
+    gives_turn: bool,
 }
 
 impl LocalSchedulerCore {
@@ -116,7 +135,7 @@ impl LocalSchedulerCore {
     }
 
     /// The usage of each job, if several have demands here and one waits for resources.
-    pub(super) fn job_shares(&self) -> Shares {
+    pub(super) fn job_shares(&self, now: Millis) -> Shares {
         let waits = |(_, wanted): (_, &ClassDemand)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty();
         if !self.wanted.has_several_jobs() || !self.wanted.active().any(waits) {
             return Shares::default();
@@ -125,6 +144,7 @@ impl LocalSchedulerCore {
             total: self.placement.node(self.node).map(|node| node.total().clone()).unwrap_or_default(),
             jobs: self.wanted.jobs().map(|(job, share)| (job, Usage { share, ..Usage::default() })).collect(),
             reserved: None,
+            deferred: self.deferred_demands(now),
         };
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
             let Some(wanted) = self.wanted.get(&lease.key).filter(|wanted| !wanted.spec.demand.is_empty()) else {
@@ -137,6 +157,25 @@ impl LocalSchedulerCore {
             shares.on_granted(wanted.code.job, &held, lease.lends || lease.key.owner.is_manager());
         }
         shares
+    }
+
+    fn deferred_demands(&self, now: Millis) -> BTreeMap<DemandKey, Millis> {
+        let waiting_children =
+            self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && self.is_blocking(key, wanted));
+        let jobs: BTreeSet<JobId> = waiting_children.map(|(_, wanted)| wanted.code.job).collect();
+        // The number of blocked leases, and the end of the newest lease's turn.
+        let mut parents: BTreeMap<DemandKey, (u64, Millis)> = BTreeMap::new();
+        for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
+            if self.wanted.get(&lease.key).is_some_and(|wanted| wanted.unmet() > 0 && jobs.contains(&wanted.code.job)) {
+                let (blocked, latest) = parents.entry(lease.key).or_default();
+                (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends);
+            }
+        }
+        parents.retain(|_, (blocked, _)| *blocked > 0);
+        let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
+        let ends =
+            parents.into_iter().map(|(key, (blocked, latest))| (key, latest.after(DEFERRAL_MS * blocked / cpus)));
+        ends.filter(|(_, until)| now < *until).collect()
     }
 
     /// The resources of each job that a recall would free, for global schedulers.
@@ -161,6 +200,7 @@ impl LocalSchedulerCore {
             .filter(|(key, wanted)| {
                 has_waited(wanted) && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
             })
+            .filter(|(key, _)| !shares.is_deferred(key))
             .filter(|(_, wanted)| !wanted.spec.demand.is_empty() && shares.total.covers(&wanted.spec.demand))
             .map(|(key, wanted)| {
                 (shares.rank(wanted.code.job, key.owner.is_manager()), wanted.held, wanted.ticket, *key)
@@ -190,7 +230,7 @@ impl LocalSchedulerCore {
                 let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
                 shares.on_returned(victim.job, victim.demand);
                 // An actor would never end its turn.
-                let has_turn = !is_actor && shares.is_unserved(job) && now >= victim.turn_ends;
+                let has_turn = !is_actor && shares.is_unserved(job) && victim.gives_turn;
                 let left = shares.rank(victim.job, false);
                 if left < claim || (left == claim && !has_turn) {
                     break 'leases;
@@ -218,7 +258,8 @@ impl LocalSchedulerCore {
                 _ => return None,
             };
             let job = self.wanted.get(&lease.key)?.code.job;
-            (job != claimant).then_some((order, Victim { number, job, demand, turn_ends: lease.turn_ends }))
+            let gives_turn = now >= lease.turn_ends && (order == 0 || !lease.yields);
+            (job != claimant).then_some((order, Victim { number, job, demand, gives_turn }))
         });
         let mut ordered: Vec<_> = ordered.collect();
         ordered.sort_by_key(|(order, _)| *order);

@@ -104,13 +104,13 @@ impl LocalSchedulerCore {
             self.wanted.active().filter(|(key, wanted)| needs_more(wanted) && self.is_for_here(now, key, wanted));
         // The demands of each job, for tasks and for actors.
         let mut queues: BTreeMap<(JobId, bool), BinaryHeap<Turn>> = BTreeMap::new();
-        for (key, wanted) in unmet {
+        for (key, wanted) in unmet.filter(|(key, _)| !shares.is_deferred(key)) {
             let queue = queues.entry((wanted.code.job, key.owner.is_manager())).or_default();
             // The newest blocking demand is the deepest one.
             let blocking = Reverse(self.is_blocking(key, wanted).then_some(wanted.ticket));
             queue.push(Reverse((blocking, wanted.held, wanted.ticket, *key)));
         }
-        // If a demand does not fit, an equal one does not fit either.
+        // If a demand does not fit, an equal one does not fit either, unless resources are kept for it.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
         loop {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
@@ -123,7 +123,8 @@ impl LocalSchedulerCore {
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let (group, demand) = (group_of(wanted), &wanted.spec.demand);
             let is_reserved = group.is_none() && shares.is_reserved(job, demand, |both| self.lacking(both));
-            let is_refused = is_reserved || too_large.iter().any(|(of, other)| *of == group && other == demand);
+            let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
+            let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
             if (is_refused && !self.has_spare_cpu_for(key)) || self.has_enough_parents(key, wanted) {
                 continue;
             }
@@ -142,7 +143,7 @@ impl LocalSchedulerCore {
 
     /// Whether a demand has no lease on any node, while its owner lends CPUs of this one. A worker with tasks to spread probably waits
     /// for a lease on each node.
-    fn is_blocking(&self, key: &DemandKey, wanted: &ClassDemand) -> bool {
+    pub(super) fn is_blocking(&self, key: &DemandKey, wanted: &ClassDemand) -> bool {
         if wanted.held > 0 || wanted.elsewhere > 0 || !self.is_lending() {
             return false;
         }
@@ -155,7 +156,7 @@ impl LocalSchedulerCore {
         leases.any(|granted| granted.lends && granted.worker == Some(key.owner))
     }
 
-    fn total_cpus(&self) -> Quantity {
+    pub(super) fn total_cpus(&self) -> Quantity {
         self.placement.node(self.node).map_or(Quantity::ONE, |node| node.total().of(CPU))
     }
 

@@ -82,11 +82,26 @@ impl LocalSchedulerCore {
         }
         due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
-        let (since, key, _, demand) =
-            due.into_iter().find(|(_, _, begin, demand)| self.is_overtaken(demand, *begin))?;
+        let (since, key, _, demand) = due
+            .into_iter()
+            .find(|(_, key, begin, demand)| self.is_overtaken(demand, *begin) && !self.fits_in_share(key, demand))?;
         let expires = since.after(starvation::next_change(now.since(since)));
         let (claimant, resources, priority) = (Claimant::Demand(key), demand.clone(), self.priority_of(&key));
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
+    }
+
+    /// Whether the job of a demand for tasks shares the node, and has a lease that is large enough. Other jobs then keep theirs.
+    fn fits_in_share(&self, key: &DemandKey, demand: &ResourceSet) -> bool {
+        let job = |of: &DemandKey| self.wanted.get(of).map(|wanted| wanted.code.job);
+        !key.owner.is_manager()
+            && self.recallable_leases().any(|(_, lease, _)| job(&lease.key) != job(key))
+            && self.recallable_leases().any(|(_, lease, held)| job(&lease.key) == job(key) && held.covers(demand))
+    }
+
+    /// Whether resources of the node or of a bundle are kept for this demand.
+    pub(super) fn keeps_room_for(&self, key: DemandKey) -> bool {
+        self.groups.room.as_ref().is_some_and(|request| request.claimant == Claimant::Demand(key))
+            || self.groups.kept.values().any(|(starving, _)| *starving == key)
     }
 
     /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.

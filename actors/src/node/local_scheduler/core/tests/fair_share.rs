@@ -180,3 +180,42 @@ fn the_last_task_of_a_job_does_not_yield_to_an_equal_actor() {
     let effects: Vec<_> = (0..20).flat_map(|second| kit.pass(second * 1_000)).collect();
     assert_eq!(effects, [LocalSchedulerEffect::Recall(process(1, 100), long)]);
 }
+
+#[test]
+fn a_long_task_keeps_no_cpus_idle_for_the_turn_of_a_wide_one() {
+    let (mut busy, _) = with_long_task(4.0);
+    busy.demand(200, (0, 1), 4.0);
+    assert_eq!([0, 200].map(|now| needed(&busy.kit.pass(now)).len()), [0, 0]);
+    busy.demand(300, (0, 1), 1.0);
+    assert!((3..20).any(|tenth| !needed(&busy.kit.pass(tenth * 100)).is_empty()));
+}
+
+#[test]
+fn the_share_of_a_job_goes_to_wide_children_before_parents() {
+    let mut busy = Busy::new(4.0);
+    busy.join(200, (0, 1), 1.0);
+    busy.demand(100, (0, 1), 1.0);
+    let (Busy { mut kit, now: began, .. }, mut parents, mut held) = (busy, 0, [0.0; 2]);
+    for now in (began..began + 20_000).step_by(20) {
+        let recalled = kit.core.leases.iter().find(|(_, lease)| lease.recalled.is_some() && !lease.lends);
+        if let Some(number) = recalled.map(|(number, _)| *number) {
+            kit.core.on_return(lease(number), LeaseEnd::Idle, &mut kit.effects);
+        }
+        for number in needed(&kit.pass(now)) {
+            let worker = process(1, 1_000 + number as u32);
+            kit.core.on_worker(lease(number), worker, &mut kit.effects);
+            if kit.core.leases[&number].key.owner == process(1, 100) {
+                // Each parent waits for endless children.
+                let (spec, work) = (spec(2.0, SchedulingStrategy::Default), Workload::default());
+                let children = Demand { class: ClassId(0), spec, want: 4, elsewhere: 0, work, revision: 1 };
+                kit.core.on_demand(Millis(now), worker, &code(process(1, 100)), children, &mut kit.effects);
+                kit.core.on_blocked(lease(number));
+                parents += 1;
+            }
+        }
+        for lease in kit.core.leases.values().filter(|lease| !lease.lends) {
+            held[usize::from(lease.key.owner == process(1, 200))] += lease.cpu_demand.of(CPU).units() / 1_000.0;
+        }
+    }
+    assert!(parents < 16 && held.iter().all(|cpus| *cpus > 1.7), "{parents} parents, {held:?} CPUs");
+}
