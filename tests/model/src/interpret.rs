@@ -171,11 +171,12 @@ pub(crate) fn check(of: Var, found: Result<u64, TaskError>, expect: &Expect) -> 
 
 /// Reports a wrong answer from any thread or process.
 fn wrong(text: &str) -> ! {
-    let text = format!("{WRONG}{text}");
     // What timers and dropped tasks run goes on until the runtime ends, and gets errors then. So does a cancelled task.
     if !IS_SHUT_DOWN.load(Ordering::SeqCst) && !actinic::is_cancelled() {
+        // The panic below has no mark: on a thread of the program it is printed, too.
+        let text = format!("{WRONG}{text}");
         eprintln!("{text} (in run {} of its process, on thread {:?})", run_number(), thread::current().name());
-        *WRONG_ANSWER.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(text.clone());
+        *WRONG_ANSWER.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(text);
     }
     panic!("{text}");
 }
