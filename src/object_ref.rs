@@ -241,7 +241,9 @@ fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, T
     match outcome {
         Ok(Stored::Remote(remote)) => {
             let parts = context::with_thread(|thread| remote.parts(&thread.node, deadline)).unwrap_or_else(|_| {
-                let message = "the value is on another node, and the runtime was shut down".to_owned();
+                let message =
+                    "the value was in the memory of the cluster, and the runtime was shut down; read it before that"
+                        .to_owned();
                 Err(TaskErrorKind::ObjectStore { message }.into())
             })?;
             decode(&parts)

@@ -627,6 +627,8 @@ impl Runtime {
     ///
     /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
     /// run any more.
+    ///
+    /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
     pub fn drain(self, timeout: Duration) -> bool {
         running(&self.node).is_none_or(|running| running.drain(timeout))
     }

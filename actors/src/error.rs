@@ -11,6 +11,7 @@ mod value;
 
 use self::value::ErrorValue;
 pub use self::value::{ErrorCodec, ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly};
+use crate::text::{shortened, ERROR_BYTES_MAX};
 
 /// Why a `get` has no value. Clones share one allocation.
 ///
@@ -236,11 +237,11 @@ impl TaskError {
             Ok(inner) => return inner.passed_on_by(task, node),
             Err(error) => error,
         };
-        let message = error.to_string();
+        let message = shortened(&error.to_string(), ERROR_BYTES_MAX);
         let mut causes = Vec::<String>::new();
         let mut cause = None;
         for source in sources(error.as_ref()) {
-            let text = source.to_string();
+            let text = shortened(&source.to_string(), ERROR_BYTES_MAX);
             if !message.contains(&text) && !causes.iter().any(|cause| cause.contains(&text)) {
                 causes.push(text);
             }
@@ -337,7 +338,11 @@ impl TaskErrorKind {
 }
 
 impl From<TaskErrorKind> for TaskError {
-    fn from(kind: TaskErrorKind) -> Self {
+    fn from(mut kind: TaskErrorKind) -> Self {
+        // serde quotes the value that it cannot decode.
+        if let TaskErrorKind::Codec { message, .. } = &mut kind {
+            *message = shortened(message, ERROR_BYTES_MAX);
+        }
         Self(Arc::new(Failure { kind, value: None, cause: None }))
     }
 }

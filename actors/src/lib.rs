@@ -68,3 +68,4 @@ pub mod state;
 pub mod store;
 pub mod supervision;
 mod sync;
+mod text;

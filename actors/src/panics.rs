@@ -10,6 +10,8 @@ use std::{
     sync::Once,
 };
 
+use crate::text::{shortened, ERROR_BYTES_MAX};
+
 /// A caught panic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Panic {
@@ -84,9 +86,9 @@ pub fn contain_drop<T>(value: T) {
 
 fn message_of(payload: &(dyn Any + Send)) -> String {
     if let Some(text) = payload.downcast_ref::<&str>() {
-        (*text).to_owned()
+        shortened(text, ERROR_BYTES_MAX)
     } else if let Some(text) = payload.downcast_ref::<String>() {
-        text.clone()
+        shortened(text, ERROR_BYTES_MAX)
     } else {
         "a panic without a text".to_owned()
     }

@@ -31,14 +31,6 @@ pub fn now_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
 }
 
-/// The beginning of a text, with an ellipsis if it has more than `bytes_max` bytes.
-pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
-    match (0..=bytes_max).rev().find(|end| text.is_char_boundary(*end)) {
-        Some(end) if end < text.len() => format!("{}…", &text[..end]),
-        _ => text.to_owned(),
-    }
-}
-
 /// Fills in what the kernel knows of the process `row.pid` (proc(5), `/proc/PID/stat`).
 pub(crate) fn measure(row: &mut rows::WorkerRow) {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", row.pid)).unwrap_or_default();

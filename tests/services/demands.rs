@@ -64,6 +64,12 @@ impl Parent {
         panic!("on purpose");
     }
 
+    fn fails_at_length(&mut self, panics: bool) -> Result<(), String> {
+        let text = "€".repeat(12 << 20);
+        assert!(!panics, "{text}");
+        Err(text)
+    }
+
     /// Returns the free CPUs after some work.
     fn works(&mut self) -> usize {
         std::thread::sleep(Duration::from_millis(500));
@@ -151,6 +157,17 @@ fn cpus_of(rt: &Runtime) -> usize {
 }
 
 both! {
+    fn an_actor_with_a_huge_panic_ends_and_frees_its_name(_rt: Runtime) {
+        for _ in 0..2 {
+            let actor = Parent::options().name("verbose").remote(PathBuf::new());
+            for panics in [false, true] {
+                let error = actor.fails_at_length(panics).get_timeout(PATIENCE).unwrap_err().to_string();
+                assert!(error.contains("€…") && error.len() < 100_000, "{error:.200}");
+            }
+            assert!(matches!(actor.watch().get_timeout(PATIENCE), Ok(Exit::Failed(_))));
+        }
+    }
+
     fn a_kill_fails_the_calls_behind_one_that_runs_on(_rt: Runtime) {
         let [start, pause] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
         let parent = Parent::remote(start.path().to_owned());

@@ -42,8 +42,9 @@ use crate::{
         now_us,
         report::{GcsRows, NodeUsage},
         rows::{EventRow, LogRow, ShardRow, WorkerRow},
-        shortened, Batch, History, Report, Want,
+        Batch, History, Report, Want,
     },
+    text::shortened,
 };
 
 const PROCESSES_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -41,8 +41,9 @@ use crate::{
         now_us,
         report::GcsRows,
         rows::{FunctionRow, ObjectRow, TaskRow, TaskStatus},
-        shortened, Batch, History,
+        Batch, History,
     },
+    text::shortened,
 };
 
 /// The default size of the budget, and of the history of an embedded runtime.

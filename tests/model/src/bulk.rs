@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 35] = [
+    pub(crate) const SITUATIONS: [Self; 36] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -60,6 +60,7 @@ impl Make {
         Self::PoolsWithDeadActors,
         Self::WaitsInFullGroups,
         Self::ReusedPlainNames,
+        Self::NamesAfterHugePanics,
         Self::SeatsOfEndedActors,
         Self::KillsOfBusyActors,
         Self::OversizedPools,
@@ -132,6 +133,7 @@ impl Make {
             Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
             Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
             Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
+            Self::NamesAfterHugePanics => ("names_after_huge_panics", &[], lib::handovers::names_after_huge_panics),
             Self::ReusedPlainNames => ("reused_plain_names", &["block_on"], lib::handovers::reused_plain_names),
             Self::SeatsOfEndedActors => ("seats_of_ended_actors", &[], lib::handovers::seats_of_ended_actors),
             Self::KillsOfBusyActors => ("kills_of_busy_actors", &[], lib::handovers::kills_of_busy_actors),

@@ -433,6 +433,8 @@ pub(crate) enum Make {
     WaitsInFullGroups,
     /// Plain Actix actors with the name of one that was just dropped, stopped or killed.
     ReusedPlainNames,
+    /// Actors with the name of one that has panicked with a text larger than a row of the control store.
+    NamesAfterHugePanics,
     /// Actors that need the resources of one that was just killed or stopped.
     SeatsOfEndedActors,
     /// Actors that are killed together, each within a batch of calls.

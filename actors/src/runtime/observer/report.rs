@@ -22,8 +22,9 @@ use crate::{
         query::{RowPage, Selection, StateQuery},
         report::{ActorUsage, GcsRows, NodeUsage},
         rows::{EntityRow, FunctionRow, ObjectRow, TaskRow, TaskStatus, WorkerRow},
-        shortened, Report, Want,
+        Report, Want,
     },
+    text::shortened,
 };
 
 /// The number of tasks in a page that are explained. Each may need an answer of the scheduler.

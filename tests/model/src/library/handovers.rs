@@ -204,3 +204,28 @@ pub(crate) fn other_runtimes(count: u64) -> Vec<ObjectRef<u64>> {
     assert_eq!(queue.get().unwrap().len(), 30_000);
     answers
 }
+
+pub(crate) fn names_after_huge_panics(count: u64) -> Vec<ObjectRef<u64>> {
+    #[remote]
+    struct Verbose;
+
+    #[remote]
+    impl Verbose {
+        fn new() -> Self {
+            Self
+        }
+
+        fn panics(&mut self) {
+            panic!("{}", "long ".repeat(300_000));
+        }
+    }
+
+    let name = format!("verbose {:?}", std::thread::current().id());
+    let use_name = |_| {
+        let actor = Verbose::options().name(&name).remote();
+        let error = actor.panics().get().unwrap_err();
+        actor.watch().get().unwrap();
+        actinic::put(u64::from(error.to_string().contains("long long"))).unwrap()
+    };
+    (0..count).map(use_name).collect()
+}

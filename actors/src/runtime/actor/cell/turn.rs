@@ -3,7 +3,8 @@
 
 use std::{
     collections::VecDeque,
-    sync::{atomic::Ordering, Arc},
+    sync::{atomic::Ordering, Arc, LazyLock},
+    time::{Duration, Instant},
 };
 
 use actinic_gcs::resources::CPU;
@@ -17,6 +18,7 @@ use super::{
 use crate::{
     data::codec::Parts,
     error::TaskErrorKind,
+    log_rate::LogRateLimit,
     protocol::{CheckpointHeader, StateUpdate},
     runtime::{
         actor::{
@@ -404,10 +406,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     fn no_checkpoint(&self, error: &str) {
         tracing::error!(actor = %self.label, error, "a checkpoint could not be saved");
-        // The events of a worker have no subscriber, but its error output appears at the driver.
-        static SAID: std::sync::Once = std::sync::Once::new();
-        if self.node.config.cluster.is_some() {
-            SAID.call_once(|| eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label));
+        // A restart would now lose calls, so a program without a subscriber must see it, too.
+        static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
+        if LINES.on_event(Instant::now()).is_some() {
+            eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label);
         }
     }
 
