@@ -11,6 +11,7 @@
 //! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
 //! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
 //!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
+//! - While another job waits, so is any demand with more blocked leases than CPUs, but only for [`STILL_MS`].
 //! - A node with one job computes no shares.
 
 use std::{
@@ -22,7 +23,7 @@ use actinic_gcs::{resources::CPU, JobId, Millis, Quantity, ResourceSet};
 
 use super::{
     bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AFTER_MS,
-    RECALL_AGAIN_MS,
+    RECALL_AGAIN_MS, STILL_MS,
 };
 use crate::protocol::JobShare;
 
@@ -46,6 +47,8 @@ struct Usage {
     held: ResourceSet,
     /// Its leases for tasks that are not blocked.
     running: usize,
+    /// Whether any of its leases is blocked.
+    lends: bool,
 }
 
 /// The resources of each job during one scheduling pass.
@@ -61,8 +64,13 @@ pub(super) struct Shares {
 
 impl Shares {
     /// Whether the job competes with others, and has no running task.
-    pub(super) fn is_unserved(&self, job: JobId) -> bool {
+    fn is_unserved(&self, job: JobId) -> bool {
         self.jobs.get(&job).is_some_and(|usage| usage.running == 0)
+    }
+
+    /// Whether the job is unserved, and has no blocked task either. Then only the loans of other jobs would delay it.
+    pub(super) fn has_no_tasks(&self, job: JobId) -> bool {
+        self.jobs.get(&job).is_some_and(|usage| usage.running == 0 && !usage.lends)
     }
 
     pub(super) fn is_deferred(&self, key: &DemandKey) -> bool {
@@ -153,6 +161,7 @@ impl LocalSchedulerCore {
             let mut held = wanted.spec.demand.clone();
             if lease.lends {
                 held.set(CPU, Quantity::default());
+                shares.jobs.entry(wanted.code.job).and_modify(|usage| usage.lends = true);
             }
             shares.on_granted(wanted.code.job, &held, lease.lends || lease.key.owner.is_manager());
         }
@@ -160,21 +169,27 @@ impl LocalSchedulerCore {
     }
 
     fn deferred_demands(&self, now: Millis) -> BTreeMap<DemandKey, Millis> {
-        let waiting_children =
-            self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && self.is_blocking(key, wanted));
-        let jobs: BTreeSet<JobId> = waiting_children.map(|(_, wanted)| wanted.code.job).collect();
+        let (mut waiting, mut with_children) = (BTreeSet::new(), BTreeSet::new());
+        for (key, wanted) in self.wanted.active().filter(|(key, wanted)| wanted.unmet() > 0 && !key.owner.is_manager())
+        {
+            waiting.insert(wanted.code.job);
+            with_children.extend(self.is_blocking(key, wanted).then_some(wanted.code.job));
+        }
         // The number of blocked leases, and the end of the newest lease's turn.
         let mut parents: BTreeMap<DemandKey, (u64, Millis)> = BTreeMap::new();
-        for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
-            if self.wanted.get(&lease.key).is_some_and(|wanted| wanted.unmet() > 0 && jobs.contains(&wanted.code.job)) {
-                let (blocked, latest) = parents.entry(lease.key).or_default();
-                (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends);
-            }
+        for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
+            let (blocked, latest) = parents.entry(lease.key).or_default();
+            (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends);
         }
-        parents.retain(|_, (blocked, _)| *blocked > 0);
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
-        let ends =
-            parents.into_iter().map(|(key, (blocked, latest))| (key, latest.after(DEFERRAL_MS * blocked / cpus)));
+        let ends = parents.into_iter().filter_map(|(key, (blocked, latest))| {
+            let wanted = self.wanted.get(&key).filter(|wanted| wanted.unmet() > 0 && blocked > 0)?;
+            let pause = match with_children.contains(&wanted.code.job) {
+                true => DEFERRAL_MS * blocked / cpus,
+                false => (blocked > cpus && waiting.len() > 1).then_some(STILL_MS)?,
+            };
+            Some((key, latest.after(pause)))
+        });
         ends.filter(|(_, until)| now < *until).collect()
     }
 

@@ -207,7 +207,7 @@ impl LocalSchedulerCore {
         let can_wait = !key.owner.is_manager() && group.is_none() && !demand.of(CPU).is_zero();
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
         let is_paused =
-            is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted) || shares.is_unserved(job));
+            is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted) || shares.has_no_tasks(job));
         if is_paused || (group.is_none() && self.is_held_back(key, &demand) && !self.has_spare_cpu_for(key)) {
             return false;
         }

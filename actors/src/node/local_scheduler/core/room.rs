@@ -82,9 +82,9 @@ impl LocalSchedulerCore {
         }
         due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
-        let (since, key, _, demand) = due
-            .into_iter()
-            .find(|(_, key, begin, demand)| self.is_overtaken(demand, *begin) && !self.fits_in_share(key, demand))?;
+        let (since, key, _, demand) = due.into_iter().find(|(_, key, begin, demand)| {
+            self.is_overtaken(key, demand, *begin) && !self.fits_in_share(key, demand)
+        })?;
         let expires = since.after(starvation::next_change(now.since(since)));
         let (claimant, resources, priority) = (Claimant::Demand(key), demand.clone(), self.priority_of(&key));
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
@@ -105,9 +105,17 @@ impl LocalSchedulerCore {
     }
 
     /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
-    fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
+    ///
+    /// Actors of a lower priority count, too. They are not recalled, but further ones must not take their places.
+    fn is_overtaken(&self, key: &DemandKey, demand: &ResourceSet, begin: Millis) -> bool {
+        let priority = self.priority_of(key);
+        let actors = self.leases.values().filter(|lease| {
+            let is_actor = lease.key.owner.is_manager() && lease.bundle.is_none();
+            is_actor && self.wanted.has_several_jobs() && self.priority_of(&lease.key) < priority
+        });
+        let actors = actors.filter_map(|lease| Some((lease, &self.wanted.get(&lease.key)?.spec.demand)));
         let (mut held, mut has_smaller) = (ResourceSet::new(), false);
-        for (_, lease, other) in self.recallable_leases() {
+        for (lease, other) in self.recallable_leases().map(|(_, lease, other)| (lease, other)).chain(actors) {
             if lease.recalled.is_none_or(|at| at >= begin) {
                 held.add(other);
                 has_smaller |= !other.covers(demand);

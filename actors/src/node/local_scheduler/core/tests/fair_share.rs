@@ -219,3 +219,35 @@ fn the_share_of_a_job_goes_to_wide_children_before_parents() {
     }
     assert!(parents < 16 && held.iter().all(|cpus| *cpus > 1.7), "{parents} parents, {held:?} CPUs");
 }
+
+#[test]
+fn tasks_that_all_block_leave_the_cpus_to_a_lower_priority() {
+    let mut busy = Busy::new(4.0);
+    busy.join(200, (0, 1), 1.0);
+    busy.demand(100, (1, 1), 1.0);
+    let (mut blocked, mut of_other) = (0.0, 0.0);
+    for _ in 0..500 {
+        let held = busy.run(1);
+        (blocked, of_other) = (held[0], of_other + held[1] / 500.0);
+        let own = busy.kit.core.leases.iter().filter(|(_, lease)| lease.key.owner == process(1, 100));
+        let own: Vec<_> = own.map(|(number, _)| lease(*number)).collect();
+        own.into_iter().for_each(|lease| busy.kit.core.on_blocked(lease));
+    }
+    assert!(blocked < 50.0 && of_other > 1.0, "{blocked} blocked, {of_other} CPUs for the other job");
+}
+
+#[test]
+fn short_actors_do_not_starve_a_wide_task_with_priority() {
+    let mut busy = Busy::new(2.0);
+    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let actors = Demand { class: ClassId(0), spec, want: 100, elsewhere: 0, work: Workload::default(), revision: 1 };
+    busy.kit.core.on_demand(Millis(0), manager, &code(manager), actors, &mut Vec::new());
+    busy.kit.pass(0);
+    busy.demand(200, (1, 1), 2.0);
+    assert!((1..20).any(|step| {
+        let oldest = *busy.kit.core.leases.keys().next().unwrap();
+        busy.kit.core.on_return(lease(oldest), LeaseEnd::Idle, &mut Vec::new());
+        busy.kit.pass(step * 250);
+        busy.kit.core.leases.values().any(|lease| lease.key.owner != manager)
+    }));
+}
