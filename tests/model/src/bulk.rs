@@ -278,6 +278,9 @@ const ACTOR_LEFT_MAX: usize = 2_000;
 /// The same for a task that is retried for some milliseconds. Each attempt leaves a record.
 const RETRIES_LEFT_MAX: usize = 1 << 20;
 
+/// The same for an actor with a huge panic. The bounded histories keep about five copies of its first 64 KiB.
+const HUGE_PANIC_LEFT_MAX: usize = 6 << 16;
+
 /// The bytes that caches may use.
 const NOISE: usize = 1 << 20;
 
@@ -299,6 +302,7 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     let left_max = match make {
         Make::Actors | Make::ActorsWithTimers => ACTOR_LEFT_MAX,
         Make::CancelledRetries | Make::RetriesInRemovedGroups => RETRIES_LEFT_MAX,
+        Make::NamesAfterHugePanics => HUGE_PANIC_LEFT_MAX,
         _ => LEFT_MAX,
     };
     let leak = |before| {

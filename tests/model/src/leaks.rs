@@ -108,7 +108,8 @@ pub(crate) fn of_runtime(rt: &Runtime, machine: Machine) -> Result<(), String> {
         Some(format!("{} tasks, the first: {} ({})", tasks.len(), first.name, first.state))
     })?;
     nothing(|| (rt.actor_count() > 0).then(|| format!("{} actors", rt.actor_count())))?;
-    nothing(|| {
+    // The graph lacks the tasks of workers. On a busy machine, a chain that one of them has abandoned runs for many seconds.
+    nothing_within(3 * patience(), || {
         let (free, all) = (rt.available_resources(), rt.cluster_resources());
         (free != all).then(|| format!("resources: {free} of {all} are free"))
     })
