@@ -11,7 +11,7 @@
 //! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
 //! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
 //!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
-//! - While another job waits, so is any demand with more blocked leases than CPUs, but only for [`STILL_MS`].
+//! - While another job waits, a demand with more blocked leases than CPUs is deferred for [`STILL_MS`].
 //! - A node with one job computes no shares.
 
 use std::{
@@ -262,8 +262,8 @@ impl LocalSchedulerCore {
         (needed > 0).then_some((job, reserved, recalled))
     }
 
-    /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Of the last,
-    /// those come first that do not yield yet.
+    /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Within
+    /// the last group, leases that already yield come last.
     fn victims(&self, now: Millis, claimant: JobId) -> Vec<Victim<'_>> {
         let ordered = self.recallable_leases().filter_map(|(number, lease, demand)| {
             let order = match lease.recalled.map(|at| now.since(at)) {
