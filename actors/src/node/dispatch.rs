@@ -29,8 +29,8 @@ use crate::{
         object_manager::BulkCaller, worker_pool::WorkerPoolEvent, ObjectEvent,
     },
     protocol::{
-        placement_groups::Requester, ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId,
-        WorkerToNode,
+        placement_groups::{GroupJob, Requester},
+        ActorRequest, ActorStatus, JobCode, NodeToNode, NodeToWorker, ProcessId, WorkerToNode,
     },
     supervision::Exit,
 };
@@ -85,8 +85,8 @@ impl FrameHandler for WorkerHandler {
                     self.shared.router.to_node(lease.node, &NodeToNode::Return(lease, end));
                 }
                 WorkerToNode::Group(ask) => {
-                    let requester =
-                        Requester { process: self.process, job: self.code.job, priority: self.code.share.priority };
+                    let job = GroupJob { id: self.code.job, share: self.code.share };
+                    let requester = Requester { process: self.process, job };
                     self.shared.global(GlobalSchedulerEvent::GroupRequest(requester, Box::new(ask)));
                 }
                 WorkerToNode::Blocked(lease) => self.shared.local(LocalSchedulerEvent::Blocked(lease)),

@@ -8,12 +8,15 @@
 //! group is tried first, even between its regular attempts. This ends after [`REFUSALS_MAX`] refusals, because the reported
 //! resources can be unusable, such as halves of two GPUs for a demand of one.
 //!
-//! If tasks occupy the resources of a group, their nodes are requested to make room for it, for one group at a time.
+//! If tasks occupy the resources of a group, their nodes are requested to make room for it, and notified that it waits ([`notices`]).
+//! Jobs of one priority take turns by their weights.
 //!
 //! Invariants:
 //! - A bundle is on at most one node.
 //! - The bundles of a failed attempt are released on all nodes.
 //! - A node places at most [`GROUPS_MAX`] groups.
+
+mod notices;
 
 use std::{
     cmp::Reverse,
@@ -22,11 +25,12 @@ use std::{
 
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet};
 
+use self::notices::{Notices, NOTICE_TRIES_MAX};
 use crate::{
     placement::{explain::list_first, plan_bundles, GroupRequest, NodeResources, PlacementStrategy},
     protocol::{
-        placement_groups::{PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
-        ProcessId,
+        placement_groups::{GroupJob, PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
+        JobShare, NodeLoad, ProcessId,
     },
 };
 
@@ -62,16 +66,47 @@ pub struct ReportedResources {
     pub free: ResourceSet,
     /// What is free once the running tasks have ended.
     pub after_recalls: ResourceSet,
-    /// The resources of those tasks for each job, with its priority.
-    pub holders: Vec<(i32, ResourceSet)>,
+    /// The resources of those tasks for each job.
+    pub holders: Vec<(JobId, JobShare, ResourceSet)>,
+    /// The resources of actors, bundles and blocked tasks for each job.
+    pub pinned: Vec<(JobId, JobShare, ResourceSet)>,
     pub total: ResourceSet,
 }
 
 impl ReportedResources {
+    pub(super) fn of(load: &NodeLoad, total: &ResourceSet) -> Self {
+        let (mut after_recalls, total) = (load.free.clone(), total.clone());
+        if load.draining.is_some() {
+            return Self { total, ..Self::default() };
+        }
+        after_recalls.add(&load.recallable);
+        after_recalls.min_with(&total);
+        Self {
+            free: load.free.clone(),
+            after_recalls,
+            holders: load.holders.clone(),
+            pinned: load.pinned.clone(),
+            total,
+        }
+    }
+
+    /// Whether another job holds resources here with a lower priority, or with at least the weighted dominant share of this job.
+    fn is_contested_by(&self, job: GroupJob) -> bool {
+        let all = || self.holders.iter().chain(&self.pinned);
+        let dominant = |(_, share, held): &(JobId, JobShare, ResourceSet)| {
+            let fractions =
+                held.iter().map(|(name, held)| (u128::from(held.0) << 48) / u128::from(self.total.of(name).0.max(1)));
+            fractions.max().unwrap_or(0) / u128::from(share.weight.get())
+        };
+        let own = (Reverse(job.share.priority), all().filter(|(of, ..)| *of == job.id).map(dominant).sum());
+        all().any(|other| other.0 != job.id && (Reverse(other.1.priority), dominant(other)) >= own)
+    }
+
     /// The resources that a job of this priority can get by recalls.
     fn claimable(&self, priority: i32) -> ResourceSet {
         let mut claimable = self.after_recalls.clone();
-        for (name, held) in self.holders.iter().filter(|(other, _)| *other > priority).flat_map(|(_, held)| held.iter())
+        for (name, held) in
+            self.holders.iter().filter(|(_, share, _)| share.priority > priority).flat_map(|(.., held)| held.iter())
         {
             claimable.set(name, Quantity(claimable.of(name).0.saturating_sub(held.0)));
         }
@@ -97,6 +132,8 @@ struct Group {
     next: Millis,
     /// Refused attempts since the group was last placed.
     refusals: u32,
+    /// The node that has refused last. The next attempt avoids it if possible.
+    refused_by: Option<NodeId>,
     age: u64,
     next_check: Check,
 }
@@ -194,6 +231,7 @@ impl PlacementGroupCore {
             attempt: None,
             next: Millis(0),
             refusals: 0,
+            refused_by: None,
             age: self.round,
             next_check: Check::NotWaiting,
         };
@@ -221,7 +259,7 @@ impl PlacementGroupCore {
 
     /// A job has ended; its groups are removed.
     pub fn on_job_ended(&mut self, job: JobId, effects: &mut Vec<PlacementGroupEffect>) {
-        self.remove_all(|creator| creator.job == job, effects);
+        self.remove_all(|creator| creator.job.id == job, effects);
     }
 
     /// A process has ended; its groups are removed, since no other process can remove them.
@@ -274,6 +312,8 @@ impl PlacementGroupCore {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let Some(attempt) = group.attempt.as_mut().filter(|attempt| attempt.round == round) else { return };
         if !taken {
+            // A single refusal is usually due to an outdated report.
+            group.refused_by = (group.refusals > 0).then_some(node);
             return refused(now, id, group, effects);
         }
         attempt.unanswered.remove(&node);
@@ -286,7 +326,7 @@ impl PlacementGroupCore {
             .extend(nodes.into_iter().map(|node| PlacementGroupEffect::Send(node, PlacementGroupMessage::Commit(id))));
         attempt.at.into_iter().for_each(|(index, node)| group.at[index] = Some(node));
         group.next_check = Check::NotWaiting;
-        group.refusals = 0;
+        (group.refusals, group.refused_by) = (0, None);
         let nodes = group.at.iter().copied().flatten().collect();
         effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
         self.send_locations(id, effects);
@@ -294,7 +334,7 @@ impl PlacementGroupCore {
 
     // --- decisions -------------------------------------------------------------------------------------------------
 
-    /// Tries to place groups with missing bundles, by priority and then by age. `nodes` returns the reported resources of each node.
+    /// Tries to place groups with missing bundles. `nodes` returns the reported resources of each node.
     pub fn pass(
         &mut self,
         now: Millis,
@@ -314,14 +354,30 @@ impl PlacementGroupCore {
         let mut nodes: BTreeMap<NodeId, NodeResources> =
             reported.iter().map(|(node, known)| (*node, NodeResources::new(known.free.clone()))).collect();
         self.groups.values().for_each(|group| group.allocate_requested(&mut nodes));
-        let mut has_requested_room = false;
+        let mut notices: BTreeMap<JobId, [Notices; 2]> = BTreeMap::new();
         for id in candidates {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             self.round += 1;
             group.next = Millis(now.0 + RETRY_MS);
             try_group(now, id, group, self.round, &mut nodes, effects);
-            if group.attempt.is_none() && !has_requested_room {
-                has_requested_room = request_room(id, group, &reported, effects);
+            if group.attempt.is_none() {
+                let job = group.asker.job;
+                let [rooms, waits] = notices.entry(job.id).or_default();
+                for (node, resources) in rooms.plan(job, &reported, |nodes| group.needs_of_tasks(nodes)) {
+                    effects.push(PlacementGroupEffect::Send(
+                        node,
+                        PlacementGroupMessage::MakeRoom { group: id, resources, job },
+                    ));
+                }
+                // A group that no recall can help costs three plans here.
+                if waits.tries < NOTICE_TRIES_MAX {
+                    for (node, resources) in waits.plan(job, &reported, |nodes| group.needs_of_any_work(nodes)) {
+                        effects.push(PlacementGroupEffect::Send(
+                            node,
+                            PlacementGroupMessage::Waits { group: id, resources, job },
+                        ));
+                    }
+                }
             }
             if group.attempt.is_none() && group.is_check_due(now) && !fits_on_idle_nodes(group, &reported) {
                 group.next_check = Check::Notified;
@@ -331,11 +387,25 @@ impl PlacementGroupCore {
         }
     }
 
-    /// The groups to try, by priority and then by age: those that are due, and earlier ones that these could overtake.
+    /// The groups to try: those that are due, and earlier ones that these could overtake. Within a priority, a group is the earlier
+    /// the fewer bundles of its job are placed or older, relative to the weight.
     fn candidates(&self, now: Millis) -> Vec<PlacementGroupId> {
-        let waiting = self.groups.iter().filter(|(_, group)| !group.is_placed() && group.attempt.is_none());
-        let mut waiting: Vec<_> =
-            waiting.map(|(id, group)| ((Reverse(group.asker.priority), group.age), *id, now >= group.next)).collect();
+        let (mut by_age, mut bundles) = (Vec::new(), BTreeMap::<JobId, u64>::new());
+        for (id, group) in &self.groups {
+            match group.is_placed() || group.attempt.is_some() {
+                true => *bundles.entry(group.asker.job.id).or_default() += group.at.len() as u64,
+                false => by_age.push((*id, group)),
+            }
+        }
+        by_age.sort_unstable_by_key(|(_, group)| group.age);
+        let waiting = by_age.into_iter().map(|(id, group)| {
+            let JobShare { priority, weight } = group.asker.job.share;
+            let before = bundles.entry(group.asker.job.id).or_default();
+            let turn = (*before << 32) / u64::from(weight.get());
+            *before += group.at.len() as u64;
+            ((Reverse(priority), turn, group.age), id, now >= group.next)
+        });
+        let mut waiting: Vec<_> = waiting.collect();
         waiting.sort_unstable();
         let count = waiting.iter().rposition(|(_, _, due)| *due).map_or(0, |last| last + 1);
         let mut early = 0;
@@ -405,39 +475,30 @@ fn try_group(
     nodes: &mut BTreeMap<NodeId, NodeResources>,
     effects: &mut Vec<PlacementGroupEffect>,
 ) {
-    let plan = if group.keeps_turn() { group.plan(nodes) } else { group.plan(&mut nodes.clone()) };
-    let Some(plan) = plan else { return };
+    let plan_on = |nodes: &mut BTreeMap<_, _>| {
+        if group.keeps_turn() {
+            group.plan(nodes)
+        } else {
+            group.plan(&mut nodes.clone())
+        }
+    };
+    let elsewhere = group.refused_by.and_then(|node| {
+        let avoided = std::mem::replace(nodes.get_mut(&node)?, NodeResources::new(ResourceSet::new()));
+        let plan = plan_on(nodes);
+        nodes.insert(node, avoided);
+        plan
+    });
+    let Some(plan) = elsewhere.or_else(|| plan_on(nodes)) else { return };
     let at: BTreeMap<usize, NodeId> = plan.iter().copied().collect();
     let unanswered: BTreeSet<NodeId> = at.values().copied().collect();
     for node in &unanswered {
         // In the order of the plan, since it decides which fractions share a GPU.
         let here = plan.iter().filter(|(_, at)| at == node);
         let bundles = here.map(|(index, _)| (*index as u32, group.bundles[*index].clone())).collect();
-        effects.push(PlacementGroupEffect::Send(*node, PlacementGroupMessage::Prepare { group: id, round, bundles }));
+        let message = PlacementGroupMessage::Prepare { group: id, round, bundles, job: group.asker.job };
+        effects.push(PlacementGroupEffect::Send(*node, message));
     }
     group.attempt = Some(Attempt { round, at, unanswered, until: Millis(now.0 + ANSWER_MS_MAX) });
-}
-
-/// Requests the resources of the missing bundles from the nodes, if only tasks occupy them. Returns whether that is so.
-fn request_room(
-    id: PlacementGroupId,
-    group: &Group,
-    nodes: &BTreeMap<NodeId, ReportedResources>,
-    effects: &mut Vec<PlacementGroupEffect>,
-) -> bool {
-    if nodes.values().all(|known| known.after_recalls == known.free) {
-        return false;
-    }
-    let priority = group.asker.priority;
-    let mut nodes = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.claimable(priority)))).collect();
-    let Some(plan) = group.plan(&mut nodes) else { return false };
-    let mut by_node: BTreeMap<NodeId, ResourceSet> = BTreeMap::new();
-    plan.into_iter().for_each(|(index, node)| by_node.entry(node).or_default().add(&group.bundles[index]));
-    for (node, resources) in by_node {
-        effects
-            .push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { group: id, resources, priority }));
-    }
-    true
 }
 
 /// Whether the present nodes could hold the whole group if they were idle.

@@ -37,6 +37,9 @@ pub struct NodeLoad {
     /// The jobs with leases for tasks, and the resources of these leases.
     #[serde(default)]
     pub holders: Vec<(JobId, super::JobShare, ResourceSet)>,
+    /// The same for actors, bundles and blocked tasks.
+    #[serde(default)]
+    pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
 }
 
 /// A demand that a local scheduler gives to a global scheduler, because it cannot or should not serve it.

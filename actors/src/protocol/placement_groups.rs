@@ -63,6 +63,7 @@ pub enum PlacementGroupMessage {
         round: u64,
         /// Index and resources of each bundle.
         bundles: Vec<(u32, ResourceSet)>,
+        job: GroupJob,
     },
     Prepared {
         group: PlacementGroupId,
@@ -74,9 +75,11 @@ pub enum PlacementGroupMessage {
     MakeRoom {
         group: PlacementGroupId,
         resources: ResourceSet,
-        /// The priority of the group's job. Jobs with a higher one are not affected.
-        priority: i32,
+        /// Jobs with a higher priority are not affected.
+        job: GroupJob,
     },
+    /// The next group of a job waits for these resources. Repeated until the group is placed.
+    Waits { group: PlacementGroupId, job: GroupJob, resources: ResourceSet },
     /// All nodes have reserved their bundles; keep them.
     Commit(PlacementGroupId),
     /// Free these bundles as soon as nothing runs in them.
@@ -93,7 +96,12 @@ pub struct Requester {
     /// The process that receives the group's updates.
     pub process: super::ProcessId,
     /// The job with which the group ends.
-    pub job: JobId,
-    /// The priority of the job.
-    pub priority: i32,
+    pub job: GroupJob,
+}
+
+/// The job that has created a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupJob {
+    pub id: JobId,
+    pub share: super::JobShare,
 }

@@ -186,6 +186,9 @@ impl GlobalSchedulerCore {
             planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();
         planned.sort_unstable();
         let (mut kinds, mut holders) = (Kinds::default(), None);
+        let has_actors =
+            planned.iter().any(|(_, (owner, _), comparison)| owner.is_manager() && *comparison == Comparison::AllNodes);
+        let mut actors = place::WaitingActors::of(self.asked.values().take_while(|_| has_actors));
         for (_, key, comparison) in planned {
             let Some(asked) = self.asked.get_mut(&key).filter(|asked| now.0 < asked.received_at.0 + FORGET_MS) else {
                 self.asked.remove(&key);
@@ -202,12 +205,11 @@ impl GlobalSchedulerCore {
                     place::move_unserved(asked, &mut self.nodes);
                 }
                 place::grow(now, asked, &mut self.nodes, &mut kinds, None);
-                place::claim(
-                    now,
-                    asked,
-                    &self.nodes,
-                    holders.get_or_insert_with(|| place::jobs_with_tasks(&self.nodes)),
-                );
+                let holders = holders.get_or_insert_with(|| place::jobs_with_resources(&self.nodes));
+                if holders.iter().any(|job| *job != asked.last.code.job) {
+                    place::claim(now, asked, &self.nodes);
+                    actors.spread(now, asked, &self.nodes);
+                }
                 let service = if asked.last.want > 0 { kinds.service(asked, &self.nodes) } else { Service::Possible };
                 note_unschedulable(now, asked, service, &self.nodes, effects);
                 note_start_failure(now, asked, service, &self.nodes, effects);
@@ -239,16 +241,7 @@ impl GlobalSchedulerCore {
     /// The reported resources of each node. Demands that were placed since do not count, because a group comes before them.
     #[must_use]
     pub fn resources(&self) -> BTreeMap<NodeId, ReportedResources> {
-        let resources = |known: &NodeEstimate| {
-            let (mut after_recalls, total) = (known.load.free.clone(), known.spec.resources.clone());
-            after_recalls.add(&known.load.recallable);
-            after_recalls.min_with(&total);
-            if known.load.draining.is_some() {
-                return ReportedResources { total, ..ReportedResources::default() };
-            }
-            let holders = known.load.holders.iter().map(|(_, share, held)| (share.priority, held.clone())).collect();
-            ReportedResources { free: known.load.free.clone(), after_recalls, holders, total }
-        };
+        let resources = |known: &NodeEstimate| ReportedResources::of(&known.load, &known.spec.resources);
         self.nodes.iter().map(|(node, known)| (*node, resources(known))).collect()
     }
 

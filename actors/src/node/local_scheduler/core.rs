@@ -38,6 +38,7 @@
 //! - The core never grants a demand more leases than it requests.
 //! - A process that has ended holds no lease and has no demand, even if a message from it arrives late.
 
+mod admission;
 mod bundle_room;
 mod bundles;
 mod demands;
@@ -46,6 +47,7 @@ mod fair_share;
 mod grant;
 mod group_removal;
 mod loans;
+mod past_use;
 mod peers;
 mod room;
 mod spill;
@@ -218,8 +220,7 @@ struct GrantedLease {
     /// The bundle's id in the placement core.
     bundle: Option<PlacementGroupId>,
     worker: Option<ProcessId>,
-    /// Until this time, the lease need not give way to a job with an equal claim.
-    turn_ends: Millis,
+    since: Millis,
     /// The time of the recall.
     recalled: Option<Millis>,
     /// Whether it was recalled for another job ([`LocalSchedulerEffect::Yield`]).
@@ -227,6 +228,11 @@ struct GrantedLease {
 }
 
 impl GrantedLease {
+    /// Until this time, the lease need not give way to a job with an equal share.
+    fn turn_ends(&self) -> Millis {
+        self.since.after(RECALL_AFTER_MS)
+    }
+
     /// The CPUs of the node that the lease can lend. Those of a bundle return to the bundle.
     fn lendable_cpus(&self) -> Quantity {
         if self.bundle.is_some() {
@@ -525,6 +531,8 @@ impl LocalSchedulerCore {
     pub fn dispatch(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         self.wanted.forget_late(now);
         self.forget_uncommitted(now);
+        self.recalls.task_use.advance(now);
+        self.recalls.total_use.advance(now);
         self.end_revoked(now, effects);
         self.unbind(now, effects);
         self.loans.on_pass(now);
@@ -533,16 +541,19 @@ impl LocalSchedulerCore {
         self.recall_for_debts(now, effects);
         self.recall_from_fallbacks(now, effects);
         self.place_in_groups(now, effects);
+        self.check_waiting_groups(now);
+        let mut shares = self.job_shares(now);
+        self.record_use(&shares);
         self.make_room(now, effects);
         self.make_room_in_bundles(now, effects);
-        let mut shares = self.job_shares(now);
         self.rebalance(now, &mut shares, effects);
         self.grant_in_turn(now, &mut shares, effects);
+        self.record_use(&shares);
         self.spill(now, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
         self.wanted.settle();
-        self.due = self.next_due(now).into_iter().chain(shares.next_due()).min();
+        self.due = self.next_due(now).into_iter().chain(shares.next_due(now)).min();
     }
 }
 

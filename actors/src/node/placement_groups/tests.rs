@@ -16,7 +16,8 @@ struct Kit {
 }
 
 fn asker() -> Requester {
-    Requester { process: ProcessId { node: NodeId(1), worker: WorkerId(1) }, job: JobId(1), priority: 0 }
+    let job = GroupJob { id: JobId(1), share: JobShare::default() };
+    Requester { process: ProcessId { node: NodeId(1), worker: WorkerId(1) }, job }
 }
 
 fn cpus(units: f64) -> ResourceSet {
@@ -47,12 +48,16 @@ impl Kit {
                     free: free.clone(),
                     after_recalls: free.clone(),
                     holders: Vec::new(),
+                    pinned: Vec::new(),
                     total: self.total.get(id).unwrap_or(free).clone(),
                 },
             )
         };
         let nodes = self.free.iter().map(node).collect();
         self.core.pass(Millis(now), || nodes, &mut self.effects);
+        // The simulation of competing jobs tests these.
+        self.effects
+            .retain(|effect| !matches!(effect, PlacementGroupEffect::Send(_, PlacementGroupMessage::Waits { .. })));
         self.take()
     }
 
@@ -284,4 +289,21 @@ fn a_waiting_group_follows_a_removed_one_at_once() {
     kit.core.on_remove(GROUP, &mut kit.effects);
     kit.core.on_resources_freed();
     assert_eq!(prepared(&kit.pass(2)).0, [1]);
+}
+
+#[test]
+fn a_job_requests_room_on_each_node_with_another_job() {
+    for (holder, expected) in [(JobId(1), 1), (JobId(2), 2)] {
+        let mut kit = kit(&[]);
+        [GROUP, LATER].into_iter().for_each(|id| kit.create_with_id(id, &[1.0], PlacementStrategy::Pack));
+        let holders = vec![(holder, JobShare::default(), cpus(4.0))];
+        let load = NodeLoad { recallable: cpus(4.0), holders, ..NodeLoad::default() };
+        let nodes = [1, 2].map(|node| (NodeId(node), ReportedResources::of(&load, &cpus(4.0))));
+        kit.core.pass(Millis(0), || nodes.into(), &mut kit.effects);
+        let receivers = kit.take().into_iter().filter_map(|effect| match effect {
+            PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { .. }) => Some(node),
+            _ => None,
+        });
+        assert_eq!(receivers.collect::<BTreeSet<_>>().len(), expected);
+    }
 }

@@ -10,7 +10,7 @@ use actinic_actors::{
     },
     placement::{GroupRequest, PlacementStrategy},
     protocol::{
-        placement_groups::{PlacementGroupMessage, PlacementGroupRequest, PlacementGroupUpdate, Requester},
+        placement_groups::{GroupJob, PlacementGroupMessage, PlacementGroupRequest, PlacementGroupUpdate, Requester},
         NodeToNode, NodeToWorker, WorkerToNode,
     },
 };
@@ -75,7 +75,7 @@ impl World {
 
     pub(super) fn request_group(&mut self, at: u32, process: u32, ask: PlacementGroupRequest) {
         let proc = &self.procs[process as usize];
-        let requester = Requester { process: proc.id, job: proc.code.job, priority: proc.code.share.priority };
+        let requester = Requester { process: proc.id, job: GroupJob { id: proc.code.job, share: proc.code.share } };
         self.send_to_global_at(at, MAIN, self.now, GlobalSchedulerEvent::GroupRequest(requester, Box::new(ask)));
     }
 

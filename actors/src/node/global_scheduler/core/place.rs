@@ -129,43 +129,109 @@ fn queued_on(known: &NodeEstimate, spec: &ClassSpec, placed: u32) -> u32 {
     beyond_total.max(reported)
 }
 
-/// The jobs that hold leases for tasks on any node.
-pub(super) fn jobs_with_tasks(nodes: &BTreeMap<NodeId, NodeEstimate>) -> BTreeSet<JobId> {
-    nodes.values().flat_map(|known| &known.load.holders).map(|(job, ..)| *job).collect()
+/// The jobs that hold resources on any node.
+pub(super) fn jobs_with_resources(nodes: &BTreeMap<NodeId, NodeEstimate>) -> BTreeSet<JobId> {
+    nodes.values().flat_map(|known| known.load.holders.iter().chain(&known.load.pinned)).map(|(job, ..)| *job).collect()
 }
 
-/// Places missing leases on nodes where other jobs hold more than their share. These nodes then recall leases.
-pub(super) fn claim(
-    now: Millis,
-    asked: &mut PendingDemand,
-    nodes: &BTreeMap<NodeId, NodeEstimate>,
-    holders: &BTreeSet<JobId>,
-) {
+/// Places missing and queued leases on nodes where other jobs hold more than their share. These nodes then recall leases.
+pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
     let (spec, code) = (&asked.last.spec, &asked.last.code);
-    let mut missing = asked.missing();
-    if missing == 0 || now.since(asked.since) < CLAIM_AFTER_MS || holders.iter().all(|job| *job == code.job) {
+    if now.since(asked.since) < CLAIM_AFTER_MS {
         return;
     }
-    for (node, known) in nodes.iter().filter(|(node, _)| **node != asked.last.owner.node) {
+    // Actors and bundles may never end, so a few tasks must not wait for them.
+    let has_backlog = |known: &NodeEstimate| u64::from(asked.last.want) > known.slots(&spec.demand);
+    let surplus = |(node, placed): (&NodeId, &u32)| {
+        let known = nodes.get(node)?;
+        let kept = match claimable(known, asked, has_backlog(known)) {
+            0 => known.slots(&spec.demand),
+            share => share.max(placed - queued_on(known, spec, *placed)).into(),
+        };
+        Some((*node, u64::from(*placed).checked_sub(kept)? as u32))
+    };
+    let donors: Vec<_> = asked.placed.iter().filter_map(surplus).collect();
+    let (missing, mut claimed) = (asked.missing(), 0);
+    let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
+    // Each actor has a class of its own, and begins at another node.
+    let first = asked.last.class.0 as usize % nodes.len().max(1);
+    let others =
+        || nodes.iter().skip(first).chain(nodes.iter().take(first)).filter(|(node, _)| **node != asked.last.owner.node);
+    for ((node, known), with_pinned) in
+        [false, true].into_iter().flat_map(|with_pinned| others().map(move |node| (node, with_pinned)))
+    {
+        if claimed == movable {
+            break;
+        }
         let placed = asked.placed.get(node).copied().unwrap_or(0);
-        let more = claimable(known, asked).saturating_sub(placed).min(missing);
+        let more =
+            claimable(known, asked, with_pinned && has_backlog(known)).saturating_sub(placed).min(movable - claimed);
         if more > 0 && known.can_hold(spec) && known.is_fit(code.job) {
             asked.placed.insert(*node, placed + more);
-            missing -= more;
+            claimed += more;
         }
+    }
+    let mut moved = claimed.saturating_sub(missing);
+    for (donor, surplus) in donors {
+        asked.placed.entry(donor).and_modify(|placed| *placed -= surplus.min(moved));
+        moved = moved.saturating_sub(surplus);
+    }
+}
+
+/// The number of waiting actors of each job, by the node on which they are placed.
+#[derive(Default)]
+pub(super) struct WaitingActors(BTreeMap<(JobId, Option<NodeId>), u32>);
+
+impl WaitingActors {
+    /// A job keeps so many waiting on each node that it shares with others.
+    const ON_NODE: u32 = 2;
+
+    fn key(asked: &PendingDemand) -> Option<(JobId, Option<NodeId>)> {
+        let SpilledDemand { owner, code, spec, want, .. } = &asked.last;
+        let is_anywhere = matches!(spec.strategy, SchedulingStrategy::Default | SchedulingStrategy::Spread);
+        let node = asked.placed.iter().find(|(_, placed)| **placed > 0).map(|(node, _)| *node);
+        (owner.is_manager() && *want > 0 && is_anywhere).then_some((code.job, node))
+    }
+
+    pub(super) fn of<'a>(all: impl Iterator<Item = &'a PendingDemand>) -> Self {
+        let mut counts = Self::default();
+        all.filter_map(Self::key).for_each(|key| *counts.0.entry(key).or_default() += 1);
+        counts
+    }
+
+    /// Moves an actor from a long queue to a node with other jobs. A node gives shares only to the jobs that wait on it.
+    pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
+        let count = |key: &_| self.0.get(key).copied().unwrap_or(0);
+        let is_queued = |key: &_| now.since(asked.since) >= CLAIM_AFTER_MS && count(key) > Self::ON_NODE;
+        let Some((job, from)) = Self::key(asked).filter(is_queued) else { return };
+        if from.and_then(|from| nodes.get(&from)).is_some_and(|known| known.load.free.covers(&asked.last.spec.demand)) {
+            return;
+        }
+        let target = nodes.iter().find(|(node, known)| {
+            let is_able = **node != asked.last.owner.node && known.can_hold(&asked.last.spec) && known.is_fit(job);
+            is_able && count(&(job, Some(**node))) < Self::ON_NODE && claimable(known, asked, true) > 0
+        });
+        let Some((target, _)) = target else { return };
+        asked.placed.values_mut().for_each(|placed| *placed = 0);
+        asked.placed.insert(*target, 1);
+        self.0.entry((job, from)).and_modify(|count| *count -= 1);
+        *self.0.entry((job, Some(*target))).or_default() += 1;
     }
 }
 
 /// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
-fn claimable(known: &NodeEstimate, asked: &PendingDemand) -> u32 {
+/// `with_pinned` includes the resources of actors and bundles.
+fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
     let (job, own) = (asked.last.code.job, asked.last.code.share);
-    let holders = || known.load.holders.iter().filter(|(_, share, _)| share.priority <= own.priority);
+    let pinned = || known.load.pinned.iter().filter(|_| with_pinned);
+    let holders = || known.load.holders.iter().chain(pinned()).filter(|(_, share, _)| share.priority <= own.priority);
     if holders().all(|(other, ..)| *other == job) {
         return 0;
     }
     let rivals = holders().filter(|(other, share, _)| *other != job && share.priority == own.priority);
+    let rivals: BTreeMap<_, _> = rivals.map(|(other, share, _)| (other, f64::from(share.weight.get()))).collect();
     let weight = f64::from(own.weight.get());
-    let part = weight / (weight + rivals.map(|(_, share, _)| f64::from(share.weight.get())).sum::<f64>());
+    let part = weight / (weight + rivals.values().sum::<f64>());
     let leases = asked.last.spec.demand.iter().map(|(name, each)| {
         let held = holders().map(|(.., held)| held.of(name).units()).sum::<f64>() + known.load.free.of(name).units();
         (held / each.units()).floor() * part

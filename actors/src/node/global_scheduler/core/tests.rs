@@ -380,3 +380,31 @@ fn a_large_cluster_places_from_samples_and_reviews_the_rest() {
     assert_eq!(placed(&mut core, 49), []);
     assert_eq!(placed(&mut core, 50), [(900, 1)]);
 }
+
+#[test]
+fn queued_leases_claim_their_share_of_another_node() {
+    let held = vec![(JobId(2), Default::default(), ResourceSet::new().with(CPU, 4.0))];
+    for (holders, pinned) in [(held.clone(), Vec::new()), (Vec::new(), held)] {
+        let mut core = core(&[(1, 0.0), (2, 4.0)]);
+        core.on_spilled(Millis(0), spilled(40, 1.0, SchedulingStrategy::Default, 1));
+        assert_eq!(placed(&mut core, 0), [(2, 40)]);
+        core.on_node(node(3, 4.0));
+        core.on_load(NodeId(3), NodeLoad { holders, pinned, revision: 1, ..NodeLoad::default() });
+        assert_eq!(placed(&mut core, 500), [(2, 38), (3, 2)]);
+    }
+}
+
+#[test]
+fn some_queued_actors_wait_on_each_node_with_another_job() {
+    let mut core = core(&[(1, 0.0), (2, 1.0)]);
+    core.on_load(NodeId(2), NodeLoad { revision: 1, ..NodeLoad::default() });
+    for class in (0..10).map(ClassId) {
+        let owner = ProcessId::manager(NodeId(1));
+        core.on_spilled(Millis(0), SpilledDemand { owner, class, ..spilled(1, 1.0, SchedulingStrategy::Default, 1) });
+    }
+    assert_eq!(placed(&mut core, 0), [(2, 1); 10]);
+    core.on_node(node(3, 4.0));
+    let pinned = vec![(JobId(2), Default::default(), ResourceSet::new().with(CPU, 4.0))];
+    core.on_load(NodeId(3), NodeLoad { pinned, revision: 1, ..NodeLoad::default() });
+    assert_eq!(placed(&mut core, 500), [(2, 0), (3, 1), (2, 0), (3, 1)]);
+}

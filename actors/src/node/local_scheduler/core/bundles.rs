@@ -9,9 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
+use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
+    admission::{Pinned, WaitingGroup},
     room::{Claimant, RoomRequest},
     ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
 };
@@ -19,7 +20,7 @@ use crate::{
     options::SchedulingStrategy,
     placement::{GroupRequest, Lease, PlacementStrategy, GROUP_REMOVED},
     protocol::{
-        placement_groups::{PlacementGroupMessage, Site},
+        placement_groups::{GroupJob, PlacementGroupMessage, Site},
         SpilledDemand,
     },
     recent::Recent,
@@ -37,6 +38,8 @@ pub(super) struct Bundle {
     place: PlacementGroupId,
     /// The node of the global scheduler that requested it.
     home: NodeId,
+    job: GroupJob,
+    resources: ResourceSet,
     committed: bool,
     since: Millis,
 }
@@ -52,6 +55,7 @@ pub(super) struct Groups {
     /// The node that has last released a bundle, and the end of its [`HANDOVER_MS`].
     handover: Option<(NodeId, Millis)>,
     pub(super) room: Option<RoomRequest>,
+    pub(super) waiting: BTreeMap<JobId, WaitingGroup>,
     /// The bundles that are kept for a starving demand until a time, by their id in the placement core.
     pub(super) kept: BTreeMap<PlacementGroupId, (DemandKey, Millis)>,
 }
@@ -64,6 +68,20 @@ impl Groups {
     ) -> impl Iterator<Item = PlacementGroupId> + '_ {
         let of_group = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
         of_group.filter(|(_, held)| held.committed).map(|(_, held)| held.place)
+    }
+
+    pub(super) fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
+        (self.bundles.values()).map(|Bundle { job, resources, since, .. }| Pinned {
+            job: job.id,
+            share: job.share,
+            resources,
+            since: *since,
+        })
+    }
+
+    fn end_wait(&mut self, group: PlacementGroupId) {
+        self.room.take_if(|request| request.claimant == Claimant::Group(group));
+        self.waiting.retain(|_, waiting| waiting.id != group);
     }
 
     pub(super) fn bundle_count(&self) -> usize {
@@ -95,14 +113,18 @@ impl LocalSchedulerCore {
         effects: &mut Vec<LocalSchedulerEffect>,
     ) {
         match frame {
-            PlacementGroupMessage::Prepare { group, round, bundles } => {
-                let taken = self.prepare(now, from, group, &bundles);
+            PlacementGroupMessage::Prepare { group, round, bundles, job } => {
+                let is_admitted = self.keeps_room_for_group(group) || self.admit(now, group, job, &bundles);
+                let taken = is_admitted && self.prepare(now, from, group, job, &bundles);
                 effects
                     .push(LocalSchedulerEffect::Group(from, PlacementGroupMessage::Prepared { group, round, taken }));
             }
-            PlacementGroupMessage::MakeRoom { group, resources, priority } => {
-                self.on_room_request(now, group, resources, priority)
+            PlacementGroupMessage::MakeRoom { group, resources, job } => {
+                if self.keeps_room_for_group(group) || self.may_displace_tasks(job.id, job.share.priority, &resources) {
+                    self.on_room_request(now, group, resources, job.share.priority);
+                }
             }
+            PlacementGroupMessage::Waits { group, job, resources } => self.on_group_waits(now, group, job, resources),
             PlacementGroupMessage::Commit(group) => {
                 let ours =
                     self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);
@@ -115,7 +137,7 @@ impl LocalSchedulerCore {
             PlacementGroupMessage::Where(site) => {
                 // Its node sends no location after the removal of a group. So only the connection to that node was lost.
                 self.groups.gone.remove(&site.group);
-                self.groups.room.take_if(|request| request.claimant == Claimant::Group(site.group));
+                self.groups.end_wait(site.group);
                 self.groups.sites.insert(site.group, site);
             }
             PlacementGroupMessage::Gone(group) => self.group_removed(group, effects),
@@ -123,8 +145,35 @@ impl LocalSchedulerCore {
         }
     }
 
+    fn keeps_room_for_group(&self, group: PlacementGroupId) -> bool {
+        self.groups.room.as_ref().is_some_and(|request| request.claimant == Claimant::Group(group))
+    }
+
+    /// Whether new bundles leave enough room for other jobs ([`admission`](super::admission)). Otherwise the group counts as waiting.
+    fn admit(&mut self, now: Millis, group: PlacementGroupId, job: GroupJob, bundles: &[(u32, ResourceSet)]) -> bool {
+        if self.groups.waiting.is_empty() && self.wanted.jobs().all(|(other, _)| other == job.id) {
+            return true;
+        }
+        let mut demand = ResourceSet::new();
+        bundles.iter().for_each(|(_, bundle)| demand.add(bundle));
+        let kept = self.groups.room.as_ref().and_then(|request| request.kept_against(job.share.priority));
+        let protected = self.protected_from(now, job.id, job.share.priority, true);
+        let is_refused = protected.iter().chain(kept).any(|other| self.takes_from(&demand, other));
+        if is_refused && self.groups.waiting.get(&job.id).is_none_or(|waiting| waiting.id == group) {
+            self.on_group_waits(now, group, job, demand);
+        }
+        !is_refused
+    }
+
     /// Reserves all of these bundles, or none.
-    fn prepare(&mut self, now: Millis, home: NodeId, group: PlacementGroupId, bundles: &[(u32, ResourceSet)]) -> bool {
+    fn prepare(
+        &mut self,
+        now: Millis,
+        home: NodeId,
+        group: PlacementGroupId,
+        job: GroupJob,
+        bundles: &[(u32, ResourceSet)],
+    ) -> bool {
         let mut taken = Vec::new();
         for (index, demand) in bundles {
             let key = (group, *index);
@@ -139,7 +188,8 @@ impl LocalSchedulerCore {
                 taken.into_iter().for_each(|key| self.release_bundle(key));
                 return false;
             }
-            self.groups.bundles.insert(key, Bundle { place, home, committed: false, since: now });
+            let resources = demand.clone();
+            self.groups.bundles.insert(key, Bundle { place, home, job, resources, committed: false, since: now });
             taken.push(key);
         }
         true
@@ -154,7 +204,7 @@ impl LocalSchedulerCore {
     /// The group was removed: waiting demands fail, and its leases end.
     fn group_removed(&mut self, group: PlacementGroupId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.groups.sites.remove(&group);
-        self.groups.room.take_if(|request| request.claimant == Claimant::Group(group));
+        self.groups.end_wait(group);
         self.groups.gone.insert(group, ());
         self.revoke(group, effects);
         let of_it = self.wanted.iter().filter(|(_, wanted)| group_of(wanted).is_some_and(|(of, _)| of == group));

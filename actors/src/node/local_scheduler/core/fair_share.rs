@@ -1,20 +1,23 @@
 //! Divides the resources of this node among jobs, by priority and then by weighted dominant share (Ghodsi et al., *Dominant Resource
 //! Fairness*, NSDI 2011).
 //!
-//! The *dominant share* of a job is the largest fraction that it holds of any resource, divided by its weight. Bundles and lent CPUs do not
-//! count. The job with the highest priority and the smallest dominant share has the best *claim*.
+//! The *dominant share* of a job is the largest fraction that it holds of any resource, divided by its weight. Lent CPUs do not
+//! count. The job with the highest priority, then the smallest dominant share, then the least [past use](super::past_use) has the best *claim*.
 //!
 //! - For tasks, a job without a running task counts as holding nothing. So its actors cannot starve its tasks.
 //! - If a demand has waited for [`RECALL_AFTER_MS`], the node recalls leases of jobs that would have a worse claim even without them. It
 //!   keeps their resources for that demand. No task is interrupted.
 //! - The worker of such a lease *yields*: a task that waits for its children lends its CPUs, instead of running them itself.
 //! - The tasks of a job without a running one can claim even the last lease of a job of equal priority. So the jobs take turns.
+//!   A lease that equal shares leave over changes its job, too ([`ROTATION_MS`]).
 //! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
 //!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
 //! - While another job waits, a demand with more blocked leases than CPUs is deferred for [`STILL_MS`].
+//! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority for one task. So its children can run.
 //! - A node with one job computes no shares.
 
 use std::{
+    cell::LazyCell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
@@ -22,15 +25,19 @@ use std::{
 use actinic_gcs::{resources::CPU, JobId, Millis, Quantity, ResourceSet};
 
 use super::{
-    bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AFTER_MS,
-    RECALL_AGAIN_MS, STILL_MS,
+    bundles::group_of, past_use::Activity, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
+    RECALL_AFTER_MS, RECALL_AGAIN_MS, STILL_MS,
 };
-use crate::protocol::JobShare;
+use crate::protocol::{JobCode, JobShare};
 
 /// The longest time for which the node keeps resources idle while it waits for a recalled lease.
 pub(super) const EXPECT_MS_MAX: u64 = 10_000;
+/// The same for a lease of a lower priority.
+pub(super) const URGENT_EXPECT_MS_MAX: u64 = 60_000;
 /// The time between two leases of a deferred demand, for each of its blocked leases and divided by the number of CPUs.
 const DEFERRAL_MS: u64 = 1_000;
+/// A job with running tasks takes a leftover lease once it is behind by its own use of this time.
+const ROTATION_MS: u128 = 1_000;
 /// The number of leases for which one pass makes room.
 const PLANNED_MAX: u32 = 64;
 /// The number of waiting demands that one pass examines.
@@ -39,7 +46,22 @@ const CLAIMANTS_MAX: usize = 8;
 const HOLDERS_MAX: usize = 32;
 
 /// The claim of a job; the smallest is the best.
-type Rank = (Reverse<i32>, u128);
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    priority: Reverse<i32>,
+    share: u128,
+    past_use: u128,
+}
+
+impl Rank {
+    /// Whether this claim justifies a recall that leaves another job with the claim `left`.
+    fn beats(self, left: Self, may_take_turn: bool) -> bool {
+        match (self.priority, self.share) == (left.priority, left.share) {
+            true => may_take_turn && self.past_use.saturating_add(self.share * ROTATION_MS) <= left.past_use,
+            false => self < left,
+        }
+    }
+}
 
 #[derive(Clone, Default)]
 struct Usage {
@@ -49,6 +71,18 @@ struct Usage {
     running: usize,
     /// Whether any of its leases is blocked.
     lends: bool,
+    has_waiting_tasks: bool,
+    /// Whether any of its tasks, actors or groups waits.
+    waits: bool,
+    past_use: u128,
+    inherited_priority: Option<i32>,
+}
+
+impl Usage {
+    /// The priority of its next task.
+    fn task_priority(&self) -> i32 {
+        self.inherited_priority.filter(|_| self.running == 0).unwrap_or(self.share.priority)
+    }
 }
 
 /// The resources of each job during one scheduling pass.
@@ -63,12 +97,26 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// Whether the job competes with others, and has no running task.
-    fn is_unserved(&self, job: JobId) -> bool {
-        self.jobs.get(&job).is_some_and(|usage| usage.running == 0)
+    /// The state of each job. Unless `is_total`, only jobs with tasks count.
+    pub(super) fn activities(&self, is_total: bool) -> impl Iterator<Item = (JobId, Activity)> + '_ {
+        self.jobs.iter().map(move |(job, usage)| {
+            let share = self.rank(*job, is_total).share.max((usage.running > 0).into());
+            let waits = usage.has_waiting_tasks || (is_total && usage.waits);
+            let has_tasks = usage.has_waiting_tasks || usage.running > 0;
+            (*job, Activity { priority: usage.share.priority, share, waits, has_tasks })
+        })
     }
 
-    /// Whether the job is unserved, and has no blocked task either. Then only the loans of other jobs would delay it.
+    /// Whether jobs compete.
+    pub(super) fn is_contested(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
+    fn usage(&mut self, job: JobId, share: JobShare) -> &mut Usage {
+        self.jobs.entry(job).or_insert_with(|| Usage { share, ..Usage::default() })
+    }
+
+    /// Whether the job competes with others, and has no running or blocked task. Then only the loans of other jobs would delay it.
     pub(super) fn has_no_tasks(&self, job: JobId) -> bool {
         self.jobs.get(&job).is_some_and(|usage| usage.running == 0 && !usage.lends)
     }
@@ -77,13 +125,18 @@ impl Shares {
         self.deferred.contains_key(key)
     }
 
-    /// The earliest end of a deferral.
-    pub(super) fn next_due(&self) -> Option<Millis> {
-        self.deferred.values().min().copied()
+    /// The earliest end of a deferral, or the next comparison of past use.
+    pub(super) fn next_due(&self, now: Millis) -> Option<Millis> {
+        let comparison = self
+            .activities(true)
+            .filter(|(_, activity)| activity.is_active())
+            .nth(1)
+            .map(|_| now.after(RECALL_AFTER_MS));
+        self.deferred.values().copied().chain(comparison).min()
     }
 
     fn priority(&self, job: JobId) -> i32 {
-        self.jobs.get(&job).map_or(0, |usage| usage.share.priority)
+        self.jobs.get(&job).map_or(0, Usage::task_priority)
     }
 
     pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {
@@ -91,7 +144,11 @@ impl Shares {
         let fraction =
             |(name, held): (&str, Quantity)| (u128::from(held.0) << 48) / u128::from(self.total.of(name).0.max(1));
         let dominant = usage.held.iter().map(fraction).max().filter(|_| is_actor || usage.running > 0);
-        (Reverse(usage.share.priority), dominant.unwrap_or(0) / u128::from(usage.share.weight.get()))
+        let share = dominant.unwrap_or(0) / u128::from(usage.share.weight.get());
+        // For actors, `admission` compares the past use.
+        let (priority, past_use) =
+            if is_actor { (usage.share.priority, 0) } else { (usage.task_priority(), usage.past_use) };
+        Rank { priority: Reverse(priority), share, past_use }
     }
 
     pub(super) fn on_granted(&mut self, job: JobId, demand: &ResourceSet, is_actor: bool) {
@@ -111,21 +168,20 @@ impl Shares {
         }
     }
 
-    /// Whether a demand would take resources that are kept for another job. `lacking` gives the part of a set that is not free.
-    pub(super) fn is_reserved(
-        &self,
-        job: JobId,
-        demand: &ResourceSet,
-        lacking: impl Fn(&ResourceSet) -> ResourceSet,
-    ) -> bool {
-        let applies = |claimant: JobId| claimant != job && self.priority(claimant) >= self.priority(job);
-        let Some((_, reserved)) = self.reserved.as_ref().filter(|(claimant, _)| applies(*claimant)) else {
-            return false;
-        };
-        let mut both = reserved.clone();
-        both.add(demand);
-        lacking(&both).iter().any(|(name, _)| !demand.of(name).is_zero() && !reserved.of(name).is_zero())
+    /// The resources that a job must leave to another one.
+    pub(super) fn reserved_against(&self, job: JobId) -> Option<&ResourceSet> {
+        let (claimant, reserved) = self.reserved.as_ref()?;
+        (*claimant != job && self.priority(*claimant) >= self.priority(job)).then_some(reserved)
     }
+}
+
+/// The total of each job, for a load report.
+pub(super) fn summed_by_job<'a>(
+    held: impl Iterator<Item = (JobId, JobShare, &'a ResourceSet)>,
+) -> Vec<(JobId, JobShare, ResourceSet)> {
+    let mut sums: BTreeMap<(JobId, JobShare), ResourceSet> = BTreeMap::new();
+    held.for_each(|(job, share, resources)| sums.entry((job, share)).or_default().add(resources));
+    sums.into_iter().take(HOLDERS_MAX).map(|((job, share), sum)| (job, share, sum)).collect()
 }
 
 /// A lease that can be taken from its job.
@@ -133,7 +189,7 @@ struct Victim<'a> {
     number: u64,
     job: JobId,
     demand: &'a ResourceSet,
-    /// Whether a job with an equal claim may wait for it: its turn is over, and its task is not known to be long.
+    /// Whether a job with an equal share may wait for it: its turn is over, and its task is not known to be long.
     gives_turn: bool,
 }
 
@@ -142,10 +198,33 @@ impl LocalSchedulerCore {
         self.wanted.get(key).map_or(0, |wanted| wanted.code.share.priority)
     }
 
+    /// Whether a demand must wait for the turn of its job.
+    pub(super) fn is_ahead(&self, key: &DemandKey) -> bool {
+        self.wanted.get(key).is_some_and(|ClassDemand { code, spec, .. }| match key.owner.is_manager() {
+            true => {
+                self.wanted.has_several_jobs() && !self.may_displace_tasks(code.job, code.share.priority, &spec.demand)
+            }
+            false => self.recalls.task_use.is_ahead(code.job),
+        })
+    }
+
+    /// Whether several jobs have demands, bundles or waiting groups here.
+    pub(super) fn has_several_jobs(&self) -> bool {
+        let with_groups = self.groups.waiting.keys().copied().chain(self.groups.pinned().map(|bundle| bundle.job));
+        let mut jobs = self.wanted.jobs().map(|(job, _)| job).chain(with_groups);
+        jobs.next().is_some_and(|first| jobs.any(|job| job != first))
+    }
+
+    pub(super) fn record_use(&mut self, shares: &Shares) {
+        self.recalls.task_use.set_active(shares.activities(false));
+        self.recalls.total_use.set_active(shares.activities(true));
+    }
+
     /// The usage of each job, if several have demands here and one waits for resources.
     pub(super) fn job_shares(&self, now: Millis) -> Shares {
-        let waits = |(_, wanted): (_, &ClassDemand)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty();
-        if !self.wanted.has_several_jobs() || !self.wanted.active().any(waits) {
+        let waiting =
+            || self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0 && !wanted.spec.demand.is_empty());
+        if (self.groups.waiting.is_empty() && waiting().next().is_none()) || !self.has_several_jobs() {
             return Shares::default();
         }
         let mut shares = Shares {
@@ -154,6 +233,15 @@ impl LocalSchedulerCore {
             reserved: None,
             deferred: self.deferred_demands(now),
         };
+        for (key, wanted) in waiting().filter(|(_, wanted)| group_of(wanted).is_none()) {
+            let usage = shares.usage(wanted.code.job, wanted.code.share);
+            (usage.waits, usage.has_waiting_tasks) = (true, usage.has_waiting_tasks || !key.owner.is_manager());
+        }
+        self.groups.waiting.iter().for_each(|(job, group)| shares.usage(*job, group.share).waits = true);
+        self.groups.pinned().for_each(|bundle| shares.usage(bundle.job, bundle.share).held.add(bundle.resources));
+        for (job, usage) in &mut shares.jobs {
+            usage.past_use = self.recalls.task_use.of(*job, usage.share.priority);
+        }
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none()) {
             let Some(wanted) = self.wanted.get(&lease.key).filter(|wanted| !wanted.spec.demand.is_empty()) else {
                 continue;
@@ -179,7 +267,7 @@ impl LocalSchedulerCore {
         let mut parents: BTreeMap<DemandKey, (u64, Millis)> = BTreeMap::new();
         for lease in self.leases.values().filter(|lease| lease.bundle.is_none() && !lease.key.owner.is_manager()) {
             let (blocked, latest) = parents.entry(lease.key).or_default();
-            (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends);
+            (*blocked, *latest) = (*blocked + u64::from(lease.lends), lease.turn_ends());
         }
         let cpus = (self.total_cpus().0 / Quantity::UNIT).max(1);
         let ends = parents.into_iter().filter_map(|(key, (blocked, latest))| {
@@ -195,19 +283,62 @@ impl LocalSchedulerCore {
 
     /// The resources of each job that a recall would free, for global schedulers.
     pub(super) fn holders(&self) -> Vec<(JobId, JobShare, ResourceSet)> {
-        let mut holders: BTreeMap<JobId, (JobShare, ResourceSet)> = BTreeMap::new();
-        for wanted in self.recallable_leases().filter_map(|(_, lease, _)| self.wanted.get(&lease.key)) {
-            let (_, held) = holders.entry(wanted.code.job).or_insert_with(|| (wanted.code.share, ResourceSet::new()));
-            held.add(&wanted.spec.demand);
+        let held = self.recallable_leases().filter_map(|(_, lease, _)| self.wanted.get(&lease.key));
+        summed_by_job(held.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand)))
+    }
+
+    /// Recalls the blocked leases with resources that a higher priority lacks, and passes that priority to their jobs.
+    fn inherit_priorities(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
+        let parents: BTreeSet<_> =
+            self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0).map(|(key, _)| key.owner).collect();
+        let holders = self.leases.iter().filter(|(_, lease)| {
+            // A lease without CPUs lends none when it blocks.
+            let has_waiting_children =
+                || lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| parents.contains(&worker));
+            !lease.rest.demand().is_empty() && (lease.lends || has_waiting_children())
+        });
+        let urgency = LazyCell::new(|| self.highest_priorities(now, &shares.total));
+        let mut recalled = Vec::new();
+        for (number, lease) in holders {
+            let priority = lease.rest.demand().iter().filter_map(|(name, _)| urgency.get(name).copied()).max();
+            let usage = self.wanted.get(&lease.key).and_then(|wanted| shares.jobs.get_mut(&wanted.code.job));
+            if let Some(usage) = usage.filter(|usage| Some(usage.share.priority) < priority) {
+                usage.inherited_priority = usage.inherited_priority.max(priority);
+                recalled.extend(
+                    self.recalls.candidates().get(number).copied().filter(|_| lease.lends && lease.bundle.is_none()),
+                );
+            }
         }
-        holders.into_iter().take(HOLDERS_MAX).map(|(job, (share, held))| (job, share, held)).collect()
+        drop(urgency);
+        for number in recalled {
+            self.recall_lease(now, number, effects);
+            self.recalls.on_cpus_lent(number);
+        }
+    }
+
+    /// For each resource, the highest priority of a demand or group that lacks it.
+    fn highest_priorities(&self, now: Millis, total: &ResourceSet) -> BTreeMap<String, i32> {
+        let demands = self.wanted.active().filter(|(key, wanted)| {
+            wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
+        });
+        let demands = demands.map(|(_, wanted)| (wanted.code.share, &wanted.spec.demand));
+        let groups = self.groups.waiting.values().map(|group| (group.share, &group.resources));
+        let mut highest = BTreeMap::new();
+        for (share, demand) in demands.chain(groups).filter(|(_, demand)| total.covers(demand)) {
+            for (name, _) in self.lacking(demand).iter() {
+                let priority = highest.entry(name.to_owned()).or_insert(i32::MIN);
+                *priority = share.priority.max(*priority);
+            }
+        }
+        highest
     }
 
     /// Finds the waiting demand with the best claim that justifies a recall. Recalls leases for it, and reserves their resources.
     pub(super) fn rebalance(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
-        if shares.jobs.is_empty() {
+        if !shares.is_contested() {
             return;
         }
+        self.inherit_priorities(now, shares, effects);
         let has_waited = |wanted: &ClassDemand| {
             wanted.unmet() > 0 && wanted.unmet_since.is_some_and(|since| now.since(since) >= RECALL_AFTER_MS)
         };
@@ -233,7 +364,8 @@ impl LocalSchedulerCore {
         let wanted = self.wanted.get(key)?;
         let (job, demand, is_actor) = (wanted.code.job, &wanted.spec.demand, key.owner.is_manager());
         let mut available = self.placement.node(self.node)?.free().clone();
-        let (mut victims, mut reserved, mut recalled) = (self.victims(now, job), ResourceSet::new(), Vec::new());
+        let (mut victims, mut reserved, mut recalled) =
+            (self.victims(now, &wanted.code), ResourceSet::new(), Vec::new());
         let mut needed = 0;
         'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
             let claim = shares.rank(job, is_actor);
@@ -245,9 +377,7 @@ impl LocalSchedulerCore {
                 let Some(victim) = worst.map(|(at, _)| at).map(|at| victims.remove(at)) else { break 'leases };
                 shares.on_returned(victim.job, victim.demand);
                 // An actor would never end its turn.
-                let has_turn = !is_actor && shares.is_unserved(job) && victim.gives_turn;
-                let left = shares.rank(victim.job, false);
-                if left < claim || (left == claim && !has_turn) {
+                if !claim.beats(shares.rank(victim.job, false), !is_actor && victim.gives_turn) {
                     break 'leases;
                 }
                 available.add(victim.demand);
@@ -264,17 +394,19 @@ impl LocalSchedulerCore {
 
     /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Within
     /// the last group, leases that already yield come last.
-    fn victims(&self, now: Millis, claimant: JobId) -> Vec<Victim<'_>> {
+    fn victims(&self, now: Millis, claimant: &JobCode) -> Vec<Victim<'_>> {
         let ordered = self.recallable_leases().filter_map(|(number, lease, demand)| {
+            let is_urgent = self.priority_of(&lease.key) < claimant.share.priority;
+            let expect_ms = if is_urgent { URGENT_EXPECT_MS_MAX } else { EXPECT_MS_MAX };
             let order = match lease.recalled.map(|at| now.since(at)) {
                 Some(waited) if waited < RECALL_AGAIN_MS => 0,
                 None if lease.worker.is_some() => 1,
-                Some(waited) if waited < EXPECT_MS_MAX || !lease.yields => 2 + u8::from(lease.yields),
+                Some(waited) if waited < expect_ms || !lease.yields => 2 + u8::from(lease.yields),
                 _ => return None,
             };
             let job = self.wanted.get(&lease.key)?.code.job;
-            let gives_turn = now >= lease.turn_ends && (order == 0 || !lease.yields);
-            (job != claimant).then_some((order, Victim { number, job, demand, gives_turn }))
+            let gives_turn = now >= lease.turn_ends() && (order == 0 || !lease.yields);
+            (job != claimant.job).then_some((order, Victim { number, job, demand, gives_turn }))
         });
         let mut ordered: Vec<_> = ordered.collect();
         ordered.sort_by_key(|(order, _)| *order);

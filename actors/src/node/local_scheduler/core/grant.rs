@@ -112,6 +112,7 @@ impl LocalSchedulerCore {
         }
         // If a demand does not fit, an equal one does not fit either, unless resources are kept for it.
         let mut too_large: Vec<(Option<Group>, ResourceSet)> = Vec::new();
+        let mut protected: BTreeMap<(JobId, bool), Vec<ResourceSet>> = BTreeMap::new();
         loop {
             let waiting = queues.iter_mut().filter(|(_, turns)| !turns.is_empty());
             let best = waiting.min_by_key(|((job, is_actor), turns)| {
@@ -122,7 +123,11 @@ impl LocalSchedulerCore {
             let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let (group, demand) = (group_of(wanted), &wanted.spec.demand);
-            let is_reserved = group.is_none() && shares.is_reserved(job, demand, |both| self.lacking(both));
+            let protect = || self.protected_from(now, job, wanted.code.share.priority, is_actor);
+            let waiting = (shares.is_contested() && !self.keeps_room_for(key))
+                .then(|| &*protected.entry((job, is_actor)).or_insert_with(protect));
+            let mut reserved = waiting.into_iter().flatten().chain(shares.reserved_against(job));
+            let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
             let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
             if (is_refused && !self.has_spare_cpu_for(key)) || self.has_enough_parents(key, wanted) {
@@ -136,6 +141,10 @@ impl LocalSchedulerCore {
             }
             if group.is_none() {
                 shares.on_granted(job, &wanted.spec.demand, is_actor);
+                if !wanted.spec.demand.is_empty() {
+                    self.recalls.total_use.set_active(shares.activities(true));
+                    protected.clear();
+                }
             }
             turns.extend(needs_more(wanted).then_some(Reverse((Reverse(None), wanted.held, ticket, key))));
         }
@@ -208,7 +217,7 @@ impl LocalSchedulerCore {
         let is_on_loan = can_wait && self.needs_loan(demand.of(CPU));
         let is_paused =
             is_on_loan && !self.loans.may_grant(now, job, self.is_blocking(&key, wanted) || shares.has_no_tasks(job));
-        if is_paused || (group.is_none() && self.is_held_back(key, &demand) && !self.has_spare_cpu_for(key)) {
+        if is_paused || (group.is_none() && self.is_held_back(now, key, &demand) && !self.has_spare_cpu_for(key)) {
             return false;
         }
         // Check that the whole demand fits, then allocate the CPUs and the rest separately: a blocked lease lends only its CPUs.
@@ -254,7 +263,6 @@ impl LocalSchedulerCore {
         }
         self.of_process.insert((key.owner, number));
         self.recalls.latest_leases.insert(job, number);
-        let turn_ends = now.after(RECALL_AFTER_MS);
         let (lends, worker, recalled, yields) = (false, None, None, false);
         let granted = GrantedLease {
             key,
@@ -265,7 +273,7 @@ impl LocalSchedulerCore {
             group: of_group,
             bundle,
             worker,
-            turn_ends,
+            since: now,
             recalled,
             yields,
         };
@@ -398,11 +406,13 @@ impl LocalSchedulerCore {
             let held = |of: &DemandKey| self.wanted.get(of).map_or(0, |wanted| wanted.held);
             let rank = |of: &DemandKey| self.wanted.get(of).map(|wanted| shares.rank(wanted.code.job, false));
             let job = |of: &DemandKey| self.wanted.get(of).map(|wanted| wanted.code.job);
+            let is_ahead = self.is_ahead(&key);
             let richest = may
                 .filter(|(_, granted)| granted.key != key && !granted.lends)
                 // Another job without a worse claim would get the lease back at once.
                 .filter(|(_, granted)| {
-                    job(&granted.key) == job(&key) || (rank(&granted.key) > rank(&key) && now >= granted.turn_ends)
+                    job(&granted.key) == job(&key)
+                        || (rank(&granted.key) > rank(&key) && now >= granted.turn_ends() && !is_ahead)
                 })
                 .max_by_key(|(number, granted)| (rank(&granted.key), held(&granted.key), u64::MAX - *number))
                 .map(|(number, _)| number);

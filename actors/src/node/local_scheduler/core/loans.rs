@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
-    fair_share::EXPECT_MS_MAX, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX,
-    RECALL_AGAIN_MS, STILL_MS,
+    fair_share::EXPECT_MS_MAX, past_use::PastUse, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX,
+    OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
 };
 use crate::{protocol::ProcessId, recent::Recent};
 
@@ -242,6 +242,10 @@ pub(super) struct Recalls {
     pending: BTreeMap<u64, Millis>,
     /// The latest lease of each job. Of jobs with equal claims, the one with the oldest has the next turn.
     pub(super) latest_leases: Recent<JobId, u64, JOBS_MAX>,
+    /// Decides between tasks. It counts only the time in which a job runs some, so that its actors cannot starve them.
+    pub(super) task_use: PastUse,
+    /// Decides about new actors and bundles.
+    pub(super) total_use: PastUse,
 }
 
 impl Recalls {

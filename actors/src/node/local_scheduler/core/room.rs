@@ -4,15 +4,19 @@
 //! leases, and keeps the resources from other demands until the group is placed. Jobs with a higher priority are not affected.
 //!
 //! A running task may wait for one that is held back. So after [`HOLD_MS_MIN`], and each time that the waiting time has doubled,
-//! one pass grants leases as usual. For a demand, [`starvation`] decides when resources are kept.
+//! one pass grants leases as usual; to lower priorities only after [`URGENT_EXPECT_MS_MAX`].
+//! For a demand, [`starvation`] decides when resources are kept.
 
 use actinic_gcs::{Millis, PlacementGroupId, ResourceSet};
 
-use super::{bundles::group_of, DemandKey, GrantedLease, LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
+use super::{
+    bundles::group_of, fair_share::URGENT_EXPECT_MS_MAX, DemandKey, GrantedLease, LocalSchedulerCore,
+    LocalSchedulerEffect, RECALL_AGAIN_MS,
+};
 use crate::placement::starvation;
 
 /// A request expires if it is not repeated within this time.
-const REPEAT_MS_MAX: u64 = 200;
+pub(super) const REPEAT_MS_MAX: u64 = 200;
 const HOLD_MS_MIN: u64 = 2_000;
 
 /// The number of the oldest starving demands that a pass examines.
@@ -34,6 +38,13 @@ pub(super) struct RoomRequest {
     /// The time of the next pass that ignores the request.
     next_exception: Millis,
     is_ignored: bool,
+}
+
+impl RoomRequest {
+    /// The resources that new bundles of this priority must leave.
+    pub(super) fn kept_against(&self, priority: i32) -> Option<&ResourceSet> {
+        (self.priority > priority).then_some(&self.resources)
+    }
 }
 
 impl LocalSchedulerCore {
@@ -78,13 +89,13 @@ impl LocalSchedulerCore {
             .collect();
         if !due.is_empty() {
             let top = self.recallable_leases().map(|(_, lease, _)| self.priority_of(&lease.key)).max();
-            due.retain(|(_, key, ..)| Some(self.priority_of(key)) >= top);
+            due.retain(|(_, key, ..)| Some(self.priority_of(key)) >= top && !self.is_ahead(key));
         }
         due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
         due.truncate(CANDIDATES_MAX);
-        let (since, key, _, demand) = due.into_iter().find(|(_, key, begin, demand)| {
-            self.is_overtaken(key, demand, *begin) && !self.fits_in_share(key, demand)
-        })?;
+        let (since, key, _, demand) = due
+            .into_iter()
+            .find(|(_, key, begin, demand)| self.is_overtaken(demand, *begin) && !self.fits_in_share(key, demand))?;
         let expires = since.after(starvation::next_change(now.since(since)));
         let (claimant, resources, priority) = (Claimant::Demand(key), demand.clone(), self.priority_of(&key));
         Some(RoomRequest { claimant, resources, priority, since, expires, next_exception: expires, is_ignored: false })
@@ -105,17 +116,9 @@ impl LocalSchedulerCore {
     }
 
     /// Whether smaller leases hold what the demand lacks. Those that were recalled before `begin` do not count: their tasks may be long.
-    ///
-    /// Actors of a lower priority count, too. They are not recalled, but further ones must not take their places.
-    fn is_overtaken(&self, key: &DemandKey, demand: &ResourceSet, begin: Millis) -> bool {
-        let priority = self.priority_of(key);
-        let actors = self.leases.values().filter(|lease| {
-            let is_actor = lease.key.owner.is_manager() && lease.bundle.is_none();
-            is_actor && self.wanted.has_several_jobs() && self.priority_of(&lease.key) < priority
-        });
-        let actors = actors.filter_map(|lease| Some((lease, &self.wanted.get(&lease.key)?.spec.demand)));
+    fn is_overtaken(&self, demand: &ResourceSet, begin: Millis) -> bool {
         let (mut held, mut has_smaller) = (ResourceSet::new(), false);
-        for (lease, other) in self.recallable_leases().map(|(_, lease, other)| (lease, other)).chain(actors) {
+        for (_, lease, other) in self.recallable_leases() {
             if lease.recalled.is_none_or(|at| at >= begin) {
                 held.add(other);
                 has_smaller |= !other.covers(demand);
@@ -140,9 +143,11 @@ impl LocalSchedulerCore {
     }
 
     /// Whether a demand would take resources that are kept for a group or for another demand.
-    pub(super) fn is_held_back(&self, key: DemandKey, demand: &ResourceSet) -> bool {
+    pub(super) fn is_held_back(&self, now: Millis, key: DemandKey, demand: &ResourceSet) -> bool {
         let applies = |request: &&RoomRequest| {
-            !request.is_ignored
+            let is_urgent =
+                self.priority_of(&key) < request.priority && now.since(request.since) < URGENT_EXPECT_MS_MAX;
+            (is_urgent || !request.is_ignored)
                 && request.claimant != Claimant::Demand(key)
                 && self.priority_of(&key) <= request.priority
         };

@@ -221,11 +221,12 @@ impl LocalSchedulerCore {
         due = due
             .into_iter()
             .chain(self.loans.next_overdue())
+            .chain(self.groups.waiting.values().map(|group| group.expires))
             .chain(self.groups.kept.values().map(|(_, until)| *until))
             .min();
         let (next_grant, next_recall) = (self.loans.next_grant(), self.recalls.next_overdue(now));
         let next_turn = LazyCell::new(|| {
-            self.recallable_leases().map(|(_, lease, _)| lease.turn_ends).filter(|at| *at > now).min()
+            self.recallable_leases().map(|(_, lease, _)| lease.turn_ends()).filter(|at| *at > now).min()
         });
         for (key, wanted) in self.wanted.active() {
             let served_elsewhere = !key.placed && group_of(wanted).is_some();

@@ -42,6 +42,7 @@ impl LocalSchedulerCore {
             unserved: unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect(),
             gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
+            pinned: self.pinned_by_job(),
             draining,
             free,
             recallable,

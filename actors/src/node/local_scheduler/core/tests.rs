@@ -5,11 +5,12 @@ use actinic_gcs::{resources::CPU, JobId, WorkerId};
 use super::*;
 use crate::{
     options::SchedulingStrategy,
-    protocol::{workload::InputBytes, ExecutableHash},
+    protocol::{placement_groups::GroupJob, workload::InputBytes, ExecutableHash},
 };
 
 mod blocked;
 mod bundles;
+mod competing_jobs;
 mod elsewhere;
 mod fair_share;
 mod nested;
@@ -31,6 +32,10 @@ fn code(owner: ProcessId) -> JobCode {
         functions: 0,
         share: Default::default(),
     }
+}
+
+fn group_job() -> GroupJob {
+    GroupJob { id: JobId(1), share: Default::default() }
 }
 
 fn spec(cpus: f64, strategy: SchedulingStrategy) -> ClassSpec {

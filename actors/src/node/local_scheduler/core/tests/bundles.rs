@@ -25,7 +25,7 @@ impl Kit {
 
     fn prepare(&mut self, now: u64, bundles: &[(u32, f64)]) -> bool {
         let bundles = bundles.iter().map(|(index, units)| (*index, cpus(*units))).collect();
-        self.group(now, PlacementGroupMessage::Prepare { group: GROUP, round: 1, bundles });
+        self.group(now, PlacementGroupMessage::Prepare { group: GROUP, round: 1, bundles, job: group_job() });
         match self.effects.pop() {
             Some(LocalSchedulerEffect::Group(HOME, PlacementGroupMessage::Prepared { taken, .. })) => taken,
             other => panic!("{other:?}"),
@@ -205,7 +205,7 @@ fn busy_node() -> (Kit, Vec<LeaseId>) {
 #[test]
 fn a_waiting_group_gets_resources_before_later_tasks() {
     let (mut kit, leases) = busy_node();
-    kit.group(1, PlacementGroupMessage::MakeRoom { group: GROUP, resources: cpus(1.0), priority: 0 });
+    kit.group(1, PlacementGroupMessage::MakeRoom { group: GROUP, resources: cpus(1.0), job: group_job() });
     assert_eq!(kit.pass(1), [LocalSchedulerEffect::Recall(process(1, 1), leases[0])]);
     assert_eq!(kit.pass(2), [], "one lease is enough");
     kit.core.on_return(leases[0], LeaseEnd::Idle, &mut kit.effects);
@@ -218,7 +218,7 @@ fn a_waiting_group_does_not_hold_tasks_back_for_ever() {
     let (mut kit, leases) = busy_node();
     kit.core.on_return(leases[0], LeaseEnd::Idle, &mut kit.effects);
     let granted_at = (0..10_000).step_by(50).find(|now| {
-        kit.group(*now, PlacementGroupMessage::MakeRoom { group: GROUP, resources: cpus(2.0), priority: 0 });
+        kit.group(*now, PlacementGroupMessage::MakeRoom { group: GROUP, resources: cpus(2.0), job: group_job() });
         !needed(&kit.pass(*now)).is_empty()
     });
     assert_eq!(granted_at, Some(2_000), "the running task may wait for a queued one");

@@ -38,7 +38,7 @@ impl Busy {
         for _ in 0..passes {
             self.now += 20;
             // One lease at a time comes back.
-            let recalled = self.kit.core.leases.iter().find(|(_, lease)| lease.recalled.is_some());
+            let recalled = self.kit.core.leases.iter().find(|(_, lease)| lease.recalled.is_some() && !lease.lends);
             if let Some(number) = recalled.map(|(number, _)| *number) {
                 self.kit.core.on_return(lease(number), LeaseEnd::Idle, &mut self.kit.effects);
                 self.recalls += 1;
@@ -124,7 +124,7 @@ fn a_parent_yields_to_another_job_after_an_old_recall() {
     assert_eq!([yields(now + 100), yields(now + 1_000)], [true, false]);
     kit.core.on_blocked(lease(number));
     let mut owners = Vec::new();
-    for now in [now + 2_000, now + 3_000] {
+    for now in [now + 2_000, now + 5_000] {
         let next = needed(&kit.pass(now))[0];
         owners.push(kit.core.leases[&next].key.owner);
         kit.core.on_return(lease(next), LeaseEnd::Idle, &mut kit.effects);
@@ -250,4 +250,47 @@ fn short_actors_do_not_starve_a_wide_task_with_priority() {
         busy.kit.pass(step * 250);
         busy.kit.core.leases.values().any(|lease| lease.key.owner != manager)
     }));
+}
+
+/// A blocked parent holds the only GPU, and a higher priority starves its children.
+fn with_starved_parent() -> (Busy, LeaseId, ClassSpec) {
+    let gpu = |cpus| ResourceSet::new().with(CPU, cpus).with(GPU, 1.0);
+    let mut busy = Busy::new(2.0);
+    busy.kit.core = LocalSchedulerCore::new(NodeId(1), NodeResources::new(gpu(2.0)));
+    let spec = ClassSpec { demand: gpu(1.0), ..ClassSpec::default() };
+    let parent = lease(needed(&busy.kit.ask(0, 100, spec.clone(), 1))[0]);
+    busy.kit.core.on_worker(parent, process(1, 150), &mut Vec::new());
+    busy.kit.core.on_blocked(parent);
+    busy.join(200, (1, 1), 1.0);
+    busy.join(150, (0, 1), 1.0);
+    assert_eq!(busy.run(10), [1.0, 2.0]);
+    (busy, parent, spec)
+}
+
+#[test]
+fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_group() {
+    let (mut busy, _, spec) = with_starved_parent();
+    assert_eq!(busy.kit.core.load(0, 0).pinned[0].2, ResourceSet::new().with(GPU, 1.0));
+    let job = GroupJob { id: JobId(3), share: JobShare { priority: 2, ..JobShare::default() } };
+    busy.kit.core.on_group_waits(Millis(busy.now), PlacementGroupId(1), job, spec.demand);
+    assert!(busy.run(9)[0] > 1.0);
+}
+
+#[test]
+fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_task() {
+    let (mut busy, parent, spec) = with_starved_parent();
+    let (owner, share) = (process(1, 300), JobShare { priority: 2, ..JobShare::default() });
+    let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
+    busy.kit.core.on_demand(
+        Millis(busy.now),
+        owner,
+        &JobCode { job: JobId(3), share, ..code(owner) },
+        demand,
+        &mut Vec::new(),
+    );
+    let [with_parent, other] = busy.run(200);
+    assert!(
+        with_parent > 1.7 && other > 0.7 && busy.kit.core.leases[&parent.number].recalled.is_some(),
+        "{with_parent}, {other}"
+    );
 }

@@ -1,0 +1,124 @@
+//! The resources that competing jobs have used on this node. Among jobs with equal shares, the one with less past use comes first.
+//!
+//! The *past use* of a job is its weighted dominant share, integrated over time. A new job begins with the
+//! past use of a running one (Goyal et al., *Start-time Fair Queueing*, SIGCOMM 1996). So an idle job saves up nothing.
+
+use std::collections::BTreeMap;
+
+use actinic_gcs::{JobId, Millis};
+
+/// A job that neither runs nor waits for this time counts as new.
+const IDLE_MS_MAX: u64 = 1_000;
+/// The lead of a job is at most the use of a rival during this time. So the turn of that rival lasts no longer.
+const LEAD_MS_MAX: u128 = 30_000;
+/// The time for which a job is expected to keep its present share.
+const HORIZON_MS: u128 = 4_000;
+/// A job that has held nothing may fill the node for this time. Each change of turns leaves resources idle.
+const TURN_MS: u64 = 2_000;
+
+/// The state of a job between two passes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Activity {
+    pub(super) priority: i32,
+    /// Its weighted dominant share.
+    pub(super) share: u128,
+    pub(super) waits: bool,
+    /// Whether it runs tasks outside of bundles, or waits for that.
+    pub(super) has_tasks: bool,
+}
+
+impl Activity {
+    pub(super) fn is_active(self) -> bool {
+        self.share > 0 || self.waits
+    }
+}
+
+struct Account {
+    activity: Activity,
+    /// In units of a share times milliseconds.
+    used: u128,
+    active_at: Millis,
+    /// When it has last held nothing.
+    unserved_at: Millis,
+}
+
+impl Account {
+    fn used_after(&self, time_ms: u128) -> u128 {
+        self.used.saturating_add(self.activity.share.saturating_mul(time_ms))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PastUse {
+    accounts: BTreeMap<JobId, Account>,
+    updated: Millis,
+}
+
+impl PastUse {
+    /// A pass begins.
+    pub(super) fn advance(&mut self, now: Millis) {
+        let elapsed = u128::from(now.since(std::mem::replace(&mut self.updated, now)));
+        let mut limits: BTreeMap<i32, (bool, u128)> = BTreeMap::new();
+        for account in self.accounts.values_mut().filter(|account| account.activity.is_active()) {
+            (account.used, account.active_at) = (account.used_after(elapsed), now);
+            if account.activity.share > 0 {
+                let own = (!account.activity.waits, account.used_after(LEAD_MS_MAX));
+                limits.entry(account.activity.priority).and_modify(|limit| *limit = own.min(*limit)).or_insert(own);
+            }
+        }
+        for account in self.accounts.values_mut() {
+            account.used =
+                limits.get(&account.activity.priority).map_or(account.used, |(_, limit)| account.used.min(*limit));
+        }
+        self.accounts.retain(|_, account| now.since(account.active_at) < IDLE_MS_MAX);
+    }
+
+    /// Sets the present state of all jobs.
+    pub(super) fn set_active(&mut self, jobs: impl Iterator<Item = (JobId, Activity)>) {
+        let jobs = jobs.filter(|(_, activity)| activity.is_active());
+        let jobs: Vec<_> = jobs.map(|(job, activity)| (job, activity, self.of(job, activity.priority))).collect();
+        for Account { activity, .. } in self.accounts.values_mut() {
+            (activity.share, activity.waits) = (0, false);
+        }
+        for (job, activity, used) in jobs {
+            let new = Account { activity, used, active_at: self.updated, unserved_at: Millis(0) };
+            let account = self.accounts.entry(job).or_insert(new);
+            account.activity = activity;
+            if activity.share == 0 {
+                account.unserved_at = self.updated;
+            }
+        }
+    }
+
+    pub(super) fn of(&self, job: JobId, priority: i32) -> u128 {
+        // A job that does not both run and wait can be far behind the others.
+        let order = |rival: &&Account| (rival.activity.share == 0, !rival.activity.waits, rival.used);
+        let account = self.accounts.get(&job).or_else(|| self.with_priority(priority).min_by_key(order));
+        account.map_or(0, |account| account.used)
+    }
+
+    /// Whether a job runs no task, since it is the turn of another one.
+    pub(super) fn is_ahead(&self, job: JobId) -> bool {
+        let Some(own) = self.accounts.get(&job).filter(|own| own.activity.share == 0) else { return false };
+        let mut rivals = self.with_priority(own.activity.priority);
+        rivals.any(|rival| rival.activity.share > 0 && rival.activity.waits && rival.used < own.used)
+    }
+
+    /// Whether a rival of the same priority has a better claim than this job. `pins` is true for a new actor or bundle of it.
+    pub(super) fn precedes(&self, rival: JobId, job: JobId, pins: bool) -> bool {
+        let (Some(rival), Some(own)) = (self.accounts.get(&rival), self.accounts.get(&job)) else { return false };
+        // The tasks of a job would take the same resources, so waiting would not reduce its lead.
+        let is_useful = !pins || !own.activity.has_tasks || rival.activity.share < own.activity.share;
+        let has_turn = |one: &Account, other: &Account| {
+            pins && one.activity.share > 0 && other.activity.share == 0 && self.updated.since(one.unserved_at) < TURN_MS
+        };
+        let has_used_less = rival.used_after(HORIZON_MS) < own.used_after(HORIZON_MS);
+        let keeps_turn =
+            has_turn(rival, own) && rival.used < own.used.saturating_add(rival.activity.share * u128::from(TURN_MS));
+        is_useful && !has_turn(own, rival) && (keeps_turn || has_used_less)
+    }
+
+    fn with_priority(&self, priority: i32) -> impl Iterator<Item = &Account> {
+        self.accounts.values().filter(move |account| account.activity.priority == priority)
+    }
+}
