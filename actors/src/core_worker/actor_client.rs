@@ -425,9 +425,10 @@ impl RemoteActor {
 
     /// Restarts the actor: its state is dropped and built again.
     pub fn restart(&self, reason: &str) {
-        let place = self.place();
-        if let (Some(core), ActorStatus::Alive { process, .. }) = (self.core.upgrade(), place) {
-            core.restart_at(process, self.id(), reason.to_owned());
+        let Some(core) = self.core.upgrade() else { return };
+        match self.place() {
+            ActorStatus::Alive { process, .. } => core.restart_at(process, self.id(), reason.to_owned()),
+            _ => core.to_manager_of(self.id(), self.owner, ActorRequest::Restart(self.id(), reason.to_owned())),
         }
     }
 

@@ -53,6 +53,7 @@ impl CoreWorker {
             ActorNotice::ReleaseRefs => self.release_refs(actor),
             ActorNotice::SaveState { round } => self.save_for_move(actor, round),
             ActorNotice::Moved(lease) => self.abandon_moved(actor, lease),
+            ActorNotice::Crash(reason) => self.restart_hosted(actor, reason),
             ActorNotice::Stop(_)
             | ActorNotice::Restart
             | ActorNotice::Exited(_)

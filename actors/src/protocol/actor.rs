@@ -165,6 +165,8 @@ pub enum ActorRequest {
     },
     /// From a caller or the worker: the actor was told to stop, so it does not restart after the loss of its worker.
     Stopping(ActorId),
+    /// From a caller without the actor's address: restart it, for this reason.
+    Restart(ActorId, String),
     /// From the worker: the actor's state is built.
     Up(ActorId, LeaseId),
     /// From the worker: the constructor has failed, and may run again.
@@ -292,6 +294,8 @@ pub enum ActorNotice {
     Linked(u64),
     /// To the host: the kill that follows is the stop of a supervisor. Report it after the drop of the state.
     EndsNormally,
+    /// To the host: end the present life as a panic would, for this reason.
+    Crash(String),
     /// To the creator: the actor has got its resources, with these GPUs.
     Granted(Vec<u32>),
     /// To the creator, repeatedly: the drain of this node waits for the actor.

@@ -263,6 +263,7 @@ fn cluster(add: Add<'_>) {
         ActorRequest::Watch(actor),
         ActorRequest::End { actor, reason: reason.clone(), drain: true },
         ActorRequest::Stopping(actor),
+        ActorRequest::Restart(actor, "requested".to_owned()),
         ActorRequest::Up(actor, lease),
         ActorRequest::ConstructorFailed { actor, lease, reason: reason.clone() },
         ActorRequest::Checkpoint {

@@ -471,6 +471,9 @@ impl ActorManagerCore {
         effects.push(ActorManagerEffect::Step(actor, incarnation, ActorStep::Alive(location)));
         record.notify_supervisor(ActorNotice::Up, effects);
         record.forget_moved_state(effects);
+        // The host gets these requests before the callers get its address.
+        self.apply_postponed(actor, effects);
+        let Some(record) = self.actors.get_mut(&actor) else { return };
         if first && !record.save(|unsaved| unsaved.up = Some(lease), effects) {
             notify_all_watchers(actor, record, effects);
         }
@@ -563,6 +566,7 @@ impl ActorManagerCore {
         if let Some((actor, record)) = actor.and_then(|actor| Some((actor, self.actors.get_mut(&actor)?))) {
             record.obstacle = Some(Obstacle::Unschedulable);
             effects.push(ActorManagerEffect::Warn(record.declared_by, actor, reason));
+            self.apply_postponed(actor, effects);
         }
     }
 
@@ -622,7 +626,7 @@ impl ActorManagerCore {
     /// Whether [`ActorManagerCore::on_time`] has anything to do.
     #[must_use]
     pub fn waits_for_time(&self) -> bool {
-        let has_moves = !self.moves.is_empty() || !self.targets.is_empty();
+        let has_moves = !self.moves.is_empty() || !self.targets.arrivals.is_empty() || !self.targets.is_empty();
         !self.placing.is_empty() || !self.unknown.is_empty() || self.phases.has_back_offs() || has_moves
     }
 

@@ -169,6 +169,7 @@ impl ActorManagerCore {
             let place = ActorStatus::Unavailable { reason: reason.to_owned() };
             effects.push(ActorManagerEffect::Tell(*watcher, actor, place));
         }
+        self.apply_postponed(actor, effects);
     }
 
     /// Ends an actor for good.

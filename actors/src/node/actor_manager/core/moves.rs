@@ -27,6 +27,9 @@ const ROUND_MS: u64 = 1_000;
 /// How often that time is doubled.
 const DOUBLINGS_MAX: u32 = 6;
 
+/// The longest time for which restarts and stops wait for a moved state. Its start runs user code.
+const ARRIVAL_MS_MAX: u64 = 10_000;
+
 const NO_TARGET: &str = "it waits for free resources and a worker on another node";
 
 pub(super) struct Move {
@@ -189,12 +192,13 @@ impl ActorManagerCore {
         effects.push(ActorManagerEffect::Return(lease));
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Moving));
         self.moves.remove(&actor);
+        self.targets.arrivals.insert(actor, now.after(ARRIVAL_MS_MAX));
         let phase = self.phases.last_turn();
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if !record.watchers.contains(&host) && record.new.owner != host {
             self.of_process.remove(&(host, actor));
         }
-        record.ties.is_moving = true;
+        (record.ties.is_moving, record.ties.postponed) = (true, Some(Vec::new()));
         self.phases.turn(actor, record, phase);
         record.save(|_| (), effects);
         notify_all_watchers(actor, record, effects);
@@ -222,6 +226,9 @@ impl ActorManagerCore {
 
     /// Ends overdue rounds, and forgets moves that are no longer requested.
     pub(super) fn check_moves(&mut self, now: Millis, effects: &mut Vec<ActorManagerEffect>) {
+        let late: Vec<_> =
+            self.targets.arrivals.iter().filter(|(_, until)| now >= **until).map(|(actor, _)| *actor).collect();
+        late.into_iter().for_each(|actor| self.apply_postponed(actor, effects));
         self.moves.retain(|actor, at| {
             at.step != MoveStep::Resting || self.targets.contains(*actor) || now < at.until.after(10 * ROUND_MS)
         });

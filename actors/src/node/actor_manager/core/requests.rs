@@ -26,6 +26,7 @@ impl ActorManagerCore {
             ActorRequest::Watch(actor) => self.on_watch(now, actor, from, effects),
             ActorRequest::End { actor, reason, drain } => self.on_end(actor, &reason, drain, effects),
             ActorRequest::Stopping(actor) => self.on_stopping(actor),
+            ActorRequest::Restart(actor, reason) => self.on_restart_request(actor, reason, effects),
             ActorRequest::Up(actor, lease) => self.on_up(actor, lease, effects),
             ActorRequest::ConstructorFailed { actor, lease, reason } => {
                 self.on_constructor_failed(actor, lease, reason, effects);

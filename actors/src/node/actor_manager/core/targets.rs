@@ -27,6 +27,8 @@ pub(super) struct Targets {
     of_actor: BTreeMap<ActorId, Target>,
     /// Those without a grant.
     waiting: BTreeMap<ClassId, ActorId>,
+    /// The actors that have left for their next hosts, with the time until which requests are postponed.
+    pub(super) arrivals: BTreeMap<ActorId, Millis>,
 }
 
 impl Targets {

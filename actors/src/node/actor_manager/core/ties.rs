@@ -21,6 +21,14 @@ use crate::{
 /// The number of failures that an actor remembers. One failure reaches it over several links within a short time.
 const FAILURES_MAX: usize = 64;
 
+/// A request that waits for the end of a move.
+pub(super) enum Postponed {
+    Command(SupervisorCommand),
+    /// A failure with this origin has arrived over a link.
+    Failure(ActorId),
+    Restart(String),
+}
+
 #[derive(Default)]
 pub(super) struct Ties {
     pub(super) links: BTreeSet<LinkedActor>,
@@ -32,6 +40,8 @@ pub(super) struct Ties {
     pub(super) is_stopping: bool,
     /// Whether its state has left one host, and has not reached the next.
     pub(super) is_moving: bool,
+    /// Until the next host has built a moved state: the requests that would end its life without `stopping`.
+    pub(super) postponed: Option<Vec<Postponed>>,
     /// The origin of a failure that has reached the actor while it had no host.
     pub(super) stopped_by: Option<ActorId>,
     /// The reason and the exit for which its supervisor ends the actor.
@@ -115,6 +125,32 @@ impl ActorManagerCore {
         if let Some(record) = self.held(actor, lease) {
             record.on_exit(exit, effects);
             self.cancel_move(actor, effects);
+            self.apply_postponed(actor, effects);
+        }
+    }
+
+    /// A caller without the address of an actor requests its restart.
+    pub fn on_restart_request(&mut self, actor: ActorId, reason: String, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        if let Some(postponed) = &mut record.ties.postponed {
+            // Each other request ends the life, too.
+            postponed.extend(postponed.is_empty().then_some(Postponed::Restart(reason)));
+        } else if let Some((host, _)) = record.built_host() {
+            effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Crash(reason)));
+            self.cancel_move(actor, effects);
+        }
+    }
+
+    /// A move has ended, or cannot end soon.
+    pub(super) fn apply_postponed(&mut self, actor: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        self.targets.arrivals.remove(&actor);
+        let postponed = self.actors.get_mut(&actor).and_then(|record| record.ties.postponed.take());
+        for request in postponed.unwrap_or_default() {
+            match request {
+                Postponed::Command(command) => self.on_command(actor, command, effects),
+                Postponed::Failure(origin) => self.stop_for_link(actor, origin, effects),
+                Postponed::Restart(reason) => self.on_restart_request(actor, reason, effects),
+            }
         }
     }
 
@@ -122,6 +158,12 @@ impl ActorManagerCore {
     pub fn on_command(&mut self, actor: ActorId, command: SupervisorCommand, effects: &mut Vec<ActorManagerEffect>) {
         self.cancel_move(actor, effects);
         let Some(record) = self.actors.get_mut(&actor) else { return };
+        if let SupervisorCommand::End { reason, exit } = &command {
+            record.ties.verdict = Some(Box::new((reason.clone(), exit.clone())));
+        }
+        if let Some(postponed) = &mut record.ties.postponed {
+            return postponed.push(Postponed::Command(command));
+        }
         match (command, record.host()) {
             (SupervisorCommand::Stop, _) if record.ties.is_down => {}
             (SupervisorCommand::Stop, Some(host)) => {
@@ -143,7 +185,6 @@ impl ActorManagerCore {
                 (false, _) => {}
             },
             (SupervisorCommand::End { reason, exit }, host) => {
-                record.ties.verdict = Some(Box::new((reason.clone(), exit.clone())));
                 match host {
                     // The host drops the state first.
                     Some(host) => {
@@ -205,12 +246,21 @@ impl ActorManagerCore {
     pub fn on_link_failed(&mut self, actor: ActorId, failure: Failure, effects: &mut Vec<ActorManagerEffect>) {
         let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
         if record.ties.spread(failure, effects) {
-            match record.host() {
-                Some(host) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(failure.origin))),
-                None => record.ties.stopped_by = Some(failure.origin),
-            }
-            self.cancel_move(actor, effects);
+            self.stop_for_link(actor, failure.origin, effects);
         }
+    }
+
+    fn stop_for_link(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        match (record.host(), &mut record.ties.postponed) {
+            (_, Some(postponed)) => {
+                postponed.retain(|request| matches!(request, Postponed::Command(_)));
+                postponed.push(Postponed::Failure(origin));
+            }
+            (Some(host), None) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))),
+            (None, None) => record.ties.stopped_by = Some(origin),
+        }
+        self.cancel_move(actor, effects);
     }
 
     /// The actors that a lost node has managed are dead, unless they are detached.

@@ -23,13 +23,20 @@ fn reserved() -> (World, LeaseId) {
     (world, lease)
 }
 
-#[test]
-fn an_actor_moves_only_to_a_reserved_host() {
+/// The same actor after its state has left the node.
+fn moved() -> World {
     let (mut world, lease) = reserved();
     world.core.on_vacate(Millis(100), lease, &mut world.effects);
     let [ActorStatus::Moving { round, .. }] = statuses_for(&world.take(), owner())[..] else { panic!("no pause") };
     world.core.on_paused(ACTOR, round, owner(), &mut world.effects);
     world.core.on_state_saved(Millis(100), (ACTOR, round), process(HERE, 1), Ok(Bytes::new()), &mut world.effects);
+    world
+}
+
+#[test]
+fn an_actor_moves_only_to_a_reserved_host() {
+    let mut world = moved();
+    world.core.on_up(ACTOR, TARGET, &mut world.effects);
     let is_hosted = |effect: &_| matches!(effect, ActorManagerEffect::Host(_, hosted) if hosted.lease == TARGET);
     assert!(world.take().iter().any(is_hosted) && !world.core.waits_for_time());
 }
@@ -47,5 +54,22 @@ fn a_reservation_ends_with_its_move() {
         let (mut world, _) = reserved();
         end(&mut world.core, &mut world.effects);
         assert!(world.take().contains(&ActorManagerEffect::Return(TARGET)) && !world.core.waits_for_time());
+    }
+}
+
+#[test]
+fn a_restart_during_a_move_waits_for_the_moved_state() {
+    let failure = crate::protocol::Failure { origin: ActorId(2), life: 0 };
+    for (request, notice) in [
+        (ActorRequest::Restart(ACTOR, String::new()), ActorNotice::Crash(String::new())),
+        (ActorRequest::Supervise(ACTOR, crate::protocol::SupervisorCommand::Stop), ActorNotice::Stop(ACTOR)),
+        (ActorRequest::LinkFailed(ACTOR, failure), ActorNotice::Stop(failure.origin)),
+    ] {
+        let mut world = moved();
+        world.take();
+        world.core.on_request(Millis(100), owner(), request, || None, &mut world.effects);
+        assert_eq!(world.take(), []);
+        world.core.on_up(ACTOR, TARGET, &mut world.effects);
+        assert!(world.take().contains(&ActorManagerEffect::Notify(process(THERE, 1), ACTOR, notice)));
     }
 }
