@@ -1,6 +1,10 @@
 //! Placement groups: bundles of resources that are reserved together.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 pub use actinic_actors::placement::PlacementStrategy;
 use actinic_actors::{
@@ -14,8 +18,9 @@ use actinic_actors::{
         slot::Stored,
         task::{Object, TaskHead, TaskKind},
     },
+    supervision::Exit,
 };
-use actinic_gcs::{spec, PlacementGroupId, ResourceSet, TaskId};
+use actinic_gcs::{spec, ActorId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::Mutex;
 
 use crate::{
@@ -28,7 +33,8 @@ use crate::{
 /// A placement group. It exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.
 ///
 /// It also ends with the process that has created it, and if the function that has created it fails. A constructor or method that runs
-/// again replaces its earlier groups. So a retry finds their resources free.
+/// again replaces its earlier groups. So a retry finds their resources free. An actor loses its groups if it is killed or fails for good.
+/// It keeps those of a failed or cancelled method, and after a normal end: remove them in `stopping`, or in the `Drop` of a guard.
 #[derive(Clone)]
 pub struct PlacementGroup {
     id: PlacementGroupId,
@@ -123,7 +129,7 @@ impl Runtime {
         let creator = enter(&self.node, id, &ready);
         self.node.gcs.group_created(recorded);
         if let Err(error) = self.node.scheduler.create_group(request, Box::new(on_placed)) {
-            Services::of(&self.node).groups.0.lock().remove(&(creator, id));
+            Services::of(&self.node).groups.all.lock().remove(&(creator, id));
             self.node.gcs.group_removed(id);
             return Err(error.into());
         }
@@ -138,7 +144,7 @@ impl Runtime {
 }
 
 fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
-    Services::of(node).groups.0.lock().remove(&(creator, group));
+    Services::of(node).groups.all.lock().remove(&(creator, group));
     if let Some(cluster) = CoreWorker::of(node) {
         return cluster.remove_group(group);
     }
@@ -149,23 +155,28 @@ fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
 
 /// The groups that the tasks of this process have created and not removed, each with the [life](life_of) of its creator.
 #[derive(Default)]
-pub(crate) struct GroupsOfTasks(Mutex<BTreeMap<(TaskId, PlacementGroupId), OwnGroup>>);
+pub(crate) struct GroupsOfTasks {
+    all: Mutex<BTreeMap<(TaskId, PlacementGroupId), OwnGroup>>,
+    /// The living actors that have created groups.
+    watched: Mutex<BTreeSet<ActorId>>,
+}
 
 struct OwnGroup {
     life: u32,
+    actor: Option<ActorId>,
     ready: Arc<ObjectCell<()>>,
 }
 
 impl GroupsOfTasks {
     fn of(&self, task: TaskId) -> Vec<PlacementGroupId> {
-        let all = self.0.lock();
+        let all = self.all.lock();
         let own = all.range((task, PlacementGroupId(0))..=(task, PlacementGroupId(u128::MAX)));
         own.map(|((_, group), _)| *group).collect()
     }
 
     /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
-        let all = self.0.lock();
+        let all = self.all.lock();
         all.range((task, PlacementGroupId(0))..).next().is_some_and(|((of, _), own)| *of == task && own.life != life)
     }
 }
@@ -178,6 +189,14 @@ pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
     }
 }
 
+/// Removes the groups of the current function, which the drop of its stream ends before it can remove them.
+#[cold]
+pub(crate) fn remove_of_interrupted(node: &Arc<Engine>) {
+    if let Some(task) = context::current_task().filter(|task| task.head().kind == TaskKind::Function) {
+        remove_of_failed(node, task.head().id);
+    }
+}
+
 /// Enters a new group of the current task. A constructor or a call that runs again loses the groups of its last run.
 fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>>) -> TaskId {
     let Some(task) = context::current_task() else { return context::current_id(node) };
@@ -185,8 +204,31 @@ fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>
     if groups.are_stale(creator, life) {
         remove_of_failed(node, creator);
     }
-    groups.0.lock().insert((creator, group), OwnGroup { life, ready: ready.clone() });
+    let actor = match task.head().kind {
+        TaskKind::Method(actor) | TaskKind::Creation(actor) => Some(actor),
+        _ => None,
+    };
+    groups.all.lock().insert((creator, group), OwnGroup { life, actor, ready: ready.clone() });
     creator
+}
+
+/// Removes the groups of an actor once it is killed or has failed for good.
+fn remove_at_failure(node: &Arc<Engine>, actor: ActorId) {
+    if !Services::of(node).groups.watched.lock().insert(actor) {
+        return;
+    }
+    let engine = Arc::downgrade(node);
+    let on_death = move |exit: Exit| {
+        let Some(node) = engine.upgrade() else { return };
+        let groups = &Services::of(&node).groups;
+        groups.watched.lock().remove(&actor);
+        if exit.is_abnormal() {
+            let own: Vec<_> =
+                groups.all.lock().iter().filter(|(_, own)| own.actor == Some(actor)).map(|(key, _)| *key).collect();
+            own.into_iter().for_each(|(creator, group)| remove(&node, creator, group));
+        }
+    };
+    node.supervisor.watch(actor, Box::new(on_death));
 }
 
 fn created(
@@ -196,6 +238,8 @@ fn created(
     ready: Arc<ObjectCell<()>>,
     bundles: Vec<ResourceSet>,
 ) -> PlacementGroup {
+    let actor = Services::of(node).groups.all.lock().get(&(creator, id)).and_then(|own| own.actor);
+    actor.into_iter().for_each(|actor| remove_at_failure(node, actor));
     // The cancel may have come before the group.
     context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
     if context::is_cancelled() && ready.error().is_some() {
@@ -213,7 +257,7 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
     let Some(node) = context::engine_of(task) else { return };
     let groups = &Services::of(&node).groups;
     for group in groups.of(task.id) {
-        let ready = groups.0.lock().get(&(task.id, group)).map(|own| own.ready.clone());
+        let ready = groups.all.lock().get(&(task.id, group)).map(|own| own.ready.clone());
         if let Some(ready) = ready.filter(|ready| !ready.is_ready()) {
             ready.fill(Err(task.cancelled_error()));
             remove(&node, task.id, group);

@@ -177,10 +177,10 @@ pub mod prelude {
     pub use std::time::Duration;
 }
 
-/// Whether the current task was requested to end. In a method it is also true once the actor was killed.
+/// Whether the current task was requested to end. It is also true once its actor was killed, or its stream was dropped.
 #[must_use]
 pub fn is_cancelled() -> bool {
-    context::current_task().is_some_and(|task| task.head().is_cancelled() || task.is_actor_ended())
+    context::current_task().is_some_and(|task| task.head().is_cancelled() || task.is_abandoned())
 }
 
 /// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.

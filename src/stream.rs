@@ -199,6 +199,9 @@ impl<T: Data> Streaming<T> {
         self.check(node, &repeated)?;
         // Its destructor may write data that the consumer reads at the end of the stream.
         drop(values);
+        if self.is_over() {
+            crate::group::remove_of_interrupted(node);
+        }
         self.close();
         Ok(())
     }

@@ -132,7 +132,7 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn on_cancel(_cell: &Arc<TaskCell<Self>>) -> bool {
         false
     }
-    /// See [`Task::is_actor_ended`].
+    /// See [`Task::is_abandoned`].
     fn is_actor_ended(_cell: &TaskCell<Self>) -> bool {
         false
     }
@@ -412,6 +412,7 @@ impl<K: Invoke> TaskCell<K> {
             self.out.wake_when_over(cx.waker());
             // Otherwise the task would stay until its `await` returns, perhaps for ever.
             if self.out.is_over() {
+                group::remove_of_interrupted(node);
                 return Poll::Ready(Ok(()));
             }
             filled.as_mut().poll(cx)
@@ -621,8 +622,8 @@ impl<K: Invoke> Task for TaskCell<K> {
         K::calls_before(self)
     }
 
-    fn is_actor_ended(&self) -> bool {
-        K::is_actor_ended(self)
+    fn is_abandoned(&self) -> bool {
+        K::is_actor_ended(self) || (self.head().kind == TaskKind::Function && self.out.is_over())
     }
 
     fn is_awaited(&self) -> bool {

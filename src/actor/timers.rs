@@ -81,6 +81,7 @@ impl NamedTimers {
     /// Adds a timer, and cancels the former one with its name.
     pub(crate) fn insert(&self, actor: ActorId, name: &str, timer: TimerHandle, latest: Arc<Mutex<LatestCall>>) {
         const PRUNE_MIN: usize = 64;
+        timer.mark_named();
         let mut table = self.0.lock();
         if table.timers.len() >= table.prune_at {
             let has_call =

@@ -259,14 +259,17 @@ fn wait_unless_cancelled<T: Data>(
     if context::is_cancelled() {
         Cancel::cancel(&call);
     }
-    if let Some(method) = context::current_task().filter(|task| matches!(task.head().kind, TaskKind::Method(_))) {
-        wait_unless_killed(&*method, &call);
+    let can_be_abandoned = |task: &dyn Task| {
+        task.stream().is_some() || matches!(task.head().kind, TaskKind::Method(_) | TaskKind::Creation(_))
+    };
+    if let Some(task) = context::current_task().filter(|task| can_be_abandoned(&**task)) {
+        wait_unless_abandoned(&*task, &call);
     }
     call.get()
 }
 
-/// Waits for `call`, and cancels it if the actor of `method` is killed. That actor keeps its resources until the method returns.
-fn wait_unless_killed<T: Data>(method: &dyn Task, call: &ObjectRef<T>) {
+/// Waits for `call`, and cancels it if the actor of `task` is killed or its stream is dropped. The task keeps its resources until it returns.
+fn wait_unless_abandoned<T: Data>(task: &dyn Task, call: &ObjectRef<T>) {
     const CHECK_EVERY: Duration = Duration::from_millis(200);
     // Runs the call on this thread if possible, and does not wait. A wait with a timeout would leave it to another thread.
     let _ = blocking::help_or_wait(|| call.as_object(), || true, None);
@@ -274,9 +277,9 @@ fn wait_unless_killed<T: Data>(method: &dyn Task, call: &ObjectRef<T>) {
     if !is_waiting() {
         return;
     }
-    // One loan of the method's CPU for the rest of the wait.
-    crate::block_in_place(|| while !method.is_actor_ended() && is_waiting() {});
-    if method.is_actor_ended() {
+    // One loan of the task's CPU for the rest of the wait.
+    crate::block_in_place(|| while !task.is_abandoned() && is_waiting() {});
+    if task.is_abandoned() {
         Cancel::cancel(call);
     }
 }
@@ -310,7 +313,11 @@ impl<T: Data> Drop for Operation<'_, T> {
 ///
 /// The process that has put an item over 100 KiB owns it, and the item is lost with that process.
 ///
-/// Killing an actor ends the waiting operations of its methods with `Cancelled`. Its `get` takes no item.
+/// A cancelled producer can still put items while there is room, so check [`is_cancelled`](crate::is_cancelled) in its loop.
+///
+/// Killing an actor ends the waiting operations of its methods, its constructor and `started` with `Cancelled`. Their `get` takes no item.
+/// The same holds for a streaming function after the drop of its stream.
+/// The hook `stopping` also runs after a kill, and its waits are not ended: give them a timeout.
 ///
 /// ```
 /// use actinic::{prelude::*, util::Queue};
@@ -383,7 +390,7 @@ impl<T: Data> Queue<T> {
         polling::on_attempt(item.is_some());
         let item = item.ok_or(QueueError::Empty)?;
         // A kill does not interrupt a synchronous method.
-        if let Some(call) = context::current_task().filter(|task| task.is_actor_ended()) {
+        if let Some(call) = context::current_task().filter(|task| task.is_abandoned()) {
             self.actor.restore(Some(item)).get()?;
             return Err(call.head().cancelled_error().into());
         }

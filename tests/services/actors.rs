@@ -564,6 +564,39 @@ both! {
         rt.get_timeout(actor.check(true), crate::processes::PATIENCE).unwrap();
     }
 
+    fn the_drop_of_a_stream_ends_its_wait_for_a_queue(_rt: Runtime) {
+        #[remote]
+        fn forward(items: Queue<u64>, log: PathBuf) -> impl Iterator<Item = u64> {
+            append(&log, "begun");
+            items.get().inspect_err(|_| append(&log, "ended")).into_iter()
+        }
+
+        let (log, items) = (tempfile::NamedTempFile::new().unwrap(), Queue::new(0));
+        let stream = forward.remote(&items, log.path().to_owned());
+        wait_until("the stream runs", || lines(log.path()) == ["begun"]);
+        drop(stream);
+        wait_until("its wait has ended", || lines(log.path()) == ["begun", "ended"]);
+    }
+
+    fn a_dropped_stream_loses_its_groups(rt: Runtime) {
+        #[remote(num_cpus = 0)]
+        fn reserving() -> impl Iterator<Item = u64> {
+            Reserver::new().unwrap();
+            0..
+        }
+
+        reserving.remote().next().unwrap().get().unwrap();
+        rt.get_timeout(Reserver::remote().check(true), crate::processes::PATIENCE).unwrap();
+    }
+
+    fn a_killed_actor_loses_its_groups(rt: Runtime) {
+        for _ in 0..2 {
+            let actor = Reserver::remote();
+            rt.get_timeout(actor.check(true), crate::processes::PATIENCE).unwrap();
+            actor.kill();
+        }
+    }
+
     fn a_stopped_actor_ends_if_its_constructor_fails(rt: Runtime) {
         let actor = Unbuildable::remote();
         let call = actor.ping();

@@ -684,8 +684,9 @@ pub trait Task: Send + Sync {
         CallsBefore::Each(Vec::new())
     }
 
-    /// Whether this is a call of an actor of this process that was killed, or has died otherwise.
-    fn is_actor_ended(&self) -> bool {
+    /// Whether this is a call or the constructor of an actor of this process that was killed, or has died otherwise. Also true for a
+    /// function with a dropped stream.
+    fn is_abandoned(&self) -> bool {
         false
     }
 

@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 36] = [
+    pub(crate) const SITUATIONS: [Self; 38] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -61,6 +61,8 @@ impl Make {
         Self::WaitsInFullGroups,
         Self::ReusedPlainNames,
         Self::NamesAfterHugePanics,
+        Self::RepeatedReplays,
+        Self::KillsOfStartingActors,
         Self::SeatsOfEndedActors,
         Self::KillsOfBusyActors,
         Self::OversizedPools,
@@ -133,6 +135,8 @@ impl Make {
             Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
             Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
             Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
+            Self::KillsOfStartingActors => ("kills_of_starting_actors", &[], lib::handovers::kills_of_starting_actors),
+            Self::RepeatedReplays => ("repeated_replays", &[], lib::handovers::repeated_replays),
             Self::NamesAfterHugePanics => ("names_after_huge_panics", &[], lib::handovers::names_after_huge_panics),
             Self::ReusedPlainNames => ("reused_plain_names", &["block_on"], lib::handovers::reused_plain_names),
             Self::SeatsOfEndedActors => ("seats_of_ended_actors", &[], lib::handovers::seats_of_ended_actors),
@@ -278,8 +282,8 @@ const ACTOR_LEFT_MAX: usize = 2_000;
 /// The same for a task that is retried for some milliseconds. Each attempt leaves a record.
 const RETRIES_LEFT_MAX: usize = 1 << 20;
 
-/// The same for an actor with a huge panic. The bounded histories keep about five copies of its first 64 KiB.
-const HUGE_PANIC_LEFT_MAX: usize = 6 << 16;
+/// The same for an actor with a huge panic. The bounded histories keep about five copies of its first KiB.
+const HUGE_PANIC_LEFT_MAX: usize = ACTOR_LEFT_MAX + (6 << 10);
 
 /// The bytes that caches may use.
 const NOISE: usize = 1 << 20;
@@ -301,8 +305,8 @@ fn compare(make: Make, take: Take, count: u64) -> Result<(), String> {
     let all = timed(make, take, count)?;
     let left_max = match make {
         Make::Actors | Make::ActorsWithTimers => ACTOR_LEFT_MAX,
-        Make::CancelledRetries | Make::RetriesInRemovedGroups => RETRIES_LEFT_MAX,
         Make::NamesAfterHugePanics => HUGE_PANIC_LEFT_MAX,
+        Make::CancelledRetries | Make::RetriesInRemovedGroups => RETRIES_LEFT_MAX,
         _ => LEFT_MAX,
     };
     let leak = |before| {

@@ -435,6 +435,10 @@ pub(crate) enum Make {
     ReusedPlainNames,
     /// Actors with the name of one that has panicked with a text larger than a row of the control store.
     NamesAfterHugePanics,
+    /// Actors that restart twice after a logged call has set a timer, and after a checkpoint has failed.
+    RepeatedReplays,
+    /// Actors that are killed while their constructor has a placement group and waits for a queue.
+    KillsOfStartingActors,
     /// Actors that need the resources of one that was just killed or stopped.
     SeatsOfEndedActors,
     /// Actors that are killed together, each within a batch of calls.

@@ -79,6 +79,7 @@ struct Timer {
     is_chained: bool,
     /// The ticks that count towards [`DRAIN_TICKS_MAX`].
     drain_ticks: AtomicU32,
+    is_named: AtomicBool,
     tick: Tick,
     id: TaskId,
     calls: Mutex<Calls>,
@@ -114,6 +115,16 @@ impl TimerHandle {
         self.0.strong_count() == 0
     }
 
+    /// The timer replaces an earlier one of the same name.
+    #[doc(hidden)]
+    pub fn mark_named(&self) {
+        self.0.upgrade().inspect(|timer| timer.is_named.store(true, Ordering::Relaxed));
+    }
+
+    pub(super) fn is_named(&self) -> bool {
+        self.0.upgrade().is_some_and(|timer| timer.is_named.load(Ordering::Relaxed))
+    }
+
     /// Ends the timer. A running callback is not interrupted.
     pub fn cancel(&self) {
         if let Some(timer) = self.0.upgrade() {
@@ -139,6 +150,7 @@ impl Timers {
             is_chained: callback::is_running()
                 || context::current_task().is_some_and(|task| task.head().is_essential()),
             drain_ticks: AtomicU32::new(0),
+            is_named: AtomicBool::new(false),
             tick,
             id,
             calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0 }),

@@ -549,7 +549,7 @@ impl<T> SchedulerCore<T> {
             }
         } else {
             text += &format!("; free are {}", self.free());
-            if !self.lent.is_empty() {
+            if !self.lent.is_empty() && self.free().covers(demand) {
                 text += &format!(", of which {} CPU run ordinary tasks and come back one by one", self.lent.len());
             }
         }

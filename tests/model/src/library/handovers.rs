@@ -229,3 +229,71 @@ pub(crate) fn names_after_huge_panics(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(use_name).collect()
 }
+
+pub(crate) fn repeated_replays(count: u64) -> Vec<ObjectRef<u64>> {
+    use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf};
+
+    #[remote(max_restarts = 2, checkpoint_every = 3, replay_calls = true)]
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Watcher(Vec<PathBuf>);
+
+    #[remote]
+    impl Watcher {
+        fn new() -> Self {
+            Self(Vec::new())
+        }
+
+        /// serde cannot encode this path.
+        fn add_path(&mut self) {
+            self.0.push(OsString::from_vec(vec![0xff]).into());
+            WatcherHandle::current().unwrap().start_timer("expiry", Duration::from_secs(3_600), |me| me.take_paths());
+        }
+
+        fn take_paths(&mut self) -> usize {
+            std::mem::take(&mut self.0).len()
+        }
+
+        fn has_timer(&self) -> bool {
+            WatcherHandle::current().unwrap().cancel_timer("expiry")
+        }
+
+        fn panics(&mut self) {
+            panic!("on purpose");
+        }
+    }
+
+    let keeps_all = |_| {
+        let actor = Watcher::remote();
+        (0..5).for_each(|_| drop(actor.add_path()));
+        let (_, paths, _, has_timer) = (actor.panics(), actor.take_paths(), actor.panics(), actor.has_timer());
+        actinic::put(u64::from(paths.get() == Ok(5) && has_timer.get() == Ok(true))).unwrap()
+    };
+    (0..count).map(keeps_all).collect()
+}
+
+pub(crate) fn kills_of_starting_actors(count: u64) -> Vec<ObjectRef<u64>> {
+    use actinic::util::Queue;
+
+    #[remote]
+    struct Starter;
+
+    #[remote]
+    impl Starter {
+        fn new(begun: Queue<()>, items: Queue<u64>) -> Self {
+            let bundles = vec![ResourceSet::new().with("licence", 0.01)];
+            Runtime::current().unwrap().placement_group(bundles, PlacementStrategy::Pack).unwrap();
+            let _ = (begun.put(()), items.get());
+            Self
+        }
+    }
+
+    let (begun, items) = (Queue::new(0), Queue::new(0));
+    let keeps_item = |_| {
+        let actor = Starter::options().in_process(true).remote(&begun, &items);
+        begun.get().unwrap();
+        actor.kill();
+        items.put(1).unwrap();
+        actinic::put(items.get().unwrap()).unwrap()
+    };
+    (0..count).map(keeps_item).collect()
+}

@@ -1,7 +1,7 @@
 //! The calls that an actor has completed since its last checkpoint (option `replay_calls`).
 //!
 //! A restart runs them again on the state of the checkpoint, in their order, and discards their results (Ray's paper, section 4.2.3).
-//! A call that cannot be logged is followed by a checkpoint instead.
+//! A call that cannot be logged is followed by a checkpoint instead. If the state cannot be encoded, the log continues.
 //!
 //! Invariant: a call is appended only if the checkpoint and the log contain every earlier change of the state.
 
@@ -29,6 +29,8 @@ pub(super) struct CallLog {
     bytes: usize,
     /// The encoded call that runs alone.
     running: Option<(TaskId, Bytes)>,
+    /// The latest call, if only the interval of checkpoints has kept it from the log.
+    unlogged: Option<Bytes>,
     /// Whether the state may have a change that is saved nowhere.
     has_gap: bool,
 }
@@ -36,7 +38,7 @@ pub(super) struct CallLog {
 impl CallLog {
     /// Continues the log of an earlier host.
     pub(super) fn of(calls: Vec<Bytes>, takes_calls: bool) -> Self {
-        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, has_gap: !takes_calls, running: None }
+        Self { bytes: calls.iter().map(Bytes::len).sum(), calls, has_gap: !takes_calls, ..Self::default() }
     }
 
     pub(super) fn calls(&self) -> &[Bytes] {
@@ -44,7 +46,7 @@ impl CallLog {
     }
 
     pub(super) fn on_unlogged_change(&mut self) {
-        self.has_gap = true;
+        (self.has_gap, self.unlogged) = (true, None);
     }
 
     /// A call starts. `encoded` is `None` if it cannot be logged.
@@ -56,13 +58,16 @@ impl CallLog {
 
     /// A call has ended. Returns its entry, or `None` if a checkpoint is due instead. `every` is zero for no limit.
     pub(super) fn on_end(&mut self, call: TaskId, every: u64) -> Option<StateUpdate> {
-        let position = self.calls.len();
-        let has_room = |encoded: &Bytes| {
-            self.bytes + encoded.len() <= LOG_BYTES_MAX && (every == 0 || position as u64 + 1 < every)
-        };
+        let has_room = |encoded: &Bytes| self.bytes + encoded.len() <= LOG_BYTES_MAX;
         let entry = self.running.take().filter(|(id, encoded)| *id == call && !self.has_gap && has_room(encoded));
-        self.has_gap = entry.is_none();
-        let (_, call) = entry?;
+        (self.has_gap, self.unlogged) = (true, entry.map(|(_, call)| call));
+        (every == 0 || self.calls.len() as u64 + 1 < every).then(|| self.append_latest()).flatten()
+    }
+
+    /// Logs the call that has just ended, if that is possible.
+    pub(super) fn append_latest(&mut self) -> Option<StateUpdate> {
+        let (call, position) = (self.unlogged.take()?, self.calls.len());
+        self.has_gap = false;
         self.bytes += call.len();
         self.calls.push(call.clone());
         Some(StateUpdate::Call { position: position as u32, call })

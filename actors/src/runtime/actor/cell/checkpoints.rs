@@ -1,6 +1,6 @@
 //! The saved state of an actor, and the [calls](super::call_log) that have followed it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use actinic_gcs::TaskId;
 use bytes::Bytes;
@@ -22,6 +22,7 @@ pub(super) struct Checkpoints<A> {
     /// The latest checkpoint, with the number of calls that had ended. Its references keep their objects and actors alive.
     saved: Mutex<(u64, Option<Parts>)>,
     calls_done: AtomicU64,
+    has_replayed: AtomicBool,
     /// `None` if calls are not replayed.
     log: Option<Mutex<CallLog>>,
 }
@@ -40,7 +41,13 @@ fn has_objects(state: &Parts) -> bool {
 
 impl<A> Checkpoints<A> {
     pub(super) fn new(functions: CheckpointFns<A>, has_log: bool) -> Self {
-        Self { functions, saved: Mutex::default(), calls_done: AtomicU64::new(0), log: has_log.then(Mutex::default) }
+        Self {
+            functions,
+            saved: Mutex::default(),
+            calls_done: AtomicU64::new(0),
+            has_replayed: AtomicBool::new(false),
+            log: has_log.then(Mutex::default),
+        }
     }
 
     /// Sets the first state, which replaces the constructor, and the calls that have followed it.
@@ -96,6 +103,11 @@ impl<A> Checkpoints<A> {
         })
     }
 
+    /// A replay has ended. Returns whether its calls had run in this process before.
+    pub(super) fn on_replayed(&self) -> bool {
+        self.has_replayed.swap(true, Ordering::Relaxed)
+    }
+
     /// The state changes outside of a call, so the next call is followed by a checkpoint.
     pub(super) fn on_unlogged_change(&self) {
         self.log.iter().for_each(|log| log.lock().on_unlogged_change());
@@ -118,6 +130,11 @@ impl<A> Checkpoints<A> {
             None => Due::Nothing,
         };
         (done, due)
+    }
+
+    /// The state after a call cannot be encoded. Returns the entry that saves the call instead, if there is one.
+    pub(super) fn on_save_failed(&self) -> Option<StateUpdate> {
+        self.log.as_ref()?.lock().append_latest()
     }
 
     /// Encodes the state. Runs user code.

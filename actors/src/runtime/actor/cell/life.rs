@@ -29,6 +29,7 @@ use crate::{
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         task_registry,
     },
+    text::{shortened, REASON_BYTES_MAX},
 };
 
 /// The reason in the errors of calls that a restart interrupts.
@@ -93,6 +94,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             is_final = false;
             self.run_started().err()
         });
+        let failure = failure.map(|reason| shortened(&reason, REASON_BYTES_MAX));
         is_final |= self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
         self.head.finish();
@@ -160,6 +162,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let replayed = self.framed(self.clone(), replay);
         self.head.set_attempts(self.head.attempts() ^ REPLAY_ATTEMPTS);
         self.running.clear_only();
+        // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
+        let has_lived_here = checkpoints.on_replayed();
+        let is_duplicate = |timer: &TimerHandle| has_lived_here && !timer.is_named();
+        let mut timers = std::mem::take(&mut *self.constructor.timers.lock());
+        timers.retain(|(timer, span)| *span != TimerSpan::Life || is_duplicate(timer));
+        self.constructor.timers.lock().append(&mut timers);
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
@@ -259,7 +267,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             (was_alive, self.try_again(&mut inner, call, group))
         };
         if was_alive {
-            self.report_crash(format!("`{method}` panicked at {}: {}", panic.location, panic.message));
+            self.report_crash(&format!("`{method}` panicked at {}: {}", panic.location, panic.message));
         }
         if !again {
             call.fail(
@@ -317,7 +325,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         was_alive
     }
 
-    fn report_crash(&self, reason: String) {
+    fn report_crash(&self, reason: &str) {
+        let reason = shortened(reason, REASON_BYTES_MAX);
         // Callers must see the crash as the reason, and not the restart that follows.
         self.running.abandon(&format!("it crashed: {reason}"));
         self.report_exit(reason);
@@ -411,6 +420,10 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
 
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         self.constructor.dependencies().into_iter().for_each(visit);
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.is_taken_down() && self.is_ending()
     }
 
     fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
@@ -516,7 +529,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             (!is_starting && self.end_life(&mut inner), inner.core.wants_turn())
         };
         if was_alive {
-            self.report_crash(reason);
+            self.report_crash(&reason);
         }
         if let Some(cell) = self.myself.upgrade().filter(|_| wake) {
             cell.queue_turn(None);

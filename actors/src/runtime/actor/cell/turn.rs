@@ -441,12 +441,16 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
         }
         let Some(state) = state else { return };
-        let saved = checkpoints.save(state).and_then(|state| self.set_checkpoint(checkpoints, done, state));
-        if let Err(error) = saved {
-            self.no_checkpoint(&error);
-            if let Some(cluster) = cluster {
-                cluster.hosted_checkpoint_done(self.id, done);
-            }
+        let (error, entry) = match checkpoints.save(state).map(|state| self.set_checkpoint(checkpoints, done, state)) {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => (error, None),
+            Err(error) => (error, checkpoints.on_save_failed()),
+        };
+        self.no_checkpoint(&error);
+        match (cluster, entry) {
+            (Some(cluster), Some(entry)) => cluster.hosted_checkpoint(self.id, done, entry),
+            (Some(cluster), None) => cluster.hosted_checkpoint_done(self.id, done),
+            (None, _) => {}
         }
     }
 
