@@ -100,18 +100,16 @@ impl LocalSchedulerCore {
         let demands = self.wanted.active().take_while(|_| pins).filter_map(|(key, wanted)| {
             let is_here = wanted.unmet() > 0 && group_of(wanted).is_none() && self.is_for_here(now, key, wanted);
             let rival = (wanted.code.job, wanted.code.share.priority);
-            (is_here && !self.lacks_only_whole_gpus(&wanted.spec.demand)).then_some((
-                rival,
-                &wanted.spec.demand,
-                wanted.unmet_since.unwrap_or(now),
-            ))
+            is_here.then_some((rival, &wanted.spec.demand, wanted.unmet_since.unwrap_or(now)))
         });
         let mut waiters: Vec<_> =
             groups.chain(demands).filter(|(rival, ..)| self.precedes(*rival, (job, priority), pins)).collect();
         waiters.dedup_by_key(|(rival, demand, _)| (*rival, *demand));
         waiters.truncate(WAITERS_MAX);
         waiters.retain(|(rival, demand, since)| {
-            self.expected_by(now, *rival, now.since(*since)).covers(&self.lacking(demand))
+            let expected = self.expected_by(now, *rival, now.since(*since));
+            let stays_fragmented = expected.of(GPU).is_zero() && self.lacks_only_whole_gpus(demand);
+            expected.covers(&self.lacking(demand)) && !stays_fragmented
         });
         // Further groups of a higher priority are announced only after this one.
         let is_urgent = |group: &&WaitingGroup| {
@@ -148,6 +146,7 @@ impl LocalSchedulerCore {
         let tasks = self.recallable_leases().filter(|(_, lease, _)| is_short(lease));
         let tasks = tasks.filter_map(|(_, lease, _)| self.wanted.get(&lease.key));
         let mut expected = ResourceSet::new();
+        self.loans.of_retired.values().for_each(|ending| expected.add(ending.demand()));
         (recent.map(|pinned| (pinned.job, pinned.share, pinned.resources)))
             .chain(tasks.map(|wanted| (wanted.code.job, wanted.code.share, &wanted.spec.demand)))
             .filter(|(other, share, _)| *other != job && share.priority <= priority)

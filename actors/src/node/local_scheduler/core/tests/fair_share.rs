@@ -294,3 +294,34 @@ fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_task() {
         "{with_parent}, {other}"
     );
 }
+
+#[test]
+fn short_actors_leave_whole_gpus_to_a_higher_priority() {
+    for (of_actor, of_task) in [(1.0, 2.0), (0.5, 2.0), (0.5, 1.0)] {
+        let gpus = |units| ResourceSet::new().with(GPU, units);
+        let mut kit = Kit { core: LocalSchedulerCore::new(NodeId(1), NodeResources::new(gpus(2.0))), ..kit(0.0) };
+        let mut submit = |owner, priority: i32, units| {
+            let (spec, work) = (ClassSpec { demand: gpus(units), ..ClassSpec::default() }, Workload::default());
+            let demand = Demand { class: ClassId(0), spec, want: 100, elsewhere: 0, work, revision: 1 };
+            let share = JobShare { priority, ..JobShare::default() };
+            let code = JobCode { job: JobId(priority as u32), share, ..code(owner) };
+            kit.core.on_demand(Millis(0), owner, &code, demand, &mut Vec::new());
+            needed(&kit.pass(0))
+        };
+        let mut actors = submit(ProcessId::manager(NodeId(1)), 0, of_actor);
+        submit(process(1, 1), 1, of_task);
+        // They end on the two GPUs in turn.
+        actors.sort_by_key(|number| number % 2);
+        let mut owners = BTreeSet::new();
+        for number in actors {
+            let worker = process(1, 50 + number as u32);
+            kit.core.on_worker(lease(number), worker, &mut Vec::new());
+            kit.core.on_return(lease(number), LeaseEnd::Idle, &mut Vec::new());
+            let mut granted = needed(&kit.pass(1));
+            kit.core.on_vacated(worker);
+            granted.extend(needed(&kit.pass(1)));
+            owners.extend(granted.iter().map(|number| kit.core.leases[number].key.owner));
+        }
+        assert_eq!(owners, [process(1, 1)].into());
+    }
+}
