@@ -631,3 +631,27 @@ fn a_retry_predicate_can_use_the_resources_of_its_task() {
         kit::eventually("all is free", || rt.available_resources() == rt.cluster_resources());
     });
 }
+
+#[test]
+fn a_retry_predicate_lends_the_cpu_of_its_waiter() {
+    #[remote]
+    fn decline() -> Result<(), String> {
+        Err("declined".to_owned())
+    }
+
+    #[remote]
+    fn no_items() -> impl Iterator<Item = u64> {
+        0..0
+    }
+
+    #[remote]
+    fn waits_for_retries() -> bool {
+        let options = decline.options().memory(1 << 20).max_retries(1);
+        options.retry_exceptions(|_| no_items.remote().count() == 0).remote().get().is_err()
+    }
+
+    test(|| {
+        let _rt = Runtime::builder().num_cpus(1).init().unwrap();
+        assert_eq!(waits_for_retries.remote().get_timeout(PATIENCE), Ok(true));
+    });
+}

@@ -281,7 +281,11 @@ impl Engine {
         let has_predicate = head.options.as_ref().is_some_and(|options| options.retry_exceptions.is_some());
         let Some(grant) = has_predicate.then(|| head.take_own_grant()).flatten() else { return f() };
         self.scheduler.finished(grant.id);
-        context::with_cpu(context::Cpu::None, f)
+        // A task that its waiter runs has the CPU of that waiter, which `f` must still be able to lend.
+        match context::cpu() == context::Cpu::Granted(grant.id) {
+            true => context::with_cpu(context::Cpu::None, f),
+            false => f(),
+        }
     }
 
     /// Wakes a worker thread for the work that this thread has submitted. For threads that run no tasks themselves: otherwise the
