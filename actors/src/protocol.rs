@@ -41,7 +41,10 @@ pub use self::{
     },
     checkpoint::CheckpointHeader,
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE},
-    node::{Adoption, ClusterStatus, DrainMessage, GcsStatus, NodeLoad, NodeStatus, NodeToNode, SpilledDemand},
+    node::{
+        Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, NodeToNode,
+        SpilledDemand,
+    },
     output::WorkerOutput,
     value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
@@ -207,6 +210,16 @@ pub struct JobShare {
     pub priority: i32,
     /// Jobs of one priority get resources in the ratio of their weights.
     pub weight: NonZeroU32,
+}
+
+impl JobShare {
+    /// The largest fraction of any resource that is held, divided by the weight. The whole is 2^48.
+    #[must_use]
+    pub fn dominant_share(&self, held: &ResourceSet, total: &ResourceSet) -> u128 {
+        let fractions =
+            held.iter().map(|(name, held)| (u128::from(held.0) << 48) / u128::from(total.of(name).0.max(1)));
+        fractions.max().unwrap_or(0) / u128::from(self.weight.get())
+    }
 }
 
 impl Default for JobShare {

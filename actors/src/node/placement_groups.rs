@@ -93,11 +93,7 @@ impl ReportedResources {
     /// Whether another job holds resources here with a lower priority, or with at least the weighted dominant share of this job.
     fn is_contested_by(&self, job: GroupJob) -> bool {
         let all = || self.holders.iter().chain(&self.pinned);
-        let dominant = |(_, share, held): &(JobId, JobShare, ResourceSet)| {
-            let fractions =
-                held.iter().map(|(name, held)| (u128::from(held.0) << 48) / u128::from(self.total.of(name).0.max(1)));
-            fractions.max().unwrap_or(0) / u128::from(share.weight.get())
-        };
+        let dominant = |(_, share, held): &(JobId, JobShare, ResourceSet)| share.dominant_share(held, &self.total);
         let own = (Reverse(job.share.priority), all().filter(|(of, ..)| *of == job.id).map(dominant).sum());
         all().any(|other| other.0 != job.id && (Reverse(other.1.priority), dominant(other)) >= own)
     }

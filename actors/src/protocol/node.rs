@@ -54,6 +54,38 @@ pub struct SpilledDemand {
     pub work: Workload,
     /// The greater number is newer.
     pub revision: u64,
+    #[serde(default)]
+    pub inherited_priority: Option<InheritedPriority>,
+}
+
+/// The priority of a job that lacks resources. Another job inherits it while one of its blocked tasks or actors holds them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct InheritedPriority {
+    pub priority: i32,
+    /// The number of further nodes that may pass it on. Without a limit, two nodes could renew it for each other without end.
+    pub hops_left: u8,
+}
+
+impl InheritedPriority {
+    /// The priority as it leaves the node of the holder.
+    #[must_use]
+    pub fn new(priority: i32) -> Self {
+        Self { priority, hops_left: 4 }
+    }
+
+    /// The priority as it leaves a node that has received it.
+    #[must_use]
+    pub fn passed_on(self) -> Option<Self> {
+        Some(Self { hops_left: self.hops_left.checked_sub(1)?, ..self })
+    }
+}
+
+impl SpilledDemand {
+    /// The inherited priority, or else that of its job.
+    #[must_use]
+    pub fn priority(&self) -> i32 {
+        self.inherited_priority.map_or(self.code.share.priority, |inherited| inherited.priority)
+    }
 }
 
 /// Between two nodes.

@@ -283,8 +283,16 @@ fn cluster(add: Add<'_>) {
         packed(&WorkerToWorker::Answer { actor, task: TaskId::driver(JobId(1)), outcomes: vec![Ok(value())] }),
     );
     let (owner, revision) = (process(), 4);
-    let spilled =
-        Box::new(SpilledDemand { owner, code: code(), class, spec, want: 2, work: Workload::default(), revision });
+    let spilled = Box::new(SpilledDemand {
+        owner,
+        code: code(),
+        class,
+        spec,
+        want: 2,
+        work: Workload::default(),
+        revision,
+        inherited_priority: None,
+    });
     add("node_frame", packed(&NodeToNode::Spilled(spilled)));
     add("node_frame", packed(&NodeToNode::Hello(Box::new(node()))));
     let (stored, loan) = (StoredId { node: NodeId(7), serial: 3 }, SharedMapping { to: NodeId(8), number: 4 });

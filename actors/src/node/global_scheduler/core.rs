@@ -178,9 +178,8 @@ impl GlobalSchedulerCore {
     /// One pass over the demands: by priority, then those with the fewest placed leases, then the oldest.
     /// Call it once after a batch of events.
     pub fn place(&mut self, now: Millis, effects: &mut Vec<GlobalSchedulerEffect>) {
-        let order = |asked: &PendingDemand| {
-            (Reverse(asked.last.code.share.priority), asked.placed.values().sum::<u32>(), asked.since)
-        };
+        let order =
+            |asked: &PendingDemand| (Reverse(asked.last.priority()), asked.placed.values().sum::<u32>(), asked.since);
         let planned = self.effort.plan(now, self.nodes.len(), &self.asked).into_iter();
         let mut planned: Vec<_> =
             planned.filter_map(|(key, comparison)| Some((order(self.asked.get(&key)?), key, comparison))).collect();

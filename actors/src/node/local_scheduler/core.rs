@@ -216,6 +216,8 @@ struct GrantedLease {
     cpus: Option<Lease>,
     cpu_demand: ResourceSet,
     lends: bool,
+    /// Whether all tasks of its worker wait. A lease without CPUs lends none then.
+    is_blocked: bool,
     group: Option<PlacementGroupId>,
     /// The bundle's id in the placement core.
     bundle: Option<PlacementGroupId>,
@@ -323,7 +325,8 @@ impl LocalSchedulerCore {
         if let Some(why) = self.nowhere(now, &code.job, &spec) {
             return effects.push(LocalSchedulerEffect::Infeasible(owner, class, why));
         }
-        let wanted = SpilledDemand { owner, code: code.clone(), class, spec, want, work, revision };
+        let wanted =
+            SpilledDemand { owner, code: code.clone(), class, spec, want, work, revision, inherited_priority: None };
         self.want(now, false, wanted, elsewhere);
     }
 
@@ -337,7 +340,7 @@ impl LocalSchedulerCore {
     }
 
     fn want(&mut self, now: Millis, placed: bool, demand: SpilledDemand, elsewhere: u32) {
-        let SpilledDemand { owner, code, class, spec, want, work, revision } = demand;
+        let SpilledDemand { owner, code, class, spec, want, work, revision, inherited_priority } = demand;
         let key = DemandKey { owner, class, placed };
         // An actor manager has one class for each actor.
         let full = self.wanted.of_owner(owner) >= CLASSES_MAX && !owner.is_manager();
@@ -366,6 +369,7 @@ impl LocalSchedulerCore {
         if revision >= wanted.revision {
             (wanted.want, wanted.elsewhere, wanted.revision, wanted.until) = (want, elsewhere, revision, until);
             self.wanted.set_work(&key, work);
+            self.wanted.set_inherited_priority(key, inherited_priority);
         }
     }
 
@@ -412,8 +416,9 @@ impl LocalSchedulerCore {
 
     /// All tasks of a lease's worker are blocked: the lease lends its CPUs, including those that it still waits to get back.
     pub fn on_blocked(&mut self, lease: LeaseId) {
-        let lends = |granted: &GrantedLease| !granted.lends && !granted.cpu_demand.is_empty();
-        if self.leases.get(&lease.number).is_some_and(lends) {
+        let Some(granted) = self.leases.get_mut(&lease.number) else { return };
+        granted.is_blocked = true;
+        if !granted.lends && !granted.cpu_demand.is_empty() {
             self.loans.on_blocked(lease.number);
             self.lend();
         }
@@ -422,6 +427,7 @@ impl LocalSchedulerCore {
     /// The worker of a lease continues. It gets its CPUs back as soon as some are free.
     pub fn on_unblocked(&mut self, lease: LeaseId) {
         let Some(granted) = self.leases.get_mut(&lease.number) else { return };
+        granted.is_blocked = false;
         let has_lent = std::mem::replace(&mut granted.lends, false);
         self.loans.on_unblocked(lease.number, has_lent.then(|| granted.lendable_cpus()));
         if let Some(recalled) = granted.recalled.filter(|_| has_lent) {
@@ -549,7 +555,7 @@ impl LocalSchedulerCore {
         self.rebalance(now, &mut shares, effects);
         self.grant_in_turn(now, &mut shares, effects);
         self.record_use(&shares);
-        self.spill(now, effects);
+        self.spill(now, &shares, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
         self.wanted.settle();

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     options::SchedulingStrategy,
-    protocol::{ClassSpec, SpilledDemand},
+    protocol::{ClassSpec, JobShare, SpilledDemand},
 };
 
 /// Minimum advantage over the owner's node for a node without free resources, because estimates are rough.
@@ -145,6 +145,7 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<Nod
     let surplus = |(node, placed): (&NodeId, &u32)| {
         let known = nodes.get(node)?;
         let kept = match claimable(known, asked, has_backlog(known)) {
+            0 if known.load.unserved.contains(&(asked.last.owner, asked.last.class)) => 0,
             0 => known.slots(&spec.demand),
             share => share.max(placed - queued_on(known, spec, *placed)).into(),
         };
@@ -200,16 +201,26 @@ impl WaitingActors {
     }
 
     /// Moves an actor from a long queue to a node with other jobs. A node gives shares only to the jobs that wait on it.
+    ///
+    /// An actor in a short queue moves only to a node with a better [`Prospect`].
     pub(super) fn spread(&mut self, now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) {
         let count = |key: &_| self.0.get(key).copied().unwrap_or(0);
-        let is_queued = |key: &_| now.since(asked.since) >= CLAIM_AFTER_MS && count(key) > Self::ON_NODE;
-        let Some((job, from)) = Self::key(asked).filter(is_queued) else { return };
-        if from.and_then(|from| nodes.get(&from)).is_some_and(|known| known.load.free.covers(&asked.last.spec.demand)) {
+        let Some((job, from)) = Self::key(asked).filter(|_| now.since(asked.since) >= CLAIM_AFTER_MS) else { return };
+        let (present, is_queue_long) = (from.and_then(|from| nodes.get(&from)), count(&(job, from)) > Self::ON_NODE);
+        let waiting = present.filter(|known| known.load.waiting > 0);
+        let prospect = waiting.map_or(Prospect::BelowShare, |known| Prospect::of(known, asked));
+        if present.is_some_and(|known| known.load.free.covers(&asked.last.spec.demand))
+            || (!is_queue_long && prospect == Prospect::BelowShare)
+        {
             return;
         }
+        let is_better = |known: &NodeEstimate| match is_queue_long {
+            true => claimable(known, asked, true) > 0,
+            false => Prospect::of(known, asked) > prospect,
+        };
         let target = nodes.iter().find(|(node, known)| {
             let is_able = **node != asked.last.owner.node && known.can_hold(&asked.last.spec) && known.is_fit(job);
-            is_able && count(&(job, Some(**node))) < Self::ON_NODE && claimable(known, asked, true) > 0
+            is_able && count(&(job, Some(**node))) < Self::ON_NODE && is_better(known)
         });
         let Some((target, _)) = target else { return };
         asked.placed.values_mut().for_each(|placed| *placed = 0);
@@ -219,10 +230,44 @@ impl WaitingActors {
     }
 }
 
+/// The chance of a new actor on a full node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Prospect {
+    /// The tasks of other jobs do not hold enough, or have a higher priority.
+    NothingToRecall,
+    /// Its job has its share of the node.
+    AtShare,
+    /// Its job holds nothing there, or another job would have a worse claim even after a recall.
+    BelowShare,
+}
+
+impl Prospect {
+    fn of(known: &NodeEstimate, asked: &PendingDemand) -> Self {
+        if claimable(known, asked, false) == 0 {
+            return Self::NothingToRecall;
+        }
+        let (load, total) = (&known.load, &known.spec.resources);
+        let share_of = |job: JobId| -> u128 {
+            let held = load.holders.iter().chain(&load.pinned).filter(|(other, ..)| *other == job);
+            held.map(|(_, share, held)| share.dominant_share(held, total)).sum()
+        };
+        let own = (Reverse(asked.last.priority()), share_of(asked.last.code.job));
+        let is_beaten = |(job, share, _): &(JobId, JobShare, _)| {
+            let left = share_of(*job).saturating_sub(share.dominant_share(&asked.last.spec.demand, total));
+            *job != asked.last.code.job && own < (Reverse(share.priority), left)
+        };
+        if own.1 == 0 || load.holders.iter().any(is_beaten) {
+            Self::BelowShare
+        } else {
+            Self::AtShare
+        }
+    }
+}
+
 /// The number of leases that would be the share of a demand's job on a node. Zero if no other job would have to return any.
 /// `with_pinned` includes the resources of actors and bundles.
 fn claimable(known: &NodeEstimate, asked: &PendingDemand, with_pinned: bool) -> u32 {
-    let (job, own) = (asked.last.code.job, asked.last.code.share);
+    let (job, own) = (asked.last.code.job, JobShare { priority: asked.last.priority(), ..asked.last.code.share });
     let pinned = || known.load.pinned.iter().filter(|_| with_pinned);
     let holders = || known.load.holders.iter().chain(pinned()).filter(|(_, share, _)| share.priority <= own.priority);
     if holders().all(|(other, ..)| *other == job) {

@@ -40,7 +40,16 @@ fn spilled(want: u32, cpus: f64, strategy: SchedulingStrategy, revision: u64) ->
     };
     let demand = ResourceSet::new().with(CPU, cpus);
     let spec = ClassSpec { demand, strategy, retriable: true, ..ClassSpec::default() };
-    SpilledDemand { owner, code, class: ClassId(0), spec, want, work: Workload::default(), revision }
+    SpilledDemand {
+        owner,
+        code,
+        class: ClassId(0),
+        spec,
+        want,
+        work: Workload::default(),
+        revision,
+        inherited_priority: None,
+    }
 }
 
 fn core(nodes: &[(u128, f64)]) -> GlobalSchedulerCore {
@@ -407,4 +416,42 @@ fn some_queued_actors_wait_on_each_node_with_another_job() {
     let pinned = vec![(JobId(2), Default::default(), ResourceSet::new().with(CPU, 4.0))];
     core.on_load(NodeId(3), NodeLoad { pinned, revision: 1, ..NodeLoad::default() });
     assert_eq!(placed(&mut core, 500), [(2, 0), (3, 1), (2, 0), (3, 1)]);
+}
+
+#[test]
+fn a_demand_behind_an_actor_moves_to_tasks_of_another_job() {
+    let all = |job| vec![(JobId(job), Default::default(), ResourceSet::new().with(CPU, 4.0))];
+    let task = spilled(1, 4.0, SchedulingStrategy::Default, 1);
+    for demand in [SpilledDemand { owner: ProcessId::manager(NodeId(1)), ..task.clone() }, task] {
+        let mut core = core(&[(1, 0.0), (2, 4.0)]);
+        core.on_spilled(Millis(0), demand.clone());
+        assert_eq!(placed(&mut core, 0), [(2, 1)]);
+        core.on_node(node(3, 4.0));
+        let unserved = Vec::from_iter((!demand.owner.is_manager()).then_some((demand.owner, demand.class)));
+        core.on_load(NodeId(2), NodeLoad { pinned: all(1), waiting: 1, unserved, revision: 1, ..NodeLoad::default() });
+        core.on_load(NodeId(3), NodeLoad { holders: all(2), waiting: 1, revision: 1, ..NodeLoad::default() });
+        assert_eq!(placed(&mut core, 500), [(2, 0), (3, 1)]);
+        assert_eq!(placed(&mut core, 1_000), []);
+    }
+}
+
+#[test]
+fn an_actor_leaves_a_node_on_which_its_job_has_its_share() {
+    let held = |job, cpus| vec![(JobId(job), Default::default(), ResourceSet::new().with(CPU, cpus))];
+    let load = |of_tasks, pinned, revision| NodeLoad {
+        holders: held(2, of_tasks),
+        pinned,
+        waiting: 1,
+        revision,
+        ..NodeLoad::default()
+    };
+    let mut core = core(&[(1, 0.0), (2, 2.0)]);
+    let owner = ProcessId::manager(NodeId(1));
+    core.on_spilled(Millis(0), SpilledDemand { owner, ..spilled(1, 1.0, SchedulingStrategy::Default, 1) });
+    assert_eq!(placed(&mut core, 0), [(2, 1)]);
+    core.on_node(node(3, 2.0));
+    [2, 3].into_iter().for_each(|node| core.on_load(NodeId(node), load(1.0, held(1, 1.0), 1)));
+    assert_eq!(placed(&mut core, 500), []);
+    core.on_load(NodeId(3), load(2.0, Vec::new(), 2));
+    assert_eq!(placed(&mut core, 1_000), [(2, 0), (3, 1)]);
 }

@@ -330,6 +330,6 @@ impl ClassDemand {
     fn share_of(&self, key: DemandKey, share: Option<u32>, revision: u64) -> SpilledDemand {
         let want = share.unwrap_or(0);
         let (code, spec, work) = (self.code.clone(), self.spec.clone(), self.work.share(want, self.want));
-        SpilledDemand { owner: key.owner, code, class: key.class, spec, want, work, revision }
+        SpilledDemand { owner: key.owner, code, class: key.class, spec, want, work, revision, inherited_priority: None }
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::{JobId, Millis};
 
 use super::{ClassDemand, DemandKey};
-use crate::protocol::{workload::Workload, ClassId, JobShare, ProcessId};
+use crate::protocol::{workload::Workload, ClassId, InheritedPriority, JobShare, ProcessId};
 
 impl ClassDemand {
     /// Whether neither time nor messages from other nodes change it.
@@ -30,6 +30,8 @@ pub(super) struct Demands {
     active: BTreeSet<DemandKey>,
     /// Demands with a known task duration.
     timed: BTreeSet<DemandKey>,
+    /// Placed demands with an inherited priority.
+    inheriting: BTreeMap<DemandKey, InheritedPriority>,
     /// Number of demands of each owner.
     classes: BTreeMap<ProcessId, usize>,
     /// The share of each job, and the number of its demands.
@@ -68,6 +70,25 @@ impl Demands {
         wanted.work = work;
     }
 
+    pub(super) fn set_inherited_priority(&mut self, key: DemandKey, inherited: Option<InheritedPriority>) {
+        match inherited {
+            Some(inherited) => self.inheriting.insert(key, inherited),
+            None => self.inheriting.remove(&key),
+        };
+    }
+
+    /// The highest priority that each job has received with a demand. A demand at rest counts, since its task may wait for children.
+    pub(super) fn inherited_priorities(&self, now: Millis) -> BTreeMap<JobId, InheritedPriority> {
+        let mut highest = BTreeMap::new();
+        for (key, inherited) in &self.inheriting {
+            if let Some(wanted) = self.all.get(key).filter(|wanted| wanted.until.is_some_and(|until| now < until)) {
+                let of_job = highest.entry(wanted.code.job).or_insert(*inherited);
+                *of_job = *inherited.max(of_job);
+            }
+        }
+        highest
+    }
+
     pub(super) fn remove(&mut self, key: &DemandKey) {
         let Some(wanted) = self.all.remove(key) else { return };
         if let Some((_, left)) = self.jobs.get_mut(&wanted.code.job) {
@@ -77,6 +98,7 @@ impl Demands {
             }
         }
         self.active.remove(key);
+        self.inheriting.remove(key);
         self.timed.remove(key);
         if let Some(left) = self.classes.get_mut(&key.owner) {
             *left -= 1;

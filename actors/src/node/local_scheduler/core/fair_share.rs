@@ -13,7 +13,8 @@
 //! - While children of a job wait for resources, its demands with blocked leases are *deferred*. Otherwise its share would go to further
 //!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
 //! - While another job waits, a demand with more blocked leases than CPUs is deferred for [`STILL_MS`].
-//! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority for one task. So its children can run.
+//! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority. So its children can run. On each node,
+//!   this applies to one task at a time, and to one new actor in [`INHERITED_ACTOR_MS`]. Spilled demands carry the priority to other nodes.
 //! - A node with one job computes no shares.
 
 use std::{
@@ -22,7 +23,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use actinic_gcs::{resources::CPU, JobId, Millis, Quantity, ResourceSet};
+use actinic_gcs::{JobId, Millis, Quantity, ResourceSet};
 
 use super::{
     bundles::group_of, past_use::Activity, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
@@ -38,6 +39,8 @@ pub(super) const URGENT_EXPECT_MS_MAX: u64 = 60_000;
 const DEFERRAL_MS: u64 = 1_000;
 /// A job with running tasks takes a leftover lease once it is behind by its own use of this time.
 const ROTATION_MS: u128 = 1_000;
+/// The time between two new actors with an inherited priority.
+const INHERITED_ACTOR_MS: u64 = 1_000;
 /// The number of leases for which one pass makes room.
 const PLANNED_MAX: u32 = 64;
 /// The number of waiting demands that one pass examines.
@@ -75,14 +78,29 @@ struct Usage {
     /// Whether any of its tasks, actors or groups waits.
     waits: bool,
     past_use: u128,
-    inherited_priority: Option<i32>,
+    /// Whether an actor has got resources within [`INHERITED_ACTOR_MS`].
+    has_new_actor: bool,
+    /// Inherited through blocked leases of this node.
+    priority_from_holders: Option<i32>,
+    /// Inherited through demands that other nodes have placed here.
+    priority_from_demands: Option<i32>,
 }
 
 impl Usage {
-    /// The priority of its next task.
-    fn task_priority(&self) -> i32 {
-        self.inherited_priority.filter(|_| self.running == 0).unwrap_or(self.share.priority)
+    /// The priority of its next actor or task.
+    fn next_priority(&self, is_actor: bool) -> i32 {
+        let may_inherit = if is_actor { !self.has_new_actor } else { self.running == 0 };
+        let inherited = self.priority_from_holders.max(self.priority_from_demands);
+        inherited.filter(|_| may_inherit).unwrap_or(self.share.priority)
     }
+}
+
+/// Resources that only one job and those of a higher priority may take.
+#[derive(Clone)]
+struct Reservation {
+    job: JobId,
+    priority: i32,
+    resources: ResourceSet,
 }
 
 /// The resources of each job during one scheduling pass.
@@ -90,8 +108,7 @@ impl Usage {
 pub(super) struct Shares {
     total: ResourceSet,
     jobs: BTreeMap<JobId, Usage>,
-    /// Resources that only this job and those of higher priority may take.
-    reserved: Option<(JobId, ResourceSet)>,
+    reserved: Option<Reservation>,
     /// The deferred demands, each with the end of its deferral.
     deferred: BTreeMap<DemandKey, Millis>,
 }
@@ -135,29 +152,33 @@ impl Shares {
         self.deferred.values().copied().chain(comparison).min()
     }
 
-    fn priority(&self, job: JobId) -> i32 {
-        self.jobs.get(&job).map_or(0, Usage::task_priority)
+    /// The priority of the next actor or task of a job that competes with others.
+    pub(super) fn next_priority(&self, job: JobId, is_actor: bool) -> i32 {
+        self.jobs.get(&job).map_or(0, |usage| usage.next_priority(is_actor))
+    }
+
+    /// The priority that a job inherits through its blocked leases on this node.
+    pub(super) fn priority_from_holders(&self, job: JobId) -> Option<i32> {
+        self.jobs.get(&job)?.priority_from_holders
     }
 
     pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {
         let Some(usage) = self.jobs.get(&job) else { return Rank::default() };
-        let fraction =
-            |(name, held): (&str, Quantity)| (u128::from(held.0) << 48) / u128::from(self.total.of(name).0.max(1));
-        let dominant = usage.held.iter().map(fraction).max().filter(|_| is_actor || usage.running > 0);
-        let share = dominant.unwrap_or(0) / u128::from(usage.share.weight.get());
+        let share =
+            if is_actor || usage.running > 0 { usage.share.dominant_share(&usage.held, &self.total) } else { 0 };
         // For actors, `admission` compares the past use.
-        let (priority, past_use) =
-            if is_actor { (usage.share.priority, 0) } else { (usage.task_priority(), usage.past_use) };
-        Rank { priority: Reverse(priority), share, past_use }
+        let past_use = if is_actor { 0 } else { usage.past_use };
+        Rank { priority: Reverse(usage.next_priority(is_actor)), share, past_use }
     }
 
     pub(super) fn on_granted(&mut self, job: JobId, demand: &ResourceSet, is_actor: bool) {
         if let Some(usage) = self.jobs.get_mut(&job) {
             usage.held.add(demand);
             usage.running += usize::from(!is_actor);
+            usage.has_new_actor |= is_actor && !demand.is_empty();
         }
-        if let Some((_, reserved)) = self.reserved.as_mut().filter(|(claimant, _)| *claimant == job) {
-            let _ = reserved.take(demand);
+        if let Some(reserved) = self.reserved.as_mut().filter(|reserved| reserved.job == job) {
+            let _ = reserved.resources.take(demand);
         }
     }
 
@@ -169,9 +190,9 @@ impl Shares {
     }
 
     /// The resources that a job must leave to another one.
-    pub(super) fn reserved_against(&self, job: JobId) -> Option<&ResourceSet> {
-        let (claimant, reserved) = self.reserved.as_ref()?;
-        (*claimant != job && self.priority(*claimant) >= self.priority(job)).then_some(reserved)
+    pub(super) fn reserved_against(&self, job: JobId, is_actor: bool) -> Option<&ResourceSet> {
+        let reserved = self.reserved.as_ref()?;
+        (reserved.job != job && reserved.priority >= self.next_priority(job, is_actor)).then_some(&reserved.resources)
     }
 }
 
@@ -246,12 +267,12 @@ impl LocalSchedulerCore {
             let Some(wanted) = self.wanted.get(&lease.key).filter(|wanted| !wanted.spec.demand.is_empty()) else {
                 continue;
             };
-            let mut held = wanted.spec.demand.clone();
-            if lease.lends {
-                held.set(CPU, Quantity::default());
-                shares.jobs.entry(wanted.code.job).and_modify(|usage| usage.lends = true);
-            }
-            shares.on_granted(wanted.code.job, &held, lease.lends || lease.key.owner.is_manager());
+            let Some(usage) = shares.jobs.get_mut(&wanted.code.job) else { continue };
+            let is_actor = lease.key.owner.is_manager();
+            usage.held.add(if lease.lends { lease.rest.demand() } else { &wanted.spec.demand });
+            usage.lends |= lease.lends;
+            usage.running += usize::from(!lease.lends && !is_actor);
+            usage.has_new_actor |= is_actor && now.since(lease.since) < INHERITED_ACTOR_MS;
         }
         shares
     }
@@ -289,13 +310,15 @@ impl LocalSchedulerCore {
 
     /// Recalls the blocked leases with resources that a higher priority lacks, and passes that priority to their jobs.
     fn inherit_priorities(&mut self, now: Millis, shares: &mut Shares, effects: &mut Vec<LocalSchedulerEffect>) {
+        for (job, inherited) in self.wanted.inherited_priorities(now) {
+            shares.jobs.entry(job).and_modify(|usage| usage.priority_from_demands = Some(inherited.priority));
+        }
         let parents: BTreeSet<_> =
             self.wanted.active().filter(|(_, wanted)| wanted.unmet() > 0).map(|(key, _)| key.owner).collect();
         let holders = self.leases.iter().filter(|(_, lease)| {
-            // A lease without CPUs lends none when it blocks.
             let has_waiting_children =
                 || lease.cpu_demand.is_empty() && lease.worker.is_some_and(|worker| parents.contains(&worker));
-            !lease.rest.demand().is_empty() && (lease.lends || has_waiting_children())
+            !lease.rest.demand().is_empty() && (lease.is_blocked || has_waiting_children())
         });
         let urgency = LazyCell::new(|| self.highest_priorities(now, &shares.total));
         let mut recalled = Vec::new();
@@ -303,7 +326,7 @@ impl LocalSchedulerCore {
             let priority = lease.rest.demand().iter().filter_map(|(name, _)| urgency.get(name).copied()).max();
             let usage = self.wanted.get(&lease.key).and_then(|wanted| shares.jobs.get_mut(&wanted.code.job));
             if let Some(usage) = usage.filter(|usage| Some(usage.share.priority) < priority) {
-                usage.inherited_priority = usage.inherited_priority.max(priority);
+                usage.priority_from_holders = usage.priority_from_holders.max(priority);
                 recalled.extend(
                     self.recalls.candidates().get(number).copied().filter(|_| lease.lends && lease.bundle.is_none()),
                 );
@@ -354,19 +377,19 @@ impl LocalSchedulerCore {
             .collect();
         claimants.sort_unstable();
         let plan = claimants.iter().take(CLAIMANTS_MAX).find_map(|(.., key)| self.plan(now, key, shares.clone()));
-        let Some((job, reserved, recalled)) = plan else { return };
-        shares.reserved = Some((job, reserved));
+        let Some((reserved, recalled)) = plan else { return };
+        shares.reserved = Some(reserved);
         recalled.into_iter().for_each(|number| self.recall_for_other_job(now, number, effects));
     }
 
     /// The resources that a demand can claim, and the leases that must end for it. `None` if no lease must or may.
-    fn plan(&self, now: Millis, key: &DemandKey, mut shares: Shares) -> Option<(JobId, ResourceSet, Vec<u64>)> {
+    fn plan(&self, now: Millis, key: &DemandKey, mut shares: Shares) -> Option<(Reservation, Vec<u64>)> {
         let wanted = self.wanted.get(key)?;
         let (job, demand, is_actor) = (wanted.code.job, &wanted.spec.demand, key.owner.is_manager());
         let mut available = self.placement.node(self.node)?.free().clone();
         let (mut victims, mut reserved, mut recalled) =
             (self.victims(now, &wanted.code), ResourceSet::new(), Vec::new());
-        let mut needed = 0;
+        let (priority, mut needed) = (shares.next_priority(job, is_actor), 0);
         'leases: for _ in 0..wanted.unmet().min(PLANNED_MAX) {
             let claim = shares.rank(job, is_actor);
             while !available.covers(demand) {
@@ -378,7 +401,10 @@ impl LocalSchedulerCore {
                 shares.on_returned(victim.job, victim.demand);
                 // An actor would never end its turn.
                 if !claim.beats(shares.rank(victim.job, false), !is_actor && victim.gives_turn) {
-                    break 'leases;
+                    // A job with a smaller share but more leases may still be above its share.
+                    shares.on_granted(victim.job, victim.demand, false);
+                    victims.retain(|other| other.job != victim.job);
+                    continue;
                 }
                 available.add(victim.demand);
                 recalled.push(victim.number);
@@ -389,7 +415,7 @@ impl LocalSchedulerCore {
             needed = recalled.len();
         }
         recalled.truncate(needed);
-        (needed > 0).then_some((job, reserved, recalled))
+        (needed > 0).then_some((Reservation { job, priority, resources: reserved }, recalled))
     }
 
     /// The leases of other jobs in the order in which they will probably end: just recalled, not recalled, recalled long ago. Within

@@ -123,10 +123,10 @@ impl LocalSchedulerCore {
             let Some(Reverse((_, _, ticket, key))) = turns.pop() else { return };
             let Some(wanted) = self.wanted.get(&key) else { continue };
             let (group, demand) = (group_of(wanted), &wanted.spec.demand);
-            let protect = || self.protected_from(now, job, wanted.code.share.priority, is_actor);
+            let protect = || self.protected_from(now, job, shares.next_priority(job, is_actor), is_actor);
             let waiting = (shares.is_contested() && !self.keeps_room_for(key))
                 .then(|| &*protected.entry((job, is_actor)).or_insert_with(protect));
-            let mut reserved = waiting.into_iter().flatten().chain(shares.reserved_against(job));
+            let mut reserved = waiting.into_iter().flatten().chain(shares.reserved_against(job, is_actor));
             let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
             let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
@@ -270,6 +270,7 @@ impl LocalSchedulerCore {
             cpus,
             cpu_demand,
             lends,
+            is_blocked: false,
             group: of_group,
             bundle,
             worker,

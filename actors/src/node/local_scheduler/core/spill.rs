@@ -11,14 +11,14 @@ use std::{cell::LazyCell, collections::BTreeMap};
 use actinic_gcs::{Millis, NodeId};
 
 use super::{
-    bundles::group_of, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect, LOCALITY_MS, RECALL_AFTER_MS,
-    REFRESH_MS, SPILL_AFTER_MS, TELL_EVERY_MS,
+    bundles::group_of, fair_share::Shares, ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
+    LOCALITY_MS, RECALL_AFTER_MS, REFRESH_MS, SPILL_AFTER_MS, TELL_EVERY_MS,
 };
 use crate::{
     node::global_scheduler::core::cost::fetch_us,
     options::SchedulingStrategy,
     placement::starvation,
-    protocol::{ClassSpec, SpilledDemand},
+    protocol::{ClassSpec, InheritedPriority, SpilledDemand},
 };
 
 /// A demand without a lease is reported as unserved after this time, and the time for a slow transfer of its inputs.
@@ -154,7 +154,7 @@ impl LocalSchedulerCore {
     }
 
     /// Sends demands that have been unmet for too long to a global scheduler, and repeats them.
-    pub(super) fn spill(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+    pub(super) fn spill(&mut self, now: Millis, shares: &Shares, effects: &mut Vec<LocalSchedulerEffect>) {
         let active: Vec<DemandKey> = self.wanted.active().map(|(key, _)| *key).collect();
         for key in &active {
             let Some(wanted) = self.wanted.change(key) else { continue };
@@ -169,6 +169,11 @@ impl LocalSchedulerCore {
         }
         let due: Vec<(DemandKey, u32)> =
             self.wanted.active().filter_map(|(key, wanted)| Some((*key, self.abroad(now, key, wanted)?))).collect();
+        let received = self.wanted.inherited_priorities(now);
+        let inherited_by = |job| {
+            let passed_on = received.get(&job).and_then(|inherited| inherited.passed_on());
+            shares.priority_from_holders(job).map(InheritedPriority::new).max(passed_on)
+        };
         for (key, abroad) in due {
             let bound = self.wanted.get(&key).and_then(|wanted| self.bound_to(wanted));
             let Some(wanted) = self.wanted.change(&key) else { continue };
@@ -184,6 +189,7 @@ impl LocalSchedulerCore {
                 want: abroad,
                 work: wanted.work.share(abroad, wanted.want),
                 revision: self.revision,
+                inherited_priority: inherited_by(wanted.code.job),
             });
             effects.push(match bound {
                 Some(node) => LocalSchedulerEffect::Place(node, demand),

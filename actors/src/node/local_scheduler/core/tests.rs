@@ -328,7 +328,16 @@ fn the_worker_of_a_lost_owner_is_not_reused() {
 
 fn placed(owner: ProcessId, want: u32, revision: u64) -> SpilledDemand {
     let spec = spec(1.0, SchedulingStrategy::Default);
-    SpilledDemand { owner, code: code(owner), class: ClassId(0), spec, want, work: Workload::default(), revision }
+    SpilledDemand {
+        owner,
+        code: code(owner),
+        class: ClassId(0),
+        spec,
+        want,
+        work: Workload::default(),
+        revision,
+        inherited_priority: None,
+    }
 }
 
 #[test]

@@ -7,7 +7,16 @@ fn place(kit: &mut Kit, now: u64, class: u32, want: u32) {
     let owner = ProcessId::manager(NodeId(2));
     let spec = ClassSpec { demand: ResourceSet::new(), ..spec(0.0, SchedulingStrategy::Default) };
     let (work, revision) = (Workload::default(), kit.revision);
-    let placed = SpilledDemand { owner, code: code(owner), class: ClassId(class), spec, want, work, revision };
+    let placed = SpilledDemand {
+        owner,
+        code: code(owner),
+        class: ClassId(class),
+        spec,
+        want,
+        work,
+        revision,
+        inherited_priority: None,
+    };
     kit.core.on_place(Millis(now), placed);
 }
 

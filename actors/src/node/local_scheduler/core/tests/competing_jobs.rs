@@ -213,3 +213,17 @@ fn turns_follow_the_past_use_of_jobs() {
         );
     }
 }
+
+#[test]
+fn a_greater_weight_never_gets_less_among_several_jobs() {
+    for seed in 0..SEEDS {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let weights: Vec<u32> = (0..random.u32(3..=4)).map(|_| random.u32(1..=8)).collect();
+        let jobs: Vec<_> = weights.iter().map(|weight| job(Work::Tasks, 1, 200, (0, *weight))).collect();
+        let cpus = random.u32(4..=8);
+        let held: Vec<_> = weights.iter().zip(fractions(cpus, &jobs, 30, seed)).collect();
+        let is_inverted = |(a, b): (&(&u32, f64), &(&u32, f64))| a.0 > b.0 && (b.1 - a.1) * f64::from(cpus) > 0.2;
+        let mut pairs = held.iter().flat_map(|a| held.iter().map(move |b| (a, b)));
+        assert!(!pairs.any(is_inverted), "seed {seed}: {held:.2?} of {cpus} CPUs");
+    }
+}

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use super::*;
-use crate::protocol::JobShare;
+use crate::protocol::{InheritedPriority, JobShare};
 
 /// Owners with endless tasks of 20 ms, on one node.
 struct Busy {
@@ -47,7 +47,8 @@ impl Busy {
                 self.kit.core.on_worker(lease(number), process(1, 1_000 + number as u32), &mut self.kit.effects);
             }
             for lease in self.kit.core.leases.values() {
-                held[lease.key.owner.worker.0 as usize / 100 - 1] += lease.cpu_demand.of(CPU).units();
+                held[self.kit.core.wanted.get(&lease.key).unwrap().code.job.0 as usize - 1] +=
+                    lease.cpu_demand.of(CPU).units();
             }
         }
         held.map(|cpus| cpus / passes as f64)
@@ -279,15 +280,7 @@ fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_group() {
 #[test]
 fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_task() {
     let (mut busy, parent, spec) = with_starved_parent();
-    let (owner, share) = (process(1, 300), JobShare { priority: 2, ..JobShare::default() });
-    let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
-    busy.kit.core.on_demand(
-        Millis(busy.now),
-        owner,
-        &JobCode { job: JobId(3), share, ..code(owner) },
-        demand,
-        &mut Vec::new(),
-    );
+    busy.wait_for_gpu(spec);
     let [with_parent, other] = busy.run(200);
     assert!(
         with_parent > 1.7 && other > 0.7 && busy.kit.core.leases[&parent.number].recalled.is_some(),
@@ -324,4 +317,86 @@ fn short_actors_leave_whole_gpus_to_a_higher_priority() {
         }
         assert_eq!(owners, [process(1, 1)].into());
     }
+}
+
+impl Busy {
+    /// A job with the highest priority requests the GPU of [`with_starved_parent`].
+    fn wait_for_gpu(&mut self, spec: ClassSpec) {
+        let (owner, share) = (process(1, 300), JobShare { priority: 2, ..JobShare::default() });
+        let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
+        let code = JobCode { job: JobId(3), share, ..code(owner) };
+        self.kit.core.on_demand(Millis(self.now), owner, &code, demand, &mut Vec::new());
+    }
+
+    /// The number of leases of an owner after each of so many passes.
+    fn leases_of(&mut self, owner: ProcessId, passes: u64) -> Vec<usize> {
+        let count = |_| {
+            self.run(1);
+            self.kit.core.leases.values().filter(|lease| lease.key.owner == owner).count()
+        };
+        (0..passes).map(count).collect()
+    }
+}
+
+#[test]
+fn new_actors_inherit_a_priority_one_after_the_other() {
+    let (mut busy, _, gpu) = with_starved_parent();
+    let (manager, spec) = (ProcessId::manager(NodeId(1)), spec(1.0, SchedulingStrategy::Default));
+    let actors = Demand { class: ClassId(0), spec, want: 2, elsewhere: 0, work: Workload::default(), revision: 1 };
+    // The parent waits for no task.
+    busy.kit.core.wanted.remove_owner(process(1, 150));
+    busy.kit.core.on_demand(Millis(busy.now), manager, &code(manager), actors, &mut Vec::new());
+    assert_eq!(busy.leases_of(manager, 100).last(), Some(&0));
+    busy.wait_for_gpu(gpu);
+    let actors = busy.leases_of(manager, 100);
+    assert_eq!([actors[20], actors[45], actors[99]], [1, 1, 2]);
+}
+
+#[test]
+fn spilled_demands_pass_an_inherited_priority_on() {
+    let spilled = |busy: &mut Busy| {
+        busy.now += 2 * REFRESH_MS;
+        let of_children = |effect| match effect {
+            LocalSchedulerEffect::Spill(demand) if demand.owner == process(1, 150) => Some(demand.inherited_priority),
+            _ => None,
+        };
+        busy.kit.pass(busy.now).into_iter().find_map(of_children)
+    };
+    let (mut busy, _, gpu) = with_starved_parent();
+    busy.kit.core.on_peer(NodeId(2), ResourceSet::new().with(CPU, 1.0));
+    let inherited = |hops_left| Some(InheritedPriority { priority: 5, hops_left });
+    for (revision, received, sent) in [(1, inherited(0), None), (2, inherited(1), inherited(0))] {
+        let demand = SpilledDemand { inherited_priority: received, ..placed(process(2, 1), 1, revision) };
+        busy.kit.core.on_place(Millis(busy.now), demand);
+        assert_eq!(spilled(&mut busy), Some(sent));
+    }
+    assert_eq!(spilled(&mut busy), Some(None), "it expires with its demand");
+    busy.wait_for_gpu(gpu);
+    assert_eq!(spilled(&mut busy), Some(Some(InheritedPriority::new(2))));
+}
+
+#[test]
+fn a_placed_demand_gets_one_lease_by_its_inherited_priority() {
+    let (mut busy, owner) = (Busy::new(4.0), process(2, 1));
+    busy.kit.core.on_peer(NodeId(2), ResourceSet::new().with(CPU, 1.0));
+    busy.join(200, (1, 1), 1.0);
+    for (revision, inherited_priority, leases) in [(1, None, 0), (2, Some(InheritedPriority::new(2)), 1), (3, None, 0)]
+    {
+        busy.kit.core.on_place(Millis(busy.now), SpilledDemand { inherited_priority, ..placed(owner, 4, revision) });
+        assert_eq!(busy.leases_of(owner, 50).last(), Some(&leases));
+    }
+}
+
+#[test]
+fn the_children_of_a_placed_task_inherit_its_priority() {
+    let (mut busy, owner) = (Busy::new(2.0), process(2, 1));
+    busy.kit.core.on_peer(NodeId(2), ResourceSet::new().with(CPU, 1.0));
+    busy.join(200, (1, 1), 1.0);
+    let parent = SpilledDemand { inherited_priority: Some(InheritedPriority::new(2)), ..placed(owner, 1, 1) };
+    busy.kit.core.on_place(Millis(busy.now), parent);
+    busy.run(20);
+    let number = *busy.kit.core.leases.iter().find(|(_, lease)| lease.key.owner == owner).unwrap().0;
+    busy.kit.core.on_blocked(lease(number));
+    busy.demand(150, (0, 1), 1.0);
+    assert_eq!(busy.leases_of(process(1, 150), 50).last(), Some(&1));
 }
