@@ -399,9 +399,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             }
             Ok(Place::There(remote)) => {
                 // The host reports the end after the drop of the state.
-                let exit = self.watch();
+                let (exit, has_calls) = (self.watch(), remote.load() != (0, 0));
                 remote.on_stop();
                 stop::send(remote);
+                if !has_calls && remote.is_unavailable() {
+                    // The request above would wait for the end of the back-off.
+                    remote.end("it was stopped", true);
+                }
                 exit
             }
             Ok(Place::Entity(entity)) => entity.passivate(),

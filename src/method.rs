@@ -154,6 +154,10 @@ impl<M: Method> Invoke for MethodCall<M> {
         cell.kind.actor.is_taken_down() && cell.kind.actor.is_ending()
     }
 
+    fn is_actor_dead(cell: &TaskCell<Self>) -> bool {
+        cell.kind.actor.is_actor_dead()
+    }
+
     fn on_deferred(cell: &TaskCell<Self>, waits: bool) {
         let MethodCall { actor, holds_actor, .. } = &cell.kind;
         // On a cluster, the owner of the actor counts an unanswered call as a handle.

@@ -134,7 +134,8 @@ impl<T: Data> ObjectRef<T> {
     /// Waits for the value. If the task has not started, the caller runs it.
     ///
     /// # Errors
-    /// The error of the task, or `Deadlock` if the wait would close a cycle.
+    /// The error of the task, or `Deadlock` if the wait would close a cycle. In a method or constructor of a dead actor, `Cancelled`
+    /// after a second.
     pub fn get(&self) -> Result<T, TaskError> {
         self.get_until(None)
     }

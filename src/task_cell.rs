@@ -15,7 +15,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::CoreWorker,
+    core_worker::{user_code, CoreWorker},
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
@@ -134,6 +134,10 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     }
     /// See [`Task::is_abandoned`].
     fn is_actor_ended(_cell: &TaskCell<Self>) -> bool {
+        false
+    }
+    /// See [`Task::is_actor_dead`].
+    fn is_actor_dead(_cell: &TaskCell<Self>) -> bool {
         false
     }
     /// See [`Task::calls_before`].
@@ -565,7 +569,10 @@ impl<K: Invoke> Drop for TaskCell<K> {
         // May run on any thread. It drops the arguments of a call that never ran, and closures among its options, which are user
         // code.
         let left = (self.args.get_mut().take(), self.head.options.take());
-        if left.0.is_some() || left.1.is_some() {
+        if user_code::is_node_reader() {
+            let results = std::mem::replace(&mut self.out, K::Out::new(self.head.id, None));
+            user_code::drop_elsewhere(Box::new((left, results)));
+        } else if left.0.is_some() || left.1.is_some() {
             panics::contain_drop(left);
         }
     }
@@ -624,6 +631,10 @@ impl<K: Invoke> Task for TaskCell<K> {
 
     fn is_abandoned(&self) -> bool {
         K::is_actor_ended(self) || (self.head().kind == TaskKind::Function && self.out.is_over())
+    }
+
+    fn is_actor_dead(&self) -> bool {
+        K::is_actor_dead(self)
     }
 
     fn is_awaited(&self) -> bool {

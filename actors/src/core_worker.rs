@@ -65,7 +65,7 @@ mod submitted_task;
 mod task_receiver;
 mod task_replies;
 pub mod task_submitter;
-mod user_code;
+pub mod user_code;
 mod withdrawn_calls;
 pub mod worker_process;
 

@@ -169,6 +169,13 @@ impl EntitySystem {
         host.is_some_and(is_busy) || self.has_requests()
     }
 
+    /// Whether a call has no answer, including those that wait for their arguments.
+    pub(crate) fn has_calls(&self) -> bool {
+        // In this order, since a call leaves its queue after it has become a request.
+        matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if !client.stalled.lock().is_empty())
+            || self.has_requests()
+    }
+
     fn has_requests(&self) -> bool {
         matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if client.has_requests())
     }

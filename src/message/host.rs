@@ -7,6 +7,7 @@
 //! - Any panic of the actor (in handlers, response futures, timers, streams or `started`) ends its life.
 //! - No code of the actor runs after a crash, except drops.
 //! - The next life starts when the [proxy](super::proxy) has restarted, with a state from the factory. The mailbox remains.
+//! - During a drain, the context of an idle actor has [pauses](actinic_actors::runtime::services::ServicePort::pause_ends). A message ends one.
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
@@ -187,6 +188,7 @@ where
             mailbox,
             life: None,
             grace: None,
+            pause: None,
             next_life: 0,
             has_one_life,
             end,
@@ -215,6 +217,8 @@ struct Host<A: Actor<Context = Context<A>>> {
     responses: Rc<OpenResponses>,
     /// The time limit of a life that was requested to stop.
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// The end of a pause during a drain.
+    pause: Option<Pin<Box<tokio::time::Sleep>>>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
     has_one_life: bool,
@@ -350,6 +354,21 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
+    /// Whether the timers and streams of the actor must wait now. They could keep a drain from ever finding the runtime idle.
+    fn is_paused(&mut self, cx: &mut TaskContext<'_>) -> bool {
+        let (lives, mailbox) = (&self.hosting.lives, self.mailbox.borrow());
+        let may_pause = self.life.is_some() && mailbox.receiver.is_empty() && mailbox.receiver.connected();
+        let Some(ends) = may_pause.then(|| lives.node.upgrade()?.actors.port.pause_ends()).flatten() else {
+            return false;
+        };
+        let continues = lives.is_permitted(self.hosting.restarts())
+            && !lives.is_closing()
+            && !self.hosting.crashed.load(Ordering::Relaxed);
+        continues
+            && self.is_idle()
+            && self.pause.insert(Box::pin(tokio::time::sleep_until(ends.into()))).as_mut().poll(cx).is_pending()
+    }
+
     fn prepare_life(&mut self, number: u32) {
         let _number_and_flag = self.hosting.crash.lock();
         self.next_life = number + 1;
@@ -370,6 +389,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             match wanted {
                 _ if self.life.is_some() => {}
                 Wanted::Life(number) if number >= self.next_life => self.prepare_life(number),
+                // It needs no further life, so it does not wait for the end of the back-off.
+                _ if has_crashed && self.hosting.lives.is_closing() && self.mailbox.borrow().is_empty() => {
+                    return Poll::Ready(())
+                }
                 Wanted::Life(_) | Wanted::Wait => return Poll::Pending,
                 Wanted::End => return Poll::Ready(()),
             }
@@ -414,7 +437,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
         this.hosting.lives.host.register(cx.waker());
         // Read first, so that this poll sees all that has happened before the probe.
         let is_probed = this.hosting.lives.is_probed.load(Ordering::SeqCst);
-        let has_ended = this.run(cx).is_ready();
+        let has_ended = !this.is_paused(cx) && this.run(cx).is_ready();
         let is_ending = has_ended || (this.hosting.lives.is_closing() && this.mailbox.borrow().is_empty());
         if is_ending && this.hosting.lives.wanted() != Wanted::End {
             this.responses.begin_wait(this.thread.clone());

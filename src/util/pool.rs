@@ -23,6 +23,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// One that [waits for resources](crate::ActorHandle::waits_for_resources) gets no call until it has them. Neither does one that
 /// waits for its restart on a cluster.
 ///
+/// Actors without a demand share workers. If an input can end its process, give each actor a demand, such as `num_cpus(1)`.
+///
 /// ```
 /// use actinic::{prelude::*, util::ActorPool};
 ///

@@ -11,6 +11,7 @@ use std::{
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
+    recent::Recent,
     runtime::{
         blocking, context,
         engine::INLINE_BYTES_MAX,
@@ -18,6 +19,7 @@ use actinic_actors::{
         task::{Task, TaskKind},
     },
 };
+use actinic_gcs::TaskId;
 use actinic_macros::remote;
 use bytes::Bytes;
 use futures::future::{self, Either};
@@ -27,6 +29,11 @@ use tokio::sync::oneshot;
 
 use super::presence::Presence;
 use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel, Handle};
+
+/// The number of cancelled `put` calls that a queue remembers if they have added their item.
+const UNANSWERED_MAX: usize = 4_096;
+/// The number of cancels after which a `put` no longer finds out whether its item is in the queue.
+const CANCELS_MAX: usize = 4;
 
 /// Why an operation on a queue failed.
 #[derive(thiserror::Error)]
@@ -121,6 +128,8 @@ struct WaitingOperations {
     puts: BTreeMap<u64, (Item, oneshot::Sender<()>)>,
     /// The items of gets that are woken.
     assigned: BTreeMap<u64, Item>,
+    /// The `put` calls that have added their item, and were cancelled before their answer.
+    unanswered: Recent<TaskId, (), UNANSWERED_MAX>,
 }
 
 impl QueueState {
@@ -153,12 +162,17 @@ impl QueueState {
 struct Ticket<'a> {
     state: &'a Mutex<QueueState>,
     number: u64,
+    /// The call of a `put`, until it has an answer.
+    put: Option<TaskId>,
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut state = self.state.lock();
         let withdrawn = (state.waiting.gets.remove(&self.number), state.waiting.puts.remove(&self.number));
+        if let Some(call) = self.put.filter(|_| withdrawn.1.is_none()) {
+            state.waiting.unanswered.insert(call, ());
+        }
         if let Some(item) = state.waiting.assigned.remove(&self.number) {
             state.restore(item);
         }
@@ -195,7 +209,7 @@ impl QueueActor {
         state.waiting.next_ticket += 1;
         add(&mut state.waiting, number, wake);
         state.settle();
-        (Ticket { state: &self.state, number }, woken)
+        (Ticket { state: &self.state, number, put: None }, woken)
     }
 }
 
@@ -206,10 +220,26 @@ impl QueueActor {
     }
 
     async fn put(&self, item: Item, timeout: Option<Duration>) -> bool {
-        let (ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.puts.insert(number, (item, wake)));
+        let (mut ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.puts.insert(number, (item, wake)));
+        ticket.put = context::current_task().map(|call| call.head().id);
         wait_at_most(woken, timeout).await;
+        ticket.put = None;
         let refused = self.state.lock().waiting.puts.remove(&ticket.number);
         refused.is_none()
+    }
+
+    /// Completes a cancelled `put` without a wait. Returns whether its item is in the queue.
+    async fn complete_put(&self, cancelled: TaskId, item: Item) -> bool {
+        let mut state = self.state.lock();
+        if state.waiting.unanswered.remove(&cancelled).is_some() {
+            return true;
+        }
+        let has_room = state.items.len() < state.bound;
+        if has_room {
+            state.items.push_back(item);
+            state.settle();
+        }
+        has_room
     }
 
     /// `caller` ends the wait when the process of the caller ends. Otherwise the next item would be lost.
@@ -253,7 +283,7 @@ fn wait_unless_cancelled<T: Data>(
     operation: impl FnOnce(Option<Duration>) -> ObjectRef<T>,
 ) -> Result<T, TaskError> {
     if context::is_cancelled() {
-        return operation(timeout.or(Some(Duration::ZERO))).get();
+        return answer_of(&operation(timeout.or(Some(Duration::ZERO))));
     }
     let call = operation(timeout);
     if context::is_cancelled() {
@@ -281,7 +311,15 @@ fn wait_unless_abandoned<T: Data>(task: &dyn Task, call: &ObjectRef<T>) {
     crate::block_in_place(|| while !task.is_abandoned() && is_waiting() {});
     if task.is_abandoned() {
         Cancel::cancel(call);
+        // It may have taken an item that must be restored.
+        let _ = answer_of(call);
     }
+}
+
+/// As [`ObjectRef::get`], but also a dead actor waits until the call has ended.
+fn answer_of<T: Data>(call: &ObjectRef<T>) -> Result<T, TaskError> {
+    while call.get().is_err_and(|error| error.is_cancelled()) && !call.has_come() {}
+    call.get()
 }
 
 /// An `async` operation, which is undone if its future is dropped before it has ended.
@@ -306,8 +344,8 @@ impl<T: Data> Drop for Operation<'_, T> {
 ///
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
 ///
-/// Cancelling a task ends its waiting operation with `Cancelled`. The item of such a `put` may be in the queue. After that, `get` and
-/// `put` do not wait: they fail with `Empty` or `Full`.
+/// Cancelling a task ends its waiting operation with `Cancelled`. A blocking `put` fails so only if the queue is full, and has not added its
+/// item then. After that, `get` and `put` do not wait: they fail with `Empty` or `Full`.
 ///
 /// On a cluster, the queue is an actor on any node, and is lost with its worker.
 ///
@@ -363,9 +401,24 @@ impl<T: Data> Queue<T> {
 
     fn put_for(&self, item: T, timeout: Option<Duration>) -> Result<(), QueueError> {
         let item = self.actor.raw().in_its_runtime(|| Item::of(item))?;
-        let is_added = wait_unless_cancelled(timeout, |timeout| self.actor.put(item, timeout))?;
+        let mut call = None;
+        let put = |timeout| call.insert(self.actor.put(item.clone(), timeout)).clone();
+        let is_added = match wait_unless_cancelled(timeout, put) {
+            Err(error) if error.is_cancelled() => match call.and_then(|call| call.as_object().producer()) {
+                Some(call) if self.complete_put(call.head().id, &item)? => true,
+                _ => return Err(error.into()),
+            },
+            is_added => is_added?,
+        };
         polling::on_attempt(is_added);
         is_added.then_some(()).ok_or(QueueError::Full)
+    }
+
+    /// A further cancel of the caller can end this call, too, but only before it runs.
+    fn complete_put(&self, cancelled: TaskId, item: &Item) -> Result<bool, TaskError> {
+        let attempt = || answer_of(&self.actor.complete_put(cancelled, item.clone()));
+        let is_final = |answer: &Result<bool, TaskError>| !answer.as_ref().is_err_and(TaskError::is_cancelled);
+        (1..CANCELS_MAX).map(|_| attempt()).find(is_final).unwrap_or_else(attempt)
     }
 
     /// Removes the oldest item. Waits for one.

@@ -211,6 +211,44 @@ fn an_actor_stays_while_a_move_would_lose_its_callbacks() {
     rt.get(guardians.each_ref().map(|guardian| guardian.ping())).unwrap();
 }
 
+/// Counts the ticks of its own timer, in its state and in another actor.
+#[remote]
+#[derive(Serialize, Deserialize)]
+struct Metronome(u64, TallyHandle);
+
+#[remote]
+impl Metronome {
+    fn new(tally: TallyHandle) -> Self {
+        Self(0, tally)
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        MetronomeHandle::current().unwrap().start_interval("tick", Duration::from_millis(1), |own| own.tick());
+    }
+
+    fn tick(&mut self) -> (u64, u64) {
+        self.0 += 1;
+        (self.0, self.1.count().get().unwrap())
+    }
+}
+
+#[test]
+fn an_actor_moves_with_the_timers_of_started() {
+    let mut cluster = cluster();
+    let rt = connect(cluster.address());
+    let metronome = Metronome::options().resource("x", 1.0).remote(Tally::options().resource("head", 1.0).remote());
+    rt.get(metronome.tick()).unwrap();
+    cluster.add_node(&[("CPU", 1.0), ("x", 1.0)]).unwrap();
+    cluster.nodes()[2].drain(PATIENCE).unwrap();
+    let mut last = rt.get(metronome.tick()).unwrap().0;
+    wait_until("the timer ticks on the new node", || {
+        let (own, seen) = rt.get(metronome.tick()).unwrap();
+        assert_eq!(own, seen);
+        own > std::mem::replace(&mut last, own) + 1
+    });
+}
+
 /// Its encoding lacks a field that its decoding needs.
 #[remote]
 #[derive(Serialize, Deserialize)]

@@ -170,6 +170,40 @@ fn a_task_does_not_hold_the_gpu_that_its_lost_argument_needs() {
     assert_eq!(runs(folder.path(), "first"), 3);
 }
 
+#[test]
+fn a_recomputation_holds_no_gpu_after_a_second_loss() {
+    /// The fourth run waits for the loss of its node.
+    #[remote(num_gpus = 1)]
+    fn part(folder: PathBuf) -> Vec<u64> {
+        note(&folder, "part");
+        while runs(&folder, "part") == 4 {
+            std::thread::park();
+        }
+        vec![1; NUMBERS]
+    }
+
+    #[remote(num_gpus = 1)]
+    fn join(left: Vec<u64>, right: Vec<u64>) -> Vec<u64> {
+        [left, right].concat()
+    }
+
+    let gpu: &[(&str, f64)] = &[("CPU", 2.0), ("GPU", 1.0)];
+    let mut cluster = Cluster::with_resources(&[&[("CPU", 1.0)]]).unwrap();
+    cluster.add_node_apart(gpu).unwrap();
+    let (rt, folder) = (connect(cluster.address()), tempfile::tempdir().unwrap());
+    let joined = join.remote(part.remote(folder.path().to_owned()), part.remote(folder.path().to_owned()));
+    rt.wait(std::slice::from_ref(&joined), 1, None).unwrap();
+    cluster.nodes()[1].kill().unwrap();
+    cluster.add_node_apart(gpu).unwrap();
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| rt.get_timeout(&joined, Duration::from_secs(60)));
+        crate::processes::wait_until("one part is recovered", || runs(folder.path(), "part") == 4);
+        cluster.nodes()[2].kill().unwrap();
+        cluster.add_node_apart(gpu).unwrap();
+        assert_eq!(reader.join().unwrap().unwrap().len(), 2 * NUMBERS);
+    });
+}
+
 #[remote]
 fn fails_in_its_second_run(folder: PathBuf) -> Result<Vec<u64>, String> {
     note(&folder, "run");

@@ -210,3 +210,41 @@ fn an_argument_may_call_its_actor_while_it_is_encoded() {
         assert_eq!(rt.get_timeout(&meter.add_total(Total::Of(meter.clone())), PATIENCE).unwrap(), len);
     }
 }
+
+/// Waits in its `Drop` for a task that needs another worker.
+#[derive(Clone, Serialize, Deserialize)]
+struct Tidy;
+
+impl Drop for Tidy {
+    fn drop(&mut self) {
+        #[remote(num_cpus = 0.5)]
+        fn clean_up() {}
+
+        let _ = clean_up.remote().get();
+    }
+}
+
+#[test]
+fn the_drop_of_a_result_in_a_worker_may_wait_for_a_task() {
+    #[remote]
+    fn make() -> Tidy {
+        Tidy
+    }
+
+    #[remote]
+    fn pass(value: Tidy) -> Tidy {
+        value
+    }
+
+    #[remote]
+    fn take(_value: Tidy) {}
+
+    #[remote]
+    fn chain() {
+        take.remote(pass.remote(make.remote())).get().unwrap();
+    }
+
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let rt = connect(&cluster);
+    (0..20).for_each(|_| rt.get_timeout(chain.remote(), PATIENCE).unwrap());
+}

@@ -481,6 +481,24 @@ both! {
         assert_eq!(rt.get_timeout(task, crate::processes::PATIENCE).unwrap(), [false, true, false]);
     }
 
+    fn a_cancelled_put_fails_only_without_adding_its_item(rt: Runtime) {
+        #[remote]
+        fn produce(queue: Queue<usize>) -> (usize, bool) {
+            let added = (0..).take_while(|item| !actinic::is_cancelled() && queue.put(*item).is_ok()).count();
+            (added, queue.put(added).is_ok())
+        }
+
+        for bound in (0..100).map(|round| round % 2) {
+            let queue = Queue::new(bound);
+            let (added, is_last_added) = produce.remote(&queue);
+            assert_eq!([(); 3].map(|()| queue.get().unwrap()), [0, 1, 2]);
+            rt.cancel(&added);
+            let count = added.get().unwrap() + usize::from(is_last_added.get().unwrap());
+            let items: Vec<_> = std::iter::from_fn(|| queue.get_timeout(Duration::ZERO).ok()).collect();
+            assert_eq!(items, Vec::from_iter(3..count));
+        }
+    }
+
     fn a_drain_waits_for_an_actor_that_loses_its_last_handle(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let sink = Forwarder::remote(Err(file.path().to_owned()));

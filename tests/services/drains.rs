@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use actinic::{prelude::*, spawn_remote_actor, ActorRef, SpawnOptions};
+use actinic::{prelude::*, spawn_remote_actor, supervision::Backoff, ActorRef, SpawnOptions};
 use actix::{Actor, Context, Handler, Message, Supervised};
 use serde::{Deserialize, Serialize};
 
@@ -209,5 +209,115 @@ both! {
 
     fn a_drain_delivers_what_stopped_sends_to_a_recipient(rt: Runtime) {
         drain_plain_stages(rt, Duration::ZERO, SpawnOptions::new);
+    }
+}
+
+/// Passes its items to a child when it stops.
+#[remote(entity)]
+struct Batcher(StageHandle);
+
+#[remote]
+impl Batcher {
+    fn new(file: PathBuf) -> Self {
+        Self(Stage::remote(0_u64, None::<StageHandle>, file))
+    }
+
+    fn ping(&self) {}
+
+    #[hook]
+    fn stopping(&mut self) {
+        self.0.add().get().unwrap();
+        self.0.stop().get().unwrap();
+    }
+}
+
+both! {
+    fn a_drain_stops_an_entity_before_its_child(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        rt.get(Batcher::of(file.path().to_owned()).ping()).unwrap();
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()), ["1"]);
+    }
+}
+
+#[remote]
+async fn beat() {
+    tokio::time::sleep(Duration::from_millis(100)).await;
+}
+
+/// One of its tasks runs at any time.
+#[derive(Serialize, Deserialize)]
+struct Heart(PathBuf);
+
+impl Actor for Heart {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        actix::AsyncContext::run_interval(ctx, Duration::from_millis(40), |_, _| drop(beat.remote()));
+    }
+
+    fn stopped(&mut self, _ctx: &mut Context<Self>) {
+        append(&self.0, "stopped");
+    }
+}
+
+impl Supervised for Heart {}
+
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct Ping;
+
+#[remote_message]
+impl Handler<Ping> for Heart {
+    type Result = ();
+
+    fn handle(&mut self, Ping: Ping, _ctx: &mut Context<Self>) {}
+}
+
+#[remote]
+struct Unconnected;
+
+#[remote]
+impl Unconnected {
+    fn new(file: PathBuf) -> Result<Self, String> {
+        append(&file, "attempt");
+        Err("connection refused".to_owned())
+    }
+
+    #[hook]
+    fn stopping(&mut self) {}
+}
+
+impl Actor for Unconnected {
+    type Context = Context<Self>;
+}
+
+impl Supervised for Unconnected {}
+
+both! {
+    fn a_drain_ends_despite_the_intervals_of_actix_actors(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+        let remote = spawn_remote_actor(SpawnOptions::new(), Heart(path.clone())).unwrap();
+        let hearts = [remote, actinic::spawn_actor(move || Heart(path.clone())).unwrap()];
+        hearts.iter().for_each(|heart| futures::executor::block_on(heart.send(Ping)).unwrap());
+        // The drain must not find the runtime idle at once.
+        beat.remote();
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()), ["stopped"; 2]);
+    }
+
+    fn a_drain_does_not_wait_for_a_back_off(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+ let backoff = Backoff { first: 10 * PATIENCE, max: 10 * PATIENCE, ..Backoff::NONE };
+        let class = Unconnected::options().max_restarts(-1).backoff(backoff).remote(path.clone());
+        let factory = move || Unconnected::new(path.clone()).unwrap();
+        let plain = actinic::spawn_actor_with(SpawnOptions::new().backoff(backoff), factory).unwrap();
+        crate::wait_until("both have failed", || lines(file.path()).len() == 2);
+        // The drain begins after the driver has learned of the failures.
+        beat.remote().get().unwrap();
+        assert!(rt.drain(PATIENCE));
+        drop((class, plain));
     }
 }

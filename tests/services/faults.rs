@@ -359,6 +359,10 @@ impl Alarm {
     fn set(&self) {
         self.0.start_timer("alarm", Duration::from_secs(3), |bell| bell.ring());
     }
+
+    fn ring_after(&self, event: Vec<ObjectRef<()>>) {
+        self.0.ring_after(&event[0]);
+    }
 }
 
 #[remote(durable)]
@@ -375,6 +379,10 @@ impl Bell {
         self.0 = true;
     }
 
+    fn ring_after(&mut self, _event: ()) {
+        self.ring();
+    }
+
     fn has_rung(&self) -> bool {
         self.0
     }
@@ -389,4 +397,19 @@ fn a_drain_waits_for_the_timer_of_an_actor_on_an_entity() {
     cluster.add_node(&[("tower", 1.0)]).unwrap();
     cluster.nodes()[1].drain(Duration::from_secs(100)).unwrap();
     wait_until("the timer has called", || Bell::of(0).has_rung().get().unwrap());
+}
+
+#[test]
+fn the_call_of_an_ended_actor_reaches_its_entity() {
+    /// It takes longer than the node needs to end an idle worker.
+    #[remote]
+    async fn slow_event() {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+
+    let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).storage("control-store").init().unwrap();
+    let alarm = Alarm::options().num_cpus(1).remote();
+    rt.get((alarm.ring_after(vec![slow_event.remote()]), alarm.stop())).unwrap();
+    wait_until("the call has run", || Bell::of(0).has_rung().get().unwrap());
 }

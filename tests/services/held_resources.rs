@@ -5,7 +5,7 @@ use actix::{Actor, Context, Handler, Message, ResponseFuture, Supervised};
 use futures::executor::block_on;
 use serde::{Deserialize, Serialize};
 
-use crate::{both, processes::PATIENCE};
+use crate::{both, processes::PATIENCE, Notes, NotesHandle};
 
 #[remote]
 fn flush() {}
@@ -82,4 +82,58 @@ fn a_plain_actor_knows_its_gpus() {
 fn a_task_lends_its_cpu_while_it_asks_a_plain_actor() {
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
     ask.remote(spawn_actor(|| Plain).unwrap()).get_timeout(PATIENCE).unwrap();
+}
+
+#[remote]
+struct Waiter;
+
+#[remote]
+impl Waiter {
+    fn new(notes: NotesHandle, awaited: Vec<ObjectRef<()>>) -> Self {
+        Self.wait(notes, awaited);
+        Self
+    }
+
+    fn wait(&self, notes: NotesHandle, awaited: Vec<ObjectRef<()>>) {
+        for object in awaited {
+            notes.add("waits").get().unwrap();
+            let is_cancelled = object.get().is_err_and(|error| error.is_cancelled());
+            notes.add(format!("cancelled: {is_cancelled}")).get().unwrap();
+        }
+    }
+
+    async fn never(&self) {
+        std::future::pending().await
+    }
+}
+
+#[test]
+fn a_killed_actor_that_waits_in_get_frees_its_gpu() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
+    for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).init().unwrap()] {
+        let (_entered, nothing) = (rt.enter(), Vec::<ObjectRef<()>>::new());
+        let source = Waiter::remote(Notes::remote(), nothing.clone());
+        let never = vec![source.never()];
+        for in_constructor in [&nothing, &never] {
+            let notes = Notes::remote();
+            let actor = Waiter::options().num_gpus(1).remote(&notes, in_constructor.clone());
+            actor.wait(&notes, never.clone());
+            notes.wait_for(1);
+            actor.kill();
+            flush.options().num_gpus(1).remote().get_timeout(PATIENCE).unwrap();
+        }
+        source.kill();
+    }
+}
+
+both! {
+    fn the_get_of_a_killed_actor_is_cancelled(_rt: Runtime) {
+        let (notes, nothing) = (Notes::remote(), Vec::<ObjectRef<()>>::new());
+        let [source, actor] = [false, true].map(|is_here| Waiter::options().in_process(is_here).remote(&notes, nothing.clone()));
+        actor.wait(&notes, vec![source.never()]);
+        notes.wait_for(1);
+        actor.kill();
+        assert_eq!(notes.wait_for(2)[1], "cancelled: true");
+        source.kill();
+    }
 }

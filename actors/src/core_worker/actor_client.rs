@@ -468,6 +468,12 @@ impl RemoteActor {
         matches!(self.inner.lock().core.place(), ActorStatus::Pending)
     }
 
+    /// Whether it waits for a restart, or its first constructor has failed.
+    #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self.inner.lock().core.place(), ActorStatus::Unavailable { .. })
+    }
+
     /// The last known status.
     pub(crate) fn place(&self) -> ActorStatus {
         self.inner.lock().core.place().clone()

@@ -737,7 +737,7 @@ impl CoreWorker {
                     if core.actors.has_unsent_calls(actor) {
                         until = Instant::now() + ANSWERS_WAIT_MAX;
                     }
-                    engine.is_down() || !core.actors.has_calls() || Instant::now() > until
+                    engine.is_down() || !core.has_calls() || Instant::now() > until
                 });
             });
             core.hosted_down(actor, lease, &reason, exit);

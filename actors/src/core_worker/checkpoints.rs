@@ -17,6 +17,7 @@ use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
     runtime::{
+        actor::TimerHandle,
         blocking,
         references::{BorrowedRef, OwnedRef},
         shutdown,
@@ -139,22 +140,36 @@ impl CoreWorker {
     /// Saves the state of a hosted actor that is about to move.
     pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
         self.on_worker_thread(move |core| {
-            // Otherwise the calls of the next host could overtake those of this one.
-            if let Some(node) = core.engine().filter(|_| core.actors.has_calls()) {
-                let until = blocking::deadline_after(OWN_CALLS_MAX);
-                blocking::blocked(&node, || shutdown::wait_until(until, || !core.actors.has_calls()));
-            }
-            let cell = core.engine().and_then(|node| node.actors.get(actor));
+            let Some(node) = core.engine() else { return };
             let (Some(cell), Some(save), Some((managing_node, _))) =
-                (cell, core.hosted.saver_of(actor), core.hosted.lease_of(actor))
+                (node.actors.get(actor), core.hosted.saver_of(actor), core.hosted.lease_of(actor))
             else {
                 return;
             };
+            let timers = cell.timers_of_life();
+            timers.iter().for_each(|timer| timer.pause(round));
+            // Otherwise the calls of the next host could overtake those of this one.
+            let is_quiet = || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !core.has_calls();
+            if !is_quiet() {
+                blocking::blocked(&node, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
+            }
             let state = match core.actors.timers.runs_for(actor) {
                 true => Err("its process has set timers for it, which end with that process".to_owned()),
                 false => save(cell).and_then(|state| core.export_checkpoint(actor, &state)),
             };
+            if state.is_err() {
+                timers.iter().for_each(|timer| timer.resume(round));
+            }
             core.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
+        });
+    }
+
+    /// The manager has refused the saved state, so the actor continues here.
+    pub(super) fn stay(self: &Arc<Self>, actor: ActorId, round: u32) {
+        // The last reference to a timer drops its callback, which is user code.
+        self.on_worker_thread(move |core| {
+            let cell = core.engine().and_then(|node| node.actors.get(actor));
+            cell.iter().flat_map(|cell| cell.timers_of_life()).for_each(|timer| timer.resume(round));
         });
     }
 }

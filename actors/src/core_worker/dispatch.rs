@@ -53,7 +53,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 impl CoreWorker {
     /// Connects this process to its engine and starts to send and receive. Must run on the arbiter that is to read from the node.
     pub fn attach(self: &Arc<Self>, node: &Arc<Engine>) {
-        mark_node_reader();
+        mark_node_reader(node);
         let _ = self.engine.set(Arc::downgrade(node));
         self.peers.attach();
         self.peers.poller().serve(node);

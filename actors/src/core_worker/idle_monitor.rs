@@ -259,10 +259,17 @@ impl CoreWorker {
         self.references.is_needed() || !self.groups.is_empty()
     }
 
+    /// Whether any call of this process to an actor or an entity has no answer.
+    pub(super) fn has_calls(&self) -> bool {
+        let calls_entities =
+            |node: Arc<Engine>| node.actors.port.services.get().is_some_and(|services| services.has_entity_calls());
+        self.actors.has_calls() || self.engine().is_some_and(calls_entities)
+    }
+
     /// Whether this process must not exit although it is idle: it owns or has lent objects that other processes can reach, it owns
     /// a placement group, it has timers, or it waits for tasks that it has submitted.
     pub(super) fn is_needed(&self) -> bool {
-        if self.is_owner() || self.actors.timers.is_needed() {
+        if self.is_owner() || self.actors.timers.is_needed() || self.has_calls() {
             return true;
         }
         let Some(node) = self.engine() else { return false };
@@ -287,12 +294,12 @@ impl CoreWorker {
         let (runs_task, runs_call) = self.receiver.is_serving();
         let departure = self.hosted.departure();
         RetiredProcess {
-            has_due_calls: departure == Some(Departure::Ended) && self.actors.has_calls(),
+            has_due_calls: departure == Some(Departure::Ended) && self.has_calls(),
             is_owner: self.is_owner(),
             has_unsent: self.peers.poller().has_unsent(),
             uses_workers: self.submitter.uses_workers(),
             is_for_actor: self.receiver.is_for_actor() && departure != Some(Departure::Moved),
-            uses_actors: self.actors.timers.is_needed() || self.actors.has_calls(),
+            uses_actors: self.actors.timers.is_needed() || self.has_calls(),
             runs_task,
             runs_call,
             has_state: self.hosted.has_any_state(),

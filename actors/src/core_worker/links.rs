@@ -52,6 +52,7 @@ impl CoreWorker {
             }
             ActorNotice::ReleaseRefs => self.release_refs(actor),
             ActorNotice::SaveState { round } => self.save_for_move(actor, round),
+            ActorNotice::Stay { round } => self.stay(actor, round),
             ActorNotice::Moved(lease) => self.abandon_moved(actor, lease),
             ActorNotice::Crash(reason) => self.restart_hosted(actor, reason),
             ActorNotice::Stop(_)

@@ -3,23 +3,43 @@
 //! User code runs when a value is encoded or dropped. It may wait for an answer of the node, such as memory in the object store, or
 //! for a lock that is held by a thread that does. Only one thread reads these answers: the arbiter of the node's connection. So it
 //! leaves such work to worker threads. All other threads do it at once.
+//!
+//! Any look at a task can make this thread the last owner of that task. So the drop of a task checks the thread, too ([`drop_elsewhere`]).
 
-use std::{cell::Cell, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    sync::{Arc, Weak},
+};
 
 use super::{submitted_task::SubmittedTask, task_submitter::core::TaskSubmitterEffect, CoreWorker};
+use crate::{panics::Contained, runtime::engine::Engine};
 
 thread_local! {
     static READS_FROM_NODE: Cell<bool> = const { Cell::new(false) };
+    /// The engine of that thread.
+    static ENGINE: RefCell<Weak<Engine>> = const { RefCell::new(Weak::new()) };
 }
 
 /// Marks this thread as the one that reads from the node.
-pub(super) fn mark_node_reader() {
+pub(super) fn mark_node_reader(engine: &Arc<Engine>) {
+    ENGINE.set(Arc::downgrade(engine));
     READS_FROM_NODE.set(true);
 }
 
 /// Whether this thread must leave user code to others.
-pub(super) fn is_node_reader() -> bool {
+#[must_use]
+#[inline]
+pub fn is_node_reader() -> bool {
     READS_FROM_NODE.get()
+}
+
+/// Passes values of the user from the node reader to a worker thread, which drops them. After a shutdown, this thread does.
+#[cold]
+pub fn drop_elsewhere(values: Box<dyn Send>) {
+    let values = Contained::new(values);
+    if let Ok(Some(engine)) = ENGINE.try_with(|engine| engine.borrow().upgrade()) {
+        engine.call_back("the drop of a task", move |_| drop(values));
+    }
 }
 
 /// Whether the effect encodes, ends or drops a task.

@@ -279,6 +279,8 @@ pub enum ActorNotice {
     Restart,
     /// To the host: all callers have paused, so save the state for a move.
     SaveState { round: u32 },
+    /// To the host: the state that it has saved in this round is not used.
+    Stay { round: u32 },
     /// To the host: end the actor without a report to its callers, since it continues elsewhere.
     Moved(LeaseId),
     /// To the owner of a supervised actor: its present life has ended.

@@ -9,6 +9,9 @@
 //! graph](crate::runtime::wait_graph), returns its CPU permit and sleeps. A wait that would close a cycle returns the error
 //! `Deadlock`.
 //!
+//! *Dead actors:* a method or constructor keeps the resources of its actor until it returns. So its wait ends with the error `Cancelled`
+//! after [`DEAD_ACTOR_WAIT_MAX`].
+//!
 //! Invariant: a thread helps only with tasks of its own engine. The end of that engine does not end a wait for a task of another one.
 
 use std::{
@@ -48,6 +51,9 @@ const HELP_CHAIN_MAX: usize = 1 << 20;
 
 /// The shortest time for which a waiting task lends its CPU to queued ones.
 const LOAN_MIN: Duration = Duration::from_millis(1);
+
+/// The longest wait of a method or constructor after the death of its actor. It leaves time for calls that clean up.
+const DEAD_ACTOR_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The end of a wait of this length. `None` if it never ends, as for `Duration::MAX`.
 #[must_use]
@@ -250,22 +256,41 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
     let mut search = Search::default();
     let entered = match cycle_through_own_actor(node, &frames, object) {
         Some(cycle) => Err(cycle),
-        None => node.waits.lock().enter(&frames, object, &mut search),
+        None => node.waits.lock().enter(&frames, object, &signal, &mut search),
     };
     drop(search);
     if let Err(cycle) = entered {
         object.unregister(key);
         return Err(TaskErrorKind::Deadlock { cycle }.into());
     }
-    let reached = sleep_on(node, &signal, deadline);
+    // Checked after the entry into the graph: a later death finds this wait there.
+    let is_dead = context::current_task().is_some_and(|task| task.is_actor_dead()) && actor::dropping_here().is_none();
+    let limit = is_dead.then(|| Instant::now() + DEAD_ACTOR_WAIT_MAX);
+    let limit = limit.filter(|limit| deadline.is_none_or(|deadline| *limit < deadline));
+    let reached = sleep_on(node, &signal, limit.or(deadline));
     let left = node.waits.lock().leave(&frames);
     drop(left);
-    if !reached && !object.is_ready() {
-        object.unregister(key);
-        polling::on_not_ready(std::slice::from_ref(object), polling::WAIT_COST);
-        return Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into());
+    if object.is_ready() {
+        return Ok(());
     }
-    Ok(())
+    object.unregister(key);
+    if reached {
+        // Woken by `on_actor_died`.
+        return block_on_object(node, object, deadline);
+    }
+    if let Some(call) = limit.and(context::current_task()) {
+        return Err(call.head().cancelled_error());
+    }
+    polling::on_not_ready(std::slice::from_ref(object), polling::WAIT_COST);
+    Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into())
+}
+
+/// These calls belong to an actor that has just died. Their waits get the limit [`DEAD_ACTOR_WAIT_MAX`].
+pub(super) fn on_actor_died(node: &Engine, calls: impl Iterator<Item = TaskId>) {
+    let waits = node.waits.lock();
+    let signals: Vec<_> = calls.filter_map(|call| waits.signal_of(call)).collect();
+    drop(waits);
+    signals.iter().for_each(|signal| signal.notify());
 }
 
 /// The cycle of a method or constructor that waits for its own call to its actor. If the call was made through a handle from

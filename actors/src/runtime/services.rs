@@ -6,7 +6,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         Arc, OnceLock, Weak,
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -19,6 +19,20 @@ use crate::{
     state::rows::EntityRow,
 };
 
+/// The time before each pause of a drain.
+const BETWEEN_PAUSES: Duration = Duration::from_millis(500);
+/// The length of the first pause. It doubles each time.
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+
+/// The end of the present pause, if there is one. Both times count from the beginning of the drain.
+fn end_of_pause(elapsed: Duration) -> Option<Duration> {
+    let (mut begin, mut length) = (BETWEEN_PAUSES, PAUSE_FIRST);
+    while elapsed >= begin + length {
+        (begin, length) = (begin + length + BETWEEN_PAUSES, 2 * length);
+    }
+    (elapsed >= begin).then_some(begin + length)
+}
+
 /// The services of one engine. Deadlines of `None` mean no limit.
 pub trait Services: Any + Send + Sync {
     /// A drain begins. Stops the sources of new work, and returns whether their requests have ended by `until`.
@@ -28,6 +42,8 @@ pub trait Services: Any + Send + Sync {
 
     /// Waits until the present messages of `Recipient`s have become calls.
     fn flush_recipients(&self);
+    /// Whether a call of this process to an entity has no answer. It may still wait for its arguments or for a host.
+    fn has_entity_calls(&self) -> bool;
     /// The driver of this process's job is drained. Carries out the step without a wait, and returns whether work is left.
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.
@@ -41,6 +57,7 @@ pub trait Services: Any + Send + Sync {
 pub struct ServicePort {
     pub services: OnceLock<Arc<dyn Services>>,
     is_draining: AtomicBool,
+    drain_began: OnceLock<Instant>,
     /// Calls that may wait for their reply.
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
@@ -95,7 +112,16 @@ impl ServicePort {
     }
 
     pub(crate) fn begin_drain(&self) {
+        self.drain_began.get_or_init(Instant::now);
         self.is_draining.store(true, Ordering::SeqCst);
+    }
+
+    /// The end of the present pause of a drain. Actix timers cannot be stopped, so they wait during pauses of growing length.
+    /// The drain can end in one, and work that needs such a timer continues after it.
+    #[must_use]
+    pub fn pause_ends(&self) -> Option<Instant> {
+        let began = *self.drain_began.get()?;
+        Some(began + end_of_pause(began.elapsed())?)
     }
 
     /// The drain reaches [`DrainStep::Passivate`].
@@ -113,4 +139,16 @@ impl ServicePort {
 #[must_use]
 pub fn refused_by_drain() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "it is being drained, and accepts no new tasks or calls".to_owned() }.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pauses_of_a_drain_double() {
+        let ends = [0, 500, 1_499, 1_500, 2_000, 4_000, 4_500].map(|ms| end_of_pause(Duration::from_millis(ms)));
+        let expected = [None, Some(1_500), Some(1_500), None, Some(4_000), None, Some(8_500)];
+        assert_eq!(ends, expected.map(|ms| ms.map(Duration::from_millis)));
+    }
 }

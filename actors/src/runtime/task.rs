@@ -690,6 +690,16 @@ pub trait Task: Send + Sync {
         false
     }
 
+    /// Whether this is a call or the constructor of a dead actor of this process.
+    fn is_actor_dead(&self) -> bool {
+        false
+    }
+
+    /// The inputs of a task that runs again from its lineage. They are not among its dependencies.
+    fn recovered_inputs(&self) -> &[(ObjectId, WireForm)] {
+        &[]
+    }
+
     /// Explains why the task has not started, if its edges are not the reason.
     fn explain(&self) -> Option<String> {
         None

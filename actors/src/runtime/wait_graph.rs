@@ -20,7 +20,10 @@ use std::{
 
 use actinic_gcs::{ObjectId, TaskId};
 
-use crate::runtime::task::{CallsBefore, Object, Task, TaskKind, TaskState};
+use crate::runtime::{
+    slot::Latch,
+    task::{CallsBefore, Object, Task, TaskKind, TaskState},
+};
 
 /// The maximum number of visited tasks. A chain of data edges can be very long, but a cycle contains a blocked task, which is found
 /// early.
@@ -33,6 +36,8 @@ const CONCURRENT_MAX: usize = 4;
 pub struct Wait {
     name: &'static str,
     object: Arc<dyn Object>,
+    /// Wakes the thread. `None` if another task runs above this one.
+    signal: Option<Arc<Latch>>,
 }
 
 #[derive(Default)]
@@ -99,9 +104,10 @@ impl WaitGraph {
         &mut self,
         frames: &[(TaskId, &'static str)],
         object: &Arc<dyn Object>,
+        signal: &Arc<Latch>,
         search: &mut Search,
     ) -> Result<(), Vec<String>> {
-        let Some((_, name)) = frames.last() else { return Ok(()) };
+        let Some((innermost, name)) = frames.last() else { return Ok(()) };
         self.reached.take_if(|(_, tasks)| frames.iter().any(|(id, _)| tasks.contains(id)));
         if self.reached.as_ref().is_none_or(|(from, _)| *from != object.id()) {
             let ours: BTreeMap<TaskId, &'static str> = frames.iter().copied().collect();
@@ -116,7 +122,8 @@ impl WaitGraph {
         }
         // In effect, the outer tasks wait for the same object.
         for (id, name) in frames {
-            self.waits.insert(*id, Wait { name, object: object.clone() });
+            self.waits
+                .insert(*id, Wait { name, object: object.clone(), signal: (id == innermost).then(|| signal.clone()) });
         }
         Ok(())
     }
@@ -125,6 +132,12 @@ impl WaitGraph {
     #[must_use]
     pub fn leave(&mut self, frames: &[(TaskId, &'static str)]) -> Vec<Wait> {
         frames.iter().filter_map(|(id, _)| self.waits.remove(id)).collect()
+    }
+
+    /// The latch on which the thread of a blocked task sleeps. `None` if another task runs above it.
+    #[must_use]
+    pub fn signal_of(&self, task: TaskId) -> Option<Arc<Latch>> {
+        self.waits.get(&task)?.signal.clone()
     }
 
     /// The object that a blocked task waits for.
@@ -294,7 +307,7 @@ mod tests {
 
     fn enter(graph: &mut WaitGraph, task: &Job, object: &Arc<Job>) -> Result<(), Vec<String>> {
         let object: Arc<dyn Object> = object.clone();
-        graph.enter(&[(task.head.id, "job")], &object, &mut Search::default())
+        graph.enter(&[(task.head.id, "job")], &object, &Latch::after(1), &mut Search::default())
     }
 
     #[test]

@@ -20,7 +20,7 @@ use actinic_gcs::{ObjectId, TaskId};
 /// `R` is a recipe, and `V` an existing object. The core drops neither of them, since that can run user code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LineageEffect<R, V> {
-    /// Run a task again. [`LineageCore::on_recomputed`] or [`LineageCore::on_failed`] follows.
+    /// Run a task again. [`LineageCore::on_recomputed`], [`LineageCore::on_inputs_lost`] or [`LineageCore::on_failed`] follows.
     Run {
         task: TaskId,
         recipe: R,
@@ -223,6 +223,17 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 Some(found) => self.provide(dependent, found.clone(), effects),
                 None => self.on_failed(dependent, &format!("its input {input} was not computed again"), effects),
             }
+        }
+    }
+
+    /// A task has not run again, since an input was lost after its recovery. That input is recovered first.
+    pub fn on_inputs_lost(&mut self, task: TaskId, find: Find<'_, V>, effects: &mut Effects<R, V>) {
+        match self.entries.get_mut(&task) {
+            Some(entry) => {
+                entry.recovery = None;
+                self.gather(vec![task], find, effects);
+            }
+            None => self.on_failed(task, "it was freed", effects),
         }
     }
 

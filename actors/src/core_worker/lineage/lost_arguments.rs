@@ -11,7 +11,7 @@ use std::sync::{
 
 use parking_lot::Mutex;
 
-use super::CoreWorker;
+use super::{CoreWorker, State};
 use crate::{
     error::TaskError,
     protocol::{LeaseId, Locator, ProcessId, WorkerToWorker},
@@ -29,20 +29,34 @@ impl CoreWorker {
     /// The arguments of a task that this process owns, and that have no copy.
     pub(in crate::core_worker) fn lost_arguments(&self, task: &dyn Task) -> Vec<Locator> {
         let mut lost = Vec::new();
-        if task.head().dependencies.is_some() && self.objects.lineage.has_had_loss.load(Ordering::Acquire) {
-            task.each_dependency(&mut |object| {
-                if let Some(WireForm::Remote(latest)) = object.remote().map(|remote| remote.latest()) {
-                    let locator = latest.locator();
-                    let is_lost = locator.owner == self.me() && self.objects.is_lost(locator.stored);
-                    lost.extend(is_lost.then(|| locator.clone()));
-                }
-            });
+        if !self.objects.lineage.has_had_loss.load(Ordering::Acquire) {
+            return lost;
         }
+        let mut check = |form: &WireForm| {
+            if let WireForm::Remote(remote) = form {
+                let locator = remote.locator();
+                let is_lost = locator.owner == self.me() && self.objects.is_lost(locator.stored);
+                lost.extend(is_lost.then(|| locator.clone()));
+            }
+        };
+        if task.head().dependencies.is_some() {
+            task.each_dependency(&mut |object| object.remote().iter().for_each(|remote| check(&remote.latest())));
+        }
+        task.recovered_inputs().iter().for_each(|(_, input)| check(input));
         lost
     }
 
     /// Recovers the lost arguments of a claimed task. Then the task is submitted again, or fails.
     pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
+        if !task.recovered_inputs().is_empty() {
+            // Another run replaces this one. Until then, it keeps the inputs that still exist.
+            if task.head().finish() {
+                self.with_lineage(|State { core, results, .. }, finder, effects| {
+                    core.on_inputs_lost(task.head().id, &|object| finder.find(results, object), effects);
+                });
+            }
+            return;
+        }
         if !task.head().wait_again() {
             return task.fail(task.head().cancelled_error());
         }

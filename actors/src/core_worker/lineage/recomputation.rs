@@ -72,6 +72,10 @@ impl Task for Recomputation {
 
     fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
 
+    fn recovered_inputs(&self) -> &[(ObjectId, WireForm)] {
+        &self.inputs
+    }
+
     fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
         false
     }

@@ -363,6 +363,11 @@ impl ActorManagerCore {
             record.drain = true;
             return;
         }
+        if drain && record.ties.is_stopping && matches!(record.phase, HostingPhase::BackOff(_)) {
+            let message = "it was stopped after the loss of its worker".to_owned();
+            let death = ActorDeath::RestartsSpent { message: message.clone() };
+            return self.bury(actor, &message.clone(), Exit::Failed(message), death, effects);
+        }
         let HostingPhase::Held(held) = &record.phase else {
             // The actor has not started, and calls to it fail.
             let exit = if drain { Exit::Normal } else { Exit::Killed };

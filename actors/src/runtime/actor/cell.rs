@@ -144,6 +144,8 @@ pub trait AnyActor: Timed {
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
     /// The constructor has started a timer, for this actor or another one.
     fn on_constructor_timer(&self, timer: TimerHandle);
+    /// The timers that the hook `started` has set. The next host of a move sets them again.
+    fn timers_of_life(&self) -> Vec<TimerHandle>;
     /// A copy of the state continues in another process. The hook `stopping` must not act on this one.
     fn on_moved(&self);
     /// Ends the timers that the constructor has started.
@@ -444,8 +446,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
             is_idle.then(|| inner.core.next_sequence())
         };
-        if !self.timers.is_empty() {
-            return Err("it has set timers for itself, which end with its process".to_owned());
+        if !self.timers.are_paused() {
+            return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }
         let timers = self.constructor.timers.lock().clone();
         if timers.iter().any(|(timer, span)| *span == TimerSpan::Constructor && !timer.has_ended()) {

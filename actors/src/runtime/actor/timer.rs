@@ -5,6 +5,7 @@
 //! Invariants:
 //! - Ticks fall on multiples of the period, whatever happens to the actor.
 //! - A tick is skipped while the callback of an earlier one runs, or a call that it made still waits.
+//! - A tick is skipped while the timer is *paused*: the state of its actor is saved for a move, and must not change.
 //! - All ticks of a timer share one context, so the calls of all ticks keep their order.
 //! - A callback is dropped on a worker thread, never on the thread that keeps the time.
 
@@ -44,6 +45,9 @@ const REPEAT_AFTER: Duration = Duration::from_millis(100);
 /// A repeating timer gets as many further ticks while a reply is unanswered.
 const DRAIN_TICKS_MAX: u32 = 10;
 
+/// The longest pause. It ends a pause only if the managing node of the actor is lost.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// The actor that a timer calls.
 pub trait Timed: Send + Sync {
     fn is_dead(&self) -> bool;
@@ -70,6 +74,14 @@ struct Calls {
     /// The context of the callback. It persists between ticks, because it numbers the calls.
     frame: Option<Frame>,
     of_last_tick: RangeInclusive<u64>,
+    /// The round of the move, and the end of the pause.
+    pause: Option<(u32, Instant)>,
+}
+
+impl Calls {
+    fn is_paused(&self) -> bool {
+        self.pause.is_some_and(|(_, until)| Instant::now() < until)
+    }
 }
 
 struct Timer {
@@ -125,6 +137,21 @@ impl TimerHandle {
         self.0.upgrade().is_some_and(|timer| timer.is_named.load(Ordering::Relaxed))
     }
 
+    /// Skips the ticks during a round of a move.
+    pub(crate) fn pause(&self, round: u32) {
+        self.0.upgrade().inspect(|timer| timer.calls.lock().pause = Some((round, Instant::now() + PAUSE_MAX)));
+    }
+
+    /// Ends the pause, unless a later round has renewed it.
+    pub(crate) fn resume(&self, round: u32) {
+        self.0.upgrade().inspect(|timer| _ = timer.calls.lock().pause.take_if(|(of, _)| *of == round));
+    }
+
+    /// Whether its callback runs now.
+    pub(crate) fn is_ticking(&self) -> bool {
+        self.0.upgrade().is_some_and(|timer| timer.calls.lock().frame.is_none())
+    }
+
     /// Ends the timer. A running callback is not interrupted.
     pub fn cancel(&self) {
         if let Some(timer) = self.0.upgrade() {
@@ -153,7 +180,7 @@ impl Timers {
             is_named: AtomicBool::new(false),
             tick,
             id,
-            calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0 }),
+            calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0, pause: None }),
             actor,
             timers: Arc::downgrade(self),
             key: OnceLock::new(),
@@ -173,6 +200,12 @@ impl Timers {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
+    }
+
+    /// Whether each timer is paused, and no callback runs.
+    pub(super) fn are_paused(&self) -> bool {
+        let is_paused = |calls: &Calls| calls.is_paused() && calls.frame.is_some();
+        self.0.lock().iter().all(|(_, timer)| is_paused(&timer.calls.lock()))
     }
 
     /// Ends all timers. The caller must drop the result where user code may run.
@@ -233,7 +266,7 @@ impl Timer {
     fn tick(&self) {
         let Some(actor) = self.actor.upgrade().filter(|actor| !actor.is_dead()) else { return self.end() };
         let mut calls = self.calls.lock();
-        if self.repeat && actor.has_waiting(self.id, &calls.of_last_tick) {
+        if calls.is_paused() || (self.repeat && actor.has_waiting(self.id, &calls.of_last_tick)) {
             return;
         }
         let Some(frame) = calls.frame.take() else { return };
@@ -244,7 +277,10 @@ impl Timer {
         let tick = || if self.repeat { (self.tick)() } else { context::with_essential_calls(&self.tick) };
         let goes_on = panics::catch(|| context::with_cpu(Cpu::None, tick));
         let frame = context::pop_frame();
-        *self.calls.lock() = Calls { frame, of_last_tick: first..=actor.latest_call() };
+        let of_last_tick = first..=actor.latest_call();
+        let mut calls = self.calls.lock();
+        (calls.frame, calls.of_last_tick) = (frame, of_last_tick);
+        drop(calls);
         if !goes_on.as_ref().copied().unwrap_or(self.repeat) {
             self.end();
         }

@@ -3,7 +3,7 @@
 //! 1. Unless any node can take the actor, its next host is [reserved](super::targets).
 //! 2. All watchers get [`ActorStatus::Moving`](crate::protocol::ActorStatus::Moving). Each holds new calls back, and replies when its
 //!    calls are answered.
-//! 3. The host saves the state.
+//! 3. The host pauses the timers of the hook `started`, and saves the state. If the manager refuses that state, they resume.
 //! 4. The actor continues with that state in its new host. This is no restart.
 //!
 //! A call may wait for one that is held back. So a round has a time limit. After it the callers continue, and the next round gets twice
@@ -169,15 +169,18 @@ impl ActorManagerCore {
         state: Result<Bytes, String>,
         effects: &mut Vec<ActorManagerEffect>,
     ) {
+        let stay = state.is_ok().then_some(ActorManagerEffect::Notify(host, actor, ActorNotice::Stay { round }));
         let current = self.moves.get(&actor).filter(|at| at.round == round && at.step == MoveStep::Saving);
         let Some((lease, record)) =
             current.map(|at| at.lease).and_then(|lease| Some((lease, self.held(actor, lease)?)))
         else {
+            effects.extend(stay);
             return state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
         };
         // The former host runs `stopping`, so the actor must not start again.
         if record.is_ending() {
             state.iter().for_each(|state| super::saved::refuse(actor, host, state, effects));
+            effects.extend(stay);
             return self.cancel_move(actor, effects);
         }
         let bytes_max = checkpoint_bytes_max(&record.args);
@@ -186,6 +189,7 @@ impl ActorManagerCore {
             is_kept.then_some(()).ok_or_else(|| "its state is too large".to_owned())
         });
         if let Err(obstacle) = is_kept {
+            effects.extend(stay);
             return self.rest(now, actor, obstacle, effects);
         }
         effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Moved(lease)));

@@ -24,7 +24,7 @@ use crate::{
             user_actor::Crashed,
             TimerHandle,
         },
-        context,
+        blocking, context,
         engine::Engine,
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         task_registry,
@@ -426,6 +426,10 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
         self.is_taken_down() && self.is_ending()
     }
 
+    fn is_actor_dead(&self) -> bool {
+        self.is_taken_down() && self.phase() == ActorPhase::Dead
+    }
+
     fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
         false
     }
@@ -477,6 +481,11 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn on_constructor_timer(&self, timer: TimerHandle) {
         let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0 || call_log::is_replaying();
         self.constructor.add_timer(timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor });
+    }
+
+    fn timers_of_life(&self) -> Vec<TimerHandle> {
+        let timers = self.constructor.timers.lock();
+        timers.iter().filter(|(_, span)| *span == TimerSpan::Life).map(|(timer, _)| timer.clone()).collect()
     }
 
     fn on_moved(&self) {
@@ -561,6 +570,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             self.fail_dead(call.as_ref(), reason);
         }
         self.running.abandon(reason);
+        blocking::on_actor_died(&self.node, self.running.ids().into_iter().chain([self.head.id]));
         // Returns resources that are granted only now.
         self.head.request_cancel();
         self.head.finish();

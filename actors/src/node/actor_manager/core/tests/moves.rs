@@ -73,3 +73,14 @@ fn a_restart_during_a_move_waits_for_the_moved_state() {
         assert!(world.take().contains(&ActorManagerEffect::Notify(process(THERE, 1), ACTOR, notice)));
     }
 }
+
+#[test]
+fn the_host_resumes_its_timers_after_a_late_state() {
+    let (mut world, lease) = reserved();
+    world.core.on_vacate(Millis(100), lease, &mut world.effects);
+    let [ActorStatus::Moving { round, .. }] = statuses_for(&world.take(), owner())[..] else { panic!("no pause") };
+    world.core.on_paused(ACTOR, round, owner(), &mut Vec::new());
+    world.core.on_time(Millis(1_100), &mut Vec::new());
+    world.core.on_state_saved(Millis(1_200), (ACTOR, round), process(HERE, 1), Ok(Bytes::new()), &mut world.effects);
+    assert_eq!(world.take(), [ActorManagerEffect::Notify(process(HERE, 1), ACTOR, ActorNotice::Stay { round })]);
+}
