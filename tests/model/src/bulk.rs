@@ -28,7 +28,7 @@ type TakeFn = fn(&[ObjectRef<u64>]) -> u64;
 
 impl Make {
     /// These have few items, and run only in the main program.
-    pub(crate) const SITUATIONS: [Self; 38] = [
+    pub(crate) const SITUATIONS: [Self; 40] = [
         Self::WideTasks,
         Self::ReplayedCalls,
         Self::StreamsWithDemands,
@@ -63,6 +63,8 @@ impl Make {
         Self::NamesAfterHugePanics,
         Self::RepeatedReplays,
         Self::KillsOfStartingActors,
+        Self::KillsOfBlockedActors,
+        Self::CancelsOfStages,
         Self::SeatsOfEndedActors,
         Self::KillsOfBusyActors,
         Self::OversizedPools,
@@ -135,6 +137,8 @@ impl Make {
             Self::PollersBeforeProducer => ("pollers_before_producer", &[], situations::pollers_before_producer),
             Self::PoolsWithDeadActors => ("pools_with_dead_actors", &["Fragile"], situations::pools_with_dead_actors),
             Self::WaitsInFullGroups => ("waits_in_full_groups", &["one"], lib::handovers::waits_in_full_groups),
+            Self::KillsOfBlockedActors => ("kills_of_blocked_actors", &[], lib::handovers::kills_of_blocked_actors),
+            Self::CancelsOfStages => ("cancels_of_stages", &[], lib::handovers::cancels_of_stages),
             Self::KillsOfStartingActors => ("kills_of_starting_actors", &[], lib::handovers::kills_of_starting_actors),
             Self::RepeatedReplays => ("repeated_replays", &[], lib::handovers::repeated_replays),
             Self::NamesAfterHugePanics => ("names_after_huge_panics", &[], lib::handovers::names_after_huge_panics),

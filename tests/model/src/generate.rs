@@ -274,7 +274,8 @@ impl Generator {
             11 => Step::Queue { items: self.rng.below(5) },
             12..=13 if scope.depth < 2 => self.bulk(scope),
             14..=15 => self.get_all(scope),
-            16 if scope.depth < 2 && self.rng.chance(20) => Step::TakenName,
+            // On a cluster, it takes a second.
+            16 if scope.depth < 2 && !scope.is_repeated && self.rng.chance(20) => Step::TakenName,
             // A cancelled task would leave a call that waits for ever.
             16 if scope.depth == 0 => {
                 let limit = 1 + self.rng.below(4);

@@ -475,11 +475,12 @@ pub(crate) fn what_hangs() -> String {
     // `explain` may wait for the same lock.
     let (answer, answered) = std::sync::mpsc::channel();
     thread::spawn(move || {
-        let why = object.and_then(|object| Some(Runtime::current().ok()?.explain(&object)));
-        let _ = answer.send(why.unwrap_or_default());
+        let Ok(rt) = Runtime::current() else { return drop(answer.send(String::new())) };
+        let _ = answer.send(object.map(|object| rt.explain(&object)).unwrap_or_default());
+        let _ = answer.send(crate::leaks::demands_and_leases(&rt) + &crate::leaks::unfinished_tasks(&rt));
     });
     let why = answered.recv_timeout(Duration::from_secs(2)).unwrap_or_else(|_| "`explain` hangs as well".to_owned());
-    format!("{step}: {why}")
+    format!("{step}: {why}{}", answered.recv_timeout(Duration::from_secs(10)).unwrap_or_default())
 }
 
 /// A wrong answer that was found in a task.

@@ -73,13 +73,13 @@ fn statuses(rt: &Runtime) -> impl Iterator<Item = ClusterStatus> {
     nodes.filter_map(|node| ask(&node, Caller::Status).ok())
 }
 
-fn demands_and_leases(rt: &Runtime) -> String {
+pub(crate) fn demands_and_leases(rt: &Runtime) -> String {
     let lines = statuses(rt).flat_map(|status| [status.waiting, status.leases].concat());
     lines.map(|line| format!("; {line}")).collect()
 }
 
 /// The tasks of all processes that may hold resources.
-fn unfinished_tasks(rt: &Runtime) -> String {
+pub(crate) fn unfinished_tasks(rt: &Runtime) -> String {
     let workers = rt.state().list::<actinic::state::WorkerRow>(&actinic::state::StateQuery::default());
     let workers = workers.into_iter().flat_map(|page| page.rows).filter(|worker| worker.state != "IDLE");
     workers.map(|worker| format!("; {} is {} with {:?}", worker.id, worker.state, worker.running)).collect()

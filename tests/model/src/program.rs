@@ -439,6 +439,10 @@ pub(crate) enum Make {
     RepeatedReplays,
     /// Actors that are killed while their constructor has a placement group and waits for a queue.
     KillsOfStartingActors,
+    /// Actors that are killed while a method or the constructor waits for an object that never becomes ready.
+    KillsOfBlockedActors,
+    /// Tasks that are cancelled while they pass items from one queue to another.
+    CancelsOfStages,
     /// Actors that need the resources of one that was just killed or stopped.
     SeatsOfEndedActors,
     /// Actors that are killed together, each within a batch of calls.

@@ -297,3 +297,71 @@ pub(crate) fn kills_of_starting_actors(count: u64) -> Vec<ObjectRef<u64>> {
     };
     (0..count).map(keeps_item).collect()
 }
+
+pub(crate) fn kills_of_blocked_actors(count: u64) -> Vec<ObjectRef<u64>> {
+    use actinic::util::Queue;
+
+    #[remote]
+    struct Blocked;
+
+    #[remote]
+    impl Blocked {
+        fn new(begun: Queue<()>, awaited: Vec<ObjectRef<u64>>) -> Self {
+            Self.wait(begun, awaited);
+            Self
+        }
+
+        fn wait(&self, begun: Queue<()>, awaited: Vec<ObjectRef<u64>>) {
+            awaited.iter().for_each(|object| drop((begun.put(()), object.get())));
+        }
+
+        async fn never(&self) -> u64 {
+            std::future::pending().await
+        }
+    }
+
+    let (begun, nothing) = (Queue::new(0), Vec::<ObjectRef<u64>>::new());
+    let source = Blocked::remote(&begun, nothing.clone());
+    let never = vec![source.never()];
+    let block = |round| {
+        let in_constructor = if round % 2 == 0 { &never } else { &nothing };
+        let actor = Blocked::options().in_process(true).remote(&begun, in_constructor.clone());
+        let call = actor.wait(&begun, never.clone());
+        begun.get().unwrap();
+        actor.kill();
+        call
+    };
+    let calls: Vec<_> = (0..count).map(block).collect();
+    let answers = calls.iter().map(|call| actinic::put(call.get().map_or(1, |()| 1)).unwrap()).collect();
+    source.kill();
+    answers
+}
+
+pub(crate) fn cancels_of_stages(count: u64) -> Vec<ObjectRef<u64>> {
+    use actinic::util::Queue;
+
+    /// Returns the number of items that it has taken and could not put.
+    #[remote(num_cpus = 0)]
+    fn stage(input: Queue<u64>, output: Queue<u64>) -> usize {
+        while let Ok(item) = input.get() {
+            if output.put(item).is_err() {
+                return 1;
+            }
+        }
+        0
+    }
+
+    let keeps_items = |round| {
+        let bound = round as usize % 2;
+        let (input, output) = (Queue::new(0), Queue::new(bound));
+        (0..20).for_each(|item| input.put(item).unwrap());
+        let task = stage.remote(&input, &output);
+        (0..3).for_each(|_| _ = output.get().unwrap());
+        Runtime::current().unwrap().cancel(&task);
+        let refused = task.get().unwrap();
+        let left = input.len().unwrap() + output.len().unwrap();
+        let is_right = refused <= bound && left + refused == 17;
+        actinic::put(u64::from(is_right)).unwrap()
+    };
+    (0..count).map(keeps_items).collect()
+}
