@@ -19,6 +19,7 @@ mod host;
 pub(crate) mod lives;
 pub(crate) mod open_responses;
 pub(crate) mod own_mailbox;
+mod pauses;
 pub(crate) mod proxy;
 pub(crate) mod reference;
 mod spawn;

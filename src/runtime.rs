@@ -619,11 +619,12 @@ impl Runtime {
     ///    Repeating timers and reminders stop. Running tasks, calls and requests can still submit what they need.
     /// 2. All tasks, calls and accepted requests end. A streaming task ends only when its stream is read to the end or dropped.
     ///    Plain Actix actors get half of the remaining time to become idle, since an `Addr` or a `Recipient` is never refused here.
-    /// 3. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
+    /// 3. Entities are passivated, and the calls of their hooks run.
+    /// 4. Supervised actors, actors with the hook `stopping`, and plain Actix actors [stop](crate::ActorHandle::stop) one after the
     ///    other: supervised ones in reverse order of the tree, and the others between them, the latest first. So a hook can still
     ///    call the earlier ones. A parent stops just before its children, so a child's hook cannot call its parent.
     ///    On a cluster, this step covers only the actors that the driver has created.
-    /// 4. Entities are passivated. On a cluster, other jobs of the namespace take them over.
+    /// 5. Entities that these hooks have activated are passivated again. On a cluster, other jobs of the namespace take all of them over.
     ///
     /// Actors without a handle end meanwhile, and calls from their `Drop` run. The others end with the runtime, when no call can
     /// run any more.

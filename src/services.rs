@@ -44,8 +44,6 @@ struct Stop {
     number: u64,
     /// The actor that has created it.
     parent: Option<ActorId>,
-    /// Whether an entity is among its ancestors.
-    is_of_entity: bool,
     is_supervised: bool,
     stopper: Stopper,
     /// Exists until the actor is dead.
@@ -141,10 +139,7 @@ impl Services {
             TaskKind::Function => None,
         });
         let life = Arc::new(());
-        let is_entity = |actor| node.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
-        let has_such_ancestor = |actor| services.stoppers.lock().get(&actor).is_some_and(|stop| stop.is_of_entity);
-        let is_of_entity = parent.is_some_and(|parent| is_entity(parent) || has_such_ancestor(parent));
-        let stop = Stop { number, parent, is_of_entity, is_supervised, stopper, life: Arc::downgrade(&life) };
+        let stop = Stop { number, parent, is_supervised, stopper, life: Arc::downgrade(&life) };
         services.stoppers.lock().insert(actor, stop);
         let node = Arc::downgrade(node);
         move |_| {
@@ -203,10 +198,10 @@ impl services::Services for Services {
             &self.forwarders,
             until.map(|until| now + until.saturating_duration_since(now) / 2),
         );
-        let (of_entities, others): (Vec<_>, _) = self.stop_order(&node).into_iter().partition(|stop| stop.is_of_entity);
-        // The hooks of each part can activate entities.
-        let stop = |actors: &[Stop]| actors.iter().all(|stop| stop.run(until)) && self.entities.drain(&node, until);
-        stop(&others) && (of_entities.is_empty() || stop(&of_entities))
+        // Entities come first, since a call activates them again. A stopped actor would refuse the calls of their hooks.
+        self.entities.passivate(&node, until)
+            && self.stop_order(&node).iter().all(|stop| stop.run(until))
+            && self.entities.drain(&node, until)
     }
 
     fn flush_recipients(&self) {

@@ -369,6 +369,7 @@ impl<T: Data> ObjectRefStream<T> {
     /// has ended.
     ///
     /// The items so far remain, and the one in progress may still arrive. The error `Cancelled` follows them.
+    /// If the item in progress panics, for example by `unwrap` of a cancelled child, that panic is the last item instead.
     pub fn cancel(&self) -> bool {
         self.task.as_ref().is_some_and(cancel::cancel)
     }

@@ -9,7 +9,7 @@ use std::{
 use actinic_actors::{
     error::TaskError,
     protocol::DrainStep,
-    runtime::{context, engine::Engine, services::refused_by_drain, slot::Stored},
+    runtime::{context, engine::Engine, services::refused_by_drain, shutdown::let_all_end, slot::Stored},
     state::rows::EntityRow,
 };
 use parking_lot::Mutex;
@@ -180,7 +180,19 @@ impl EntitySystem {
         matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if client.has_requests())
     }
 
-    /// Passivates the entities of this runtime. Returns whether that is done by `until`.
+    /// Passivates the entities of this runtime, and waits for the calls of their hooks. Returns whether that is done by `until`.
+    pub(crate) fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
+        match (self.access.get(), self.keeper.get()) {
+            (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(node, until),
+            (_, Some(Ok(_))) => {
+                node.actors.port.begin_passivation();
+                let_all_end(node, until)
+            }
+            _ => true,
+        }
+    }
+
+    /// Passivates the entities of this runtime, and ends their hosts on a cluster. Returns whether that is done by `until`.
     pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
         match (self.access.get(), self.keeper.get()) {
             (Some(Ok(Access::Embedded(host))), _) => host.drain(until),

@@ -7,7 +7,7 @@
 //! - Any panic of the actor (in handlers, response futures, timers, streams or `started`) ends its life.
 //! - No code of the actor runs after a crash, except drops.
 //! - The next life starts when the [proxy](super::proxy) has restarted, with a state from the factory. The mailbox remains.
-//! - During a drain, the context of an idle actor has [pauses](actinic_actors::runtime::services::ServicePort::pause_ends). A message ends one.
+//! - During a drain, the timers of an idle actor have [pauses](super::pauses).
 //! - After the last life the mailbox is closed, and timers and state are dropped.
 
 use std::{
@@ -39,6 +39,7 @@ use super::{
     lives::{Lives, Wanted},
     open_responses::OpenResponses,
     own_mailbox::{receive, MailboxSlot, OwnMailbox},
+    pauses::Pauses,
 };
 use crate::{error::Result, runtime::running};
 
@@ -188,7 +189,7 @@ where
             mailbox,
             life: None,
             grace: None,
-            pause: None,
+            pauses: None,
             next_life: 0,
             has_one_life,
             end,
@@ -217,8 +218,8 @@ struct Host<A: Actor<Context = Context<A>>> {
     responses: Rc<OpenResponses>,
     /// The time limit of a life that was requested to stop.
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
-    /// The end of a pause during a drain.
-    pause: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// Set during a drain.
+    pauses: Option<Pauses>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
     has_one_life: bool,
@@ -354,19 +355,25 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             && self.hosting.unanswered.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether the timers and streams of the actor must wait now. They could keep a drain from ever finding the runtime idle.
-    fn is_paused(&mut self, cx: &mut TaskContext<'_>) -> bool {
+    /// As [`Host::run`]. During a drain, it skips the polls that only timers have caused.
+    fn run_unless_paused(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (lives, mailbox) = (&self.hosting.lives, self.mailbox.borrow());
-        let may_pause = self.life.is_some() && mailbox.receiver.is_empty() && mailbox.receiver.connected();
-        let Some(ends) = may_pause.then(|| lives.node.upgrade()?.actors.port.pause_ends()).flatten() else {
-            return false;
+        let has_no_message = mailbox.receiver.is_empty() && mailbox.receiver.connected();
+        drop(mailbox);
+        let node = has_no_message.then(|| lives.node.upgrade()).flatten().filter(|node| node.actors.port.is_draining());
+        if self.pauses.is_none() && node.is_some() {
+            self.pauses = Some(Pauses::new(lives.clone()));
+        }
+        let continues = || {
+            let has_crashed = self.hosting.crashed.load(Ordering::Relaxed);
+            self.life.is_some() && lives.is_permitted(self.hosting.restarts()) && !lives.is_closing() && !has_crashed
         };
-        let continues = lives.is_permitted(self.hosting.restarts())
-            && !lives.is_closing()
-            && !self.hosting.crashed.load(Ordering::Relaxed);
-        continues
-            && self.is_idle()
-            && self.pause.insert(Box::pin(tokio::time::sleep_until(ends.into()))).as_mut().poll(cx).is_pending()
+        let pause_ends = node.and_then(|node| node.actors.port.pause_ends()).filter(|_| continues() && self.is_idle());
+        match self.pauses.as_mut().map(|pauses| pauses.waker_for_poll(pause_ends, cx)) {
+            None => self.run(cx),
+            Some(Some(waker)) => self.run(&mut TaskContext::from_waker(&waker)),
+            Some(None) => Poll::Pending,
+        }
     }
 
     fn prepare_life(&mut self, number: u32) {
@@ -437,7 +444,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
         this.hosting.lives.host.register(cx.waker());
         // Read first, so that this poll sees all that has happened before the probe.
         let is_probed = this.hosting.lives.is_probed.load(Ordering::SeqCst);
-        let has_ended = !this.is_paused(cx) && this.run(cx).is_ready();
+        let has_ended = this.run_unless_paused(cx).is_ready();
         let is_ending = has_ended || (this.hosting.lives.is_closing() && this.mailbox.borrow().is_empty());
         if is_ending && this.hosting.lives.wanted() != Wanted::End {
             this.responses.begin_wait(this.thread.clone());

@@ -316,20 +316,25 @@ impl LocalActors {
 
     /// Waits until these actors, the forwarders and all tasks are idle at the same time, but not after `until`.
     pub(crate) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
-        let taken = |all: &[Arc<Lives>]| all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>();
+        // A probe can continue a future of a context, which submits its next task.
+        let progress = |all: &[Arc<Lives>]| {
+            let submitted =
+                (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted + stats.actor_calls);
+            (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
+        };
         let probe = |all: &[Arc<Lives>]| {
             all.iter().for_each(|lives| lives.probe());
             all.iter().all(|lives| wait_until(until, || !lives.is_probed.load(Ordering::SeqCst) || lives.has_ended()))
         };
         wait_until(until, || {
             let all = self.all();
-            let before = taken(&all);
+            let before = progress(&all);
             // The second probe makes each actor take the messages that were sent after its first one.
             probe(&all)
                 && forwarders.wait_for_all(until)
                 && let_all_end(node, until)
                 && probe(&self.all())
-                && taken(&self.all()) == before
+                && progress(&self.all()) == before
         });
     }
 }

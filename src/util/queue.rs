@@ -11,7 +11,6 @@ use std::{
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
-    recent::Recent,
     runtime::{
         blocking, context,
         engine::INLINE_BYTES_MAX,
@@ -32,7 +31,7 @@ use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef
 
 /// The number of cancelled `put` calls that a queue remembers if they have added their item.
 const UNANSWERED_MAX: usize = 4_096;
-/// The number of cancels after which a `put` no longer finds out whether its item is in the queue.
+/// The number of attempts to complete a cancelled `put`.
 const CANCELS_MAX: usize = 4;
 
 /// Why an operation on a queue failed.
@@ -116,6 +115,8 @@ struct QueueState {
     /// Restored items can exceed it.
     bound: usize,
     items: VecDeque<Item>,
+    /// The latest `put` calls that have added their item, and were cancelled before their answer.
+    unanswered: VecDeque<TaskId>,
     /// An actor moves only while no operation waits.
     #[serde(skip)]
     waiting: WaitingOperations,
@@ -128,14 +129,12 @@ struct WaitingOperations {
     puts: BTreeMap<u64, (Item, oneshot::Sender<()>)>,
     /// The items of gets that are woken.
     assigned: BTreeMap<u64, Item>,
-    /// The `put` calls that have added their item, and were cancelled before their answer.
-    unanswered: Recent<TaskId, (), UNANSWERED_MAX>,
 }
 
 impl QueueState {
     /// Carries out the waiting operations that can end.
     fn settle(&mut self) {
-        let Self { bound, items, waiting } = self;
+        let Self { bound, items, waiting, .. } = self;
         loop {
             if let Some(get) = waiting.gets.first_entry().filter(|_| !items.is_empty()) {
                 let (ticket, wake) = get.remove_entry();
@@ -171,7 +170,8 @@ impl Drop for Ticket<'_> {
         let mut state = self.state.lock();
         let withdrawn = (state.waiting.gets.remove(&self.number), state.waiting.puts.remove(&self.number));
         if let Some(call) = self.put.filter(|_| withdrawn.1.is_none()) {
-            state.waiting.unanswered.insert(call, ());
+            state.unanswered.truncate(UNANSWERED_MAX - 1);
+            state.unanswered.push_front(call);
         }
         if let Some(item) = state.waiting.assigned.remove(&self.number) {
             state.restore(item);
@@ -231,7 +231,8 @@ impl QueueActor {
     /// Completes a cancelled `put` without a wait. Returns whether its item is in the queue.
     async fn complete_put(&self, cancelled: TaskId, item: Item) -> bool {
         let mut state = self.state.lock();
-        if state.waiting.unanswered.remove(&cancelled).is_some() {
+        if let Some(at) = state.unanswered.iter().position(|call| *call == cancelled) {
+            state.unanswered.remove(at);
             return true;
         }
         let has_room = state.items.len() < state.bound;
@@ -344,8 +345,8 @@ impl<T: Data> Drop for Operation<'_, T> {
 ///
 /// Any number of operations can wait for an item or for room. The one that came first is served first.
 ///
-/// Cancelling a task ends its waiting operation with `Cancelled`. A blocking `put` fails so only if the queue is full, and has not added its
-/// item then. After that, `get` and `put` do not wait: they fail with `Empty` or `Full`.
+/// Cancelling a task ends its waiting operation with `Cancelled`. After that, `get` and `put` do not wait: they fail with `Empty` or
+/// `Full`. A blocking `put` of a cancelled task succeeds if the queue has room. If it fails, its item is not in the queue.
 ///
 /// On a cluster, the queue is an actor on any node, and is lost with its worker.
 ///

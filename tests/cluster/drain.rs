@@ -224,7 +224,7 @@ impl Metronome {
 
     #[hook]
     fn started(&mut self) {
-        MetronomeHandle::current().unwrap().start_interval("tick", Duration::from_millis(1), |own| own.tick());
+        MetronomeHandle::current().unwrap().start_interval("tick", Duration::from_millis(1), |own| own.tick().0);
     }
 
     fn tick(&mut self) -> (u64, u64) {

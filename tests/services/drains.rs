@@ -231,7 +231,35 @@ impl Batcher {
     }
 }
 
+/// Adds an item to a shared actor when it stops.
+#[remote(entity)]
+struct Contributor(Option<StageHandle>);
+
+#[remote]
+impl Contributor {
+    fn new(_number: u64) -> Self {
+        Self(None)
+    }
+
+    fn join(&mut self, sink: StageHandle) {
+        self.0 = Some(sink);
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        self.0.iter().for_each(|sink| drop(sink.add()));
+    }
+}
+
 both! {
+    fn a_drain_delivers_the_hook_of_an_entity_to_an_actor(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let sink = Stage::remote(0_u64, None::<StageHandle>, file.path().to_owned());
+        rt.get((0..10).map(|number| Contributor::of(number).join(&sink)).collect::<Vec<_>>()).unwrap();
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()), ["10"]);
+    }
+
     fn a_drain_stops_an_entity_before_its_child(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         rt.get(Batcher::of(file.path().to_owned()).ping()).unwrap();
@@ -274,6 +302,27 @@ impl Handler<Ping> for Heart {
     fn handle(&mut self, Ping: Ping, _ctx: &mut Context<Self>) {}
 }
 
+/// Awaits ten tasks in a row, after its answer.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct Chain;
+
+#[remote_message]
+impl Handler<Chain> for Heart {
+    type Result = ();
+
+    fn handle(&mut self, Chain: Chain, ctx: &mut Context<Self>) {
+        let file = self.0.clone();
+        let chain = async move {
+            for _ in 0..10 {
+                beat.remote().await.unwrap();
+            }
+            append(&file, "chain");
+        };
+        actix::AsyncContext::spawn(ctx, actix::fut::wrap_future(chain));
+    }
+}
+
 #[remote]
 struct Unconnected;
 
@@ -301,10 +350,9 @@ both! {
         let remote = spawn_remote_actor(SpawnOptions::new(), Heart(path.clone())).unwrap();
         let hearts = [remote, actinic::spawn_actor(move || Heart(path.clone())).unwrap()];
         hearts.iter().for_each(|heart| futures::executor::block_on(heart.send(Ping)).unwrap());
-        // The drain must not find the runtime idle at once.
-        beat.remote();
+        futures::executor::block_on(hearts[1].send(Chain)).unwrap();
         assert!(rt.drain(PATIENCE));
-        assert_eq!(lines(file.path()), ["stopped"; 2]);
+        assert_eq!(lines(file.path()), ["chain", "stopped", "stopped"]);
     }
 
     fn a_drain_does_not_wait_for_a_back_off(rt: Runtime) {
@@ -315,7 +363,7 @@ both! {
         let factory = move || Unconnected::new(path.clone()).unwrap();
         let plain = actinic::spawn_actor_with(SpawnOptions::new().backoff(backoff), factory).unwrap();
         crate::wait_until("both have failed", || lines(file.path()).len() == 2);
-        // The drain begins after the driver has learned of the failures.
+        // The drain begins after the reports of the failures have arrived.
         beat.remote().get().unwrap();
         assert!(rt.drain(PATIENCE));
         drop((class, plain));

@@ -148,7 +148,7 @@ impl CoreWorker {
             };
             let timers = cell.timers_of_life();
             timers.iter().for_each(|timer| timer.pause(round));
-            // Otherwise the calls of the next host could overtake those of this one.
+            // Without this wait, the calls of the next host could overtake those of this one.
             let is_quiet = || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !core.has_calls();
             if !is_quiet() {
                 blocking::blocked(&node, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));

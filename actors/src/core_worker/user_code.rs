@@ -4,7 +4,7 @@
 //! for a lock that is held by a thread that does. Only one thread reads these answers: the arbiter of the node's connection. So it
 //! leaves such work to worker threads. All other threads do it at once.
 //!
-//! Any look at a task can make this thread the last owner of that task. So the drop of a task checks the thread, too ([`drop_elsewhere`]).
+//! A temporary reference of the node reader can be the last one to a task. So the drop of a task checks its thread, too ([`drop_elsewhere`]).
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,7 +16,6 @@ use crate::{panics::Contained, runtime::engine::Engine};
 
 thread_local! {
     static READS_FROM_NODE: Cell<bool> = const { Cell::new(false) };
-    /// The engine of that thread.
     static ENGINE: RefCell<Weak<Engine>> = const { RefCell::new(Weak::new()) };
 }
 

@@ -363,7 +363,8 @@ impl ActorManagerCore {
             record.drain = true;
             return;
         }
-        if drain && record.ties.is_stopping && matches!(record.phase, HostingPhase::BackOff(_)) {
+        let has_lost_host = record.host().is_none() && record.incarnation > 0 && !record.ties.is_moving;
+        if drain && record.ties.is_stopping && has_lost_host {
             let message = "it was stopped after the loss of its worker".to_owned();
             let death = ActorDeath::RestartsSpent { message: message.clone() };
             return self.bury(actor, &message.clone(), Exit::Failed(message), death, effects);

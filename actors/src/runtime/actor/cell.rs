@@ -144,7 +144,7 @@ pub trait AnyActor: Timed {
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
     /// The constructor has started a timer, for this actor or another one.
     fn on_constructor_timer(&self, timer: TimerHandle);
-    /// The timers that the hook `started` has set. The next host of a move sets them again.
+    /// The timers that end with the present life, such as those of the hook `started`. They do not prevent a move.
     fn timers_of_life(&self) -> Vec<TimerHandle>;
     /// A copy of the state continues in another process. The hook `stopping` must not act on this one.
     fn on_moved(&self);

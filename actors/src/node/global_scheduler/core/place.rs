@@ -225,7 +225,7 @@ impl WaitingActors {
         let Some((target, _)) = target else { return };
         asked.placed.values_mut().for_each(|placed| *placed = 0);
         asked.placed.insert(*target, 1);
-        self.0.entry((job, from)).and_modify(|count| *count -= 1);
+        self.0.entry((job, from)).and_modify(|count| *count = count.saturating_sub(1));
         *self.0.entry((job, Some(*target))).or_default() += 1;
     }
 }
@@ -237,7 +237,7 @@ enum Prospect {
     NothingToRecall,
     /// Its job has its share of the node.
     AtShare,
-    /// Its job holds nothing there, or another job would have a worse claim even after a recall.
+    /// Its job holds nothing there, or the node would recall a lease of another job for it.
     BelowShare,
 }
 
