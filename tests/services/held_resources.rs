@@ -71,7 +71,7 @@ both! {
 #[test]
 fn a_plain_actor_knows_its_gpus() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
-    for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).init().unwrap()] {
+    for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).storage("control-store").init().unwrap()] {
         let _entered = rt.enter();
         let actor = spawn_remote_actor(SpawnOptions::new().num_gpus(1), Plain).unwrap();
         assert_eq!(block_on(actor.send(Gpus)).unwrap(), [[0], [0]]);
@@ -80,7 +80,7 @@ fn a_plain_actor_knows_its_gpus() {
 
 #[test]
 fn a_task_lends_its_cpu_while_it_asks_a_plain_actor() {
-    let _rt = Runtime::builder().num_cpus(1).init().unwrap();
+    let _rt = Runtime::builder().num_cpus(1).storage("control-store").init().unwrap();
     ask.remote(spawn_actor(|| Plain).unwrap()).get_timeout(PATIENCE).unwrap();
 }
 
@@ -110,7 +110,7 @@ impl Waiter {
 #[test]
 fn a_killed_actor_that_waits_in_get_frees_its_gpu() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0), ("GPU", 1.0)]]).unwrap();
-    for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).init().unwrap()] {
+    for rt in [crate::on_cluster(&cluster), Runtime::builder().num_gpus(1.0).storage("control-store").init().unwrap()] {
         let (_entered, nothing) = (rt.enter(), Vec::<ObjectRef<()>>::new());
         let source = Waiter::remote(Notes::remote(), nothing.clone());
         let never = vec![source.never()];
