@@ -91,7 +91,7 @@ impl ProcessId {
 
     /// The address of a node's actor manager.
     #[must_use]
-    pub fn manager(node: NodeId) -> Self {
+    pub const fn manager(node: NodeId) -> Self {
         Self { node, worker: MANAGER }
     }
 

@@ -236,7 +236,7 @@ impl LocalScheduler {
     }
 
     fn load(&mut self) -> NodeLoad {
-        let mut load = self.core.load(self.shared.processes.workers(), self.reported.revision);
+        let mut load = self.core.load(self.shared.now(), self.shared.processes.workers(), self.reported.revision);
         load.draining.iter_mut().for_each(|obstacles| obstacles.clone_from(&self.drain_obstacles));
         load
     }

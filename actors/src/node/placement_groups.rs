@@ -25,7 +25,7 @@ use std::{
 
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet};
 
-use self::notices::{Notices, NOTICE_TRIES_MAX};
+use self::notices::{JobNotices, Waiter};
 use crate::{
     placement::{explain::list_first, plan_bundles, GroupRequest, NodeResources, PlacementStrategy},
     protocol::{
@@ -70,6 +70,8 @@ pub struct ReportedResources {
     pub holders: Vec<(JobId, JobShare, ResourceSet)>,
     /// The resources of actors, bundles and blocked tasks for each job.
     pub pinned: Vec<(JobId, JobShare, ResourceSet)>,
+    /// The resources of work that has not ended for long, by its age in milliseconds.
+    pub lasting: Vec<(u64, ResourceSet)>,
     pub total: ResourceSet,
 }
 
@@ -86,6 +88,7 @@ impl ReportedResources {
             after_recalls,
             holders: load.holders.clone(),
             pinned: load.pinned.clone(),
+            lasting: load.lasting.clone(),
             total,
         }
     }
@@ -101,12 +104,25 @@ impl ReportedResources {
     /// The resources that a job of this priority can get by recalls.
     fn claimable(&self, priority: i32) -> ResourceSet {
         let mut claimable = self.after_recalls.clone();
-        for (name, held) in
-            self.holders.iter().filter(|(_, share, _)| share.priority > priority).flat_map(|(.., held)| held.iter())
-        {
-            claimable.set(name, Quantity(claimable.of(name).0.saturating_sub(held.0)));
-        }
+        let higher = self.holders.iter().filter(|(_, share, _)| share.priority > priority);
+        higher.for_each(|(.., held)| subtract(&mut claimable, held));
         claimable
+    }
+
+    /// The resources without those of lasting work that began before a wait of this length, or in its first sixth. A reservation of
+    /// [`starvation`](crate::placement::starvation) expects the end of all later work.
+    fn attainable(&self, waited_ms: u64) -> ResourceSet {
+        let mut attainable = self.total.clone();
+        let older = self.lasting.iter().filter(|(age_ms, _)| *age_ms > waited_ms / 6 * 5);
+        older.for_each(|(_, held)| subtract(&mut attainable, held));
+        attainable
+    }
+}
+
+/// Subtracts down to zero.
+fn subtract(from: &mut ResourceSet, held: &ResourceSet) {
+    for (name, held) in held.iter() {
+        from.set(name, Quantity(from.of(name).0.saturating_sub(held.0)));
     }
 }
 
@@ -132,6 +148,8 @@ struct Group {
     refused_by: Option<NodeId>,
     age: u64,
     next_check: Check,
+    /// The first pass that found no place for the missing bundles.
+    waits_since: Option<Millis>,
 }
 
 /// When to check whether idle nodes could hold a waiting group.
@@ -230,6 +248,7 @@ impl PlacementGroupCore {
             refused_by: None,
             age: self.round,
             next_check: Check::NotWaiting,
+            waits_since: None,
         };
         self.groups.insert(id, group);
     }
@@ -322,7 +341,7 @@ impl PlacementGroupCore {
             .extend(nodes.into_iter().map(|node| PlacementGroupEffect::Send(node, PlacementGroupMessage::Commit(id))));
         attempt.at.into_iter().for_each(|(index, node)| group.at[index] = Some(node));
         group.next_check = Check::NotWaiting;
-        (group.refusals, group.refused_by) = (0, None);
+        (group.refusals, group.refused_by, group.waits_since) = (0, None, None);
         let nodes = group.at.iter().copied().flatten().collect();
         effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
         self.send_locations(id, effects);
@@ -350,30 +369,20 @@ impl PlacementGroupCore {
         let mut nodes: BTreeMap<NodeId, NodeResources> =
             reported.iter().map(|(node, known)| (*node, NodeResources::new(known.free.clone()))).collect();
         self.groups.values().for_each(|group| group.allocate_requested(&mut nodes));
-        let mut notices: BTreeMap<JobId, [Notices; 2]> = BTreeMap::new();
+        let mut notices: BTreeMap<JobId, JobNotices> = BTreeMap::new();
         for id in candidates {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             self.round += 1;
             group.next = Millis(now.0 + RETRY_MS);
             try_group(now, id, group, self.round, &mut nodes, effects);
             if group.attempt.is_none() {
-                let job = group.asker.job;
-                let [rooms, waits] = notices.entry(job.id).or_default();
-                for (node, resources) in rooms.plan(job, &reported, |nodes| group.needs_of_tasks(nodes)) {
-                    effects.push(PlacementGroupEffect::Send(
-                        node,
-                        PlacementGroupMessage::MakeRoom { group: id, resources, job },
-                    ));
-                }
-                // A group that no recall can help costs three plans here.
-                if waits.tries < NOTICE_TRIES_MAX {
-                    for (node, resources) in waits.plan(job, &reported, |nodes| group.needs_of_any_work(nodes)) {
-                        effects.push(PlacementGroupEffect::Send(
-                            node,
-                            PlacementGroupMessage::Waits { group: id, resources, job },
-                        ));
-                    }
-                }
+                let waited_ms = now.since(*group.waits_since.get_or_insert(now));
+                notices.entry(group.asker.job.id).or_default().send(
+                    id,
+                    Waiter { group, waited_ms },
+                    &reported,
+                    effects,
+                );
             }
             if group.attempt.is_none() && group.is_check_due(now) && !fits_on_idle_nodes(group, &reported) {
                 group.next_check = Check::Notified;

@@ -40,6 +40,9 @@ pub struct NodeLoad {
     /// The same for actors, bundles and blocked tasks.
     #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
+    /// The resources of old actors and bundles, and of tasks that were recalled long ago, by a lower bound of that age in milliseconds.
+    #[serde(default)]
+    pub lasting: Vec<(u64, ResourceSet)>,
 }
 
 /// A demand that a local scheduler gives to a global scheduler, because it cannot or should not serve it.

@@ -53,6 +53,15 @@ pub struct Site {
     pub bundles: Vec<(ResourceSet, Option<NodeId>)>,
 }
 
+/// Where lasting work keeps a group waiting, as seen from the node that gets the notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// On this node, and perhaps on others.
+    Here,
+    /// On other nodes only. Idle resources of this node would not help the group.
+    Elsewhere,
+}
+
 /// Between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacementGroupMessage {
@@ -79,7 +88,7 @@ pub enum PlacementGroupMessage {
         job: GroupJob,
     },
     /// The next group of a job waits for these resources. Repeated until the group is placed.
-    Waits { group: PlacementGroupId, job: GroupJob, resources: ResourceSet },
+    Waits { group: PlacementGroupId, job: GroupJob, resources: ResourceSet, obstacle: Option<Obstacle> },
     /// All nodes have reserved their bundles; keep them.
     Commit(PlacementGroupId),
     /// Free these bundles as soon as nothing runs in them.

@@ -2,37 +2,72 @@
 //!
 //! In one pass, a node gets a notice about one group of each job. The first group may use any nodes. Further groups go to nodes on
 //! which other jobs hold at least their share, so that the job gets its share of each node.
+//!
+//! A plan avoids the resources of lasting work if it can. Otherwise only the nodes with that work keep resources for the group.
 
 use std::collections::BTreeMap;
 
-use actinic_gcs::{JobId, NodeId, ResourceSet};
+use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 
-use super::{Group, ReportedResources};
-use crate::{placement::NodeResources, protocol::placement_groups::GroupJob};
+use super::{Group, PlacementGroupEffect, ReportedResources};
+use crate::{
+    placement::NodeResources,
+    protocol::placement_groups::{GroupJob, Obstacle, PlacementGroupMessage},
+};
 
 /// The groups of a job that one pass examines, once one has got notices.
-pub(super) const NOTICE_TRIES_MAX: u32 = 8;
+const NOTICE_TRIES_MAX: u32 = 8;
 
 type Reports = BTreeMap<NodeId, ReportedResources>;
 /// The resources that a group would take on each node.
 type Needs = BTreeMap<NodeId, ResourceSet>;
 
-/// The notices of one kind for one job, during one pass.
+/// The notices for one job, during one pass.
 #[derive(Default)]
-pub(super) struct Notices {
+pub(super) struct JobNotices {
+    rooms: Notices,
+    waits: Notices,
+}
+
+impl JobNotices {
+    /// Sends the notices about the next group of the job.
+    pub(super) fn send(
+        &mut self,
+        group: PlacementGroupId,
+        waiter: Waiter<'_>,
+        all: &Reports,
+        effects: &mut Vec<PlacementGroupEffect>,
+    ) {
+        let job = waiter.group.asker.job;
+        let rooms = self.rooms.plan(job, all, |nodes| waiter.needs_of_tasks(nodes));
+        for (node, resources, obstacle) in waiter.with_obstacles(rooms, all) {
+            if obstacle != Some(Obstacle::Elsewhere) {
+                effects
+                    .push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { group, resources, job }));
+            }
+        }
+        // A group that no recall can help costs up to six plans here.
+        if self.waits.tries < NOTICE_TRIES_MAX {
+            let waits = self.waits.plan(job, all, |nodes| waiter.needs_of_any_work(nodes));
+            for (node, resources, obstacle) in waiter.with_obstacles(waits, all) {
+                let notice = PlacementGroupMessage::Waits { group, resources, job, obstacle };
+                effects.push(PlacementGroupEffect::Send(node, notice));
+            }
+        }
+    }
+}
+
+/// The notices of one kind.
+#[derive(Default)]
+struct Notices {
     /// The nodes for further groups. `None` before the first notice.
     remaining: Option<Reports>,
-    pub(super) tries: u32,
+    tries: u32,
 }
 
 impl Notices {
     /// The notices about the next group of the job.
-    pub(super) fn plan(
-        &mut self,
-        job: GroupJob,
-        all: &Reports,
-        needs: impl FnOnce(&Reports) -> Option<Needs>,
-    ) -> Needs {
+    fn plan(&mut self, job: GroupJob, all: &Reports, needs: impl FnOnce(&Reports) -> Option<Needs>) -> Needs {
         self.tries += 1;
         let needs = match &self.remaining {
             Some(nodes) if nodes.is_empty() || self.tries > NOTICE_TRIES_MAX => None,
@@ -46,39 +81,57 @@ impl Notices {
     }
 }
 
-impl Group {
+/// A group that has waited so long.
+pub(super) struct Waiter<'a> {
+    pub(super) group: &'a Group,
+    pub(super) waited_ms: u64,
+}
+
+impl Waiter<'_> {
     /// `None` unless the group would fit after recalls.
-    pub(super) fn needs_of_tasks(&self, nodes: &Reports) -> Option<Needs> {
+    fn needs_of_tasks(&self, nodes: &Reports) -> Option<Needs> {
         let has_tasks = nodes.values().any(|known| known.after_recalls != known.free);
-        has_tasks.then(|| self.needs(nodes, |known| known.claimable(self.asker.job.share.priority)))?
+        has_tasks.then(|| self.needs(nodes, &[&|_| false]))?
     }
 
     /// `None` unless the group would fit after the end of all work without a higher priority.
-    pub(super) fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
-        let job = self.asker.job;
+    fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
         // Nodes with tasks come first, then those with actors and bundles of other jobs, then those with the job's own.
-        let may_end: [&dyn Fn(JobId) -> bool; 3] = [&|_| false, &|other| other != job.id, &|_| true];
-        may_end.iter().find_map(|may_end| {
-            self.needs(nodes, |known| {
-                let mut usable = known.claimable(job.share.priority);
-                let ending = known
-                    .pinned
-                    .iter()
-                    .filter(|(other, share, _)| may_end(*other) && share.priority <= job.share.priority);
-                ending.for_each(|(.., held)| usable.add(held));
-                usable.min_with(&known.total);
-                usable
-            })
-        })
+        self.needs(nodes, &[&|_| false, &|other| other != self.group.asker.job.id, &|_| true])
     }
 
-    /// The resources that the missing bundles would take on each node, if `usable` were free there.
-    fn needs(&self, nodes: &Reports, usable: impl Fn(&ReportedResources) -> ResourceSet) -> Option<Needs> {
-        let mut nodes = nodes.iter().map(|(node, known)| (*node, NodeResources::new(usable(known)))).collect();
+    /// The resources that the missing bundles would take on each node. `may_end` has the choices of jobs with ending actors and
+    /// bundles, best first.
+    fn needs(&self, nodes: &Reports, may_end: &[&dyn Fn(JobId) -> bool]) -> Option<Needs> {
+        let priority = self.group.asker.job.share.priority;
+        let plan_within = |limit: &dyn Fn(&ReportedResources) -> ResourceSet| {
+            may_end.iter().find_map(|may_end| {
+                let usable = |known: &ReportedResources| {
+                    let mut usable = known.claimable(priority);
+                    let ending =
+                        known.pinned.iter().filter(|(job, share, _)| may_end(*job) && share.priority <= priority);
+                    ending.for_each(|(.., held)| usable.add(held));
+                    usable.min_with(&limit(known));
+                    NodeResources::new(usable)
+                };
+                self.group.plan(&mut nodes.iter().map(|(node, known)| (*node, usable(known))).collect())
+            })
+        };
+        let has_lasting = || nodes.values().any(|known| !known.lasting.is_empty());
+        let plan = plan_within(&|known| known.attainable(self.waited_ms))
+            .or_else(|| has_lasting().then(|| plan_within(&|known| known.total.clone()))?)?;
         let mut needs = Needs::new();
-        for (index, node) in self.plan(&mut nodes)? {
-            needs.entry(node).or_default().add(&self.bundles[index]);
-        }
+        plan.into_iter().for_each(|(index, node)| needs.entry(node).or_default().add(&self.group.bundles[index]));
         Some(needs)
+    }
+
+    /// Adds to each need where lasting work is in the way.
+    fn with_obstacles(&self, needs: Needs, nodes: &Reports) -> Vec<(NodeId, ResourceSet, Option<Obstacle>)> {
+        let is_attainable = |(node, need): (&NodeId, &ResourceSet)| {
+            nodes.get(node).is_some_and(|known| known.attainable(self.waited_ms).covers(need))
+        };
+        let is_blocked = !needs.iter().all(is_attainable);
+        let side = |need| if is_attainable(need) { Obstacle::Elsewhere } else { Obstacle::Here };
+        needs.iter().map(|(node, need)| (*node, need.clone(), is_blocked.then(|| side((node, need))))).collect()
     }
 }

@@ -47,9 +47,8 @@ impl Kit {
                 ReportedResources {
                     free: free.clone(),
                     after_recalls: free.clone(),
-                    holders: Vec::new(),
-                    pinned: Vec::new(),
                     total: self.total.get(id).unwrap_or(free).clone(),
+                    ..ReportedResources::default()
                 },
             )
         };

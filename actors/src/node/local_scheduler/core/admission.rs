@@ -7,18 +7,24 @@
 //! - An actor may never end, or may wait for a new one. So the missing resources must belong to tasks, or to *recent* actors and bundles.
 //! - These are recent for [`EXPECT_MS_MAX`]. During a reservation of [`starvation`], so are all since the previous one.
 //! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave them to it for a moment.
+//! - Older work is *lasting*. The node reports it, since a group that waits for it gains nothing from idle resources elsewhere.
+
+use std::collections::BTreeMap;
 
 use actinic_gcs::{resources::GPU, JobId, Millis, PlacementGroupId, ResourceSet};
 
 use super::{
     bundles::group_of,
-    fair_share::{summed_by_job, EXPECT_MS_MAX},
+    fair_share::{summed_by_job, EXPECT_MS_MAX, URGENT_EXPECT_MS_MAX},
     room::REPEAT_MS_MAX,
     GrantedLease, LocalSchedulerCore,
 };
 use crate::{
     placement::starvation,
-    protocol::{placement_groups::GroupJob, JobShare},
+    protocol::{
+        placement_groups::{GroupJob, Obstacle},
+        JobShare,
+    },
 };
 
 /// The number of different waiting demands that are examined.
@@ -32,6 +38,7 @@ pub(super) struct WaitingGroup {
     since: Millis,
     /// When the resources were first free. The group may still wait for other nodes.
     fits_since: Option<Millis>,
+    is_blocked_elsewhere: bool,
     pub(super) expires: Millis,
 }
 
@@ -44,17 +51,29 @@ pub(super) struct Pinned<'a> {
 }
 
 impl LocalSchedulerCore {
-    pub(super) fn on_group_waits(&mut self, now: Millis, id: PlacementGroupId, job: GroupJob, resources: ResourceSet) {
+    pub(super) fn on_group_waits(
+        &mut self,
+        now: Millis,
+        id: PlacementGroupId,
+        job: GroupJob,
+        resources: ResourceSet,
+        obstacle: Option<Obstacle>,
+    ) {
         let known = self.groups.waiting.get(&job.id).filter(|known| known.id == id);
         let (since, fits_since) = known.map_or((now, None), |known| (known.since, known.fits_since));
+        // The wait begins again when the lasting work has ended.
+        let since = if obstacle.is_some() { now } else { since };
+        let is_blocked_elsewhere = obstacle == Some(Obstacle::Elsewhere);
         let (share, expires) = (job.share, now.after(REPEAT_MS_MAX));
-        self.groups.waiting.insert(job.id, WaitingGroup { id, share, resources, since, fits_since, expires });
+        let group = WaitingGroup { id, share, resources, since, fits_since, is_blocked_elsewhere, expires };
+        self.groups.waiting.insert(job.id, group);
     }
 
     pub(super) fn check_waiting_groups(&mut self, now: Millis) {
         let Some(node) = self.placement.node(self.node) else { return };
         self.groups.waiting.retain(|_, group| {
-            group.fits_since = node.free().covers(&group.resources).then(|| group.fits_since.unwrap_or(now));
+            let fits = !group.is_blocked_elsewhere && node.free().covers(&group.resources);
+            group.fits_since = fits.then(|| group.fits_since.unwrap_or(now));
             now < group.expires
         });
     }
@@ -81,6 +100,19 @@ impl LocalSchedulerCore {
             self.wanted.get(&lease.key).map(|wanted| (wanted.code.job, wanted.code.share, lease.rest.demand()))
         });
         summed_by_job(self.pinned().map(|pinned| (pinned.job, pinned.share, pinned.resources)).chain(blocked))
+    }
+
+    /// The resources of lasting work by its age. Ages keep four significant bits, so the report is short and changes rarely.
+    pub(super) fn lasting(&self, now: Millis) -> Vec<(u64, ResourceSet)> {
+        let pinned = self.pinned().map(|pinned| (now.since(pinned.since), pinned.resources));
+        let tasks = self.recallable_leases().filter_map(|(_, lease, held)| Some((now.since(lease.recalled?), held)));
+        let pinned = pinned.filter(|(age_ms, _)| *age_ms > EXPECT_MS_MAX);
+        let mut by_age = BTreeMap::<u64, ResourceSet>::new();
+        for (age_ms, held) in pinned.chain(tasks.filter(|(age_ms, _)| *age_ms > URGENT_EXPECT_MS_MAX)) {
+            let dropped_bits = age_ms.ilog2() - 3;
+            by_age.entry(age_ms >> dropped_bits << dropped_bits).or_default().add(held);
+        }
+        by_age.into_iter().collect()
     }
 
     /// Whether a rival has a better claim than a job. Both come with their priority.
@@ -128,7 +160,8 @@ impl LocalSchedulerCore {
         let waited_ms = now.since(group.since);
         let has_turnover =
             |begin: u64| self.pinned().any(|pinned| pinned.job != job && pinned.since >= group.since.after(begin / 2));
-        waited_ms < EXPECT_MS_MAX || starvation::reserved_since(waited_ms).is_some_and(has_turnover)
+        !group.is_blocked_elsewhere
+            && (waited_ms < EXPECT_MS_MAX || starvation::reserved_since(waited_ms).is_some_and(has_turnover))
     }
 
     /// Whether the free fractions of GPUs are enough in sum, but not on one device.

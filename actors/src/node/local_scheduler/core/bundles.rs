@@ -124,7 +124,9 @@ impl LocalSchedulerCore {
                     self.on_room_request(now, group, resources, job.share.priority);
                 }
             }
-            PlacementGroupMessage::Waits { group, job, resources } => self.on_group_waits(now, group, job, resources),
+            PlacementGroupMessage::Waits { group, job, resources, obstacle } => {
+                self.on_group_waits(now, group, job, resources, obstacle);
+            }
             PlacementGroupMessage::Commit(group) => {
                 let ours =
                     self.groups.bundles.iter_mut().filter(|((of, _), bundle)| *of == group && bundle.home == from);
@@ -160,7 +162,7 @@ impl LocalSchedulerCore {
         let protected = self.protected_from(now, job.id, job.share.priority, true);
         let is_refused = protected.iter().chain(kept).any(|other| self.takes_from(&demand, other));
         if is_refused && self.groups.waiting.get(&job.id).is_none_or(|waiting| waiting.id == group) {
-            self.on_group_waits(now, group, job, demand);
+            self.on_group_waits(now, group, job, demand, None);
         }
         !is_refused
     }

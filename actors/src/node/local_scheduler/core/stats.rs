@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actinic_gcs::{resources::GPU, JobId, ResourceSet};
+use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
 
@@ -14,7 +14,7 @@ const UNSERVED_MAX: usize = 64;
 impl LocalSchedulerCore {
     /// The load of the node, for global schedulers.
     #[must_use]
-    pub fn load(&self, workers: u32, revision: u64) -> NodeLoad {
+    pub fn load(&self, now: Millis, workers: u32, revision: u64) -> NodeLoad {
         let free = self.placement.node(self.node).map(|node| node.free().clone()).unwrap_or_default();
         // A demand for a placement group is counted on the nodes of its bundles.
         let counted = |(key, wanted): &(&DemandKey, &ClassDemand)| key.placed || group_of(wanted).is_none();
@@ -43,6 +43,7 @@ impl LocalSchedulerCore {
             gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
             pinned: self.pinned_by_job(),
+            lasting: self.lasting(now),
             draining,
             free,
             recallable,

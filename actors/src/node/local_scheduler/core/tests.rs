@@ -13,6 +13,7 @@ mod bundles;
 mod competing_jobs;
 mod elsewhere;
 mod fair_share;
+mod lasting_work;
 mod nested;
 mod start_failures;
 
@@ -200,9 +201,9 @@ fn a_placed_demand_expires_unless_it_is_renewed() {
     kit.peer(2);
     kit.core.on_place(Millis(0), placed(process(2, 1), 1, 1));
     kit.pass(PLACED_MS_MAX - 1);
-    assert_eq!(kit.core.load(0, 0).waiting, 1);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).waiting, 1);
     kit.pass(PLACED_MS_MAX);
-    assert_eq!(kit.core.load(0, 0).waiting, 0);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).waiting, 0);
 }
 
 #[test]
@@ -304,7 +305,7 @@ fn an_ended_owner_has_no_leases_and_no_demands() {
     kit.core.on_process_died(process(1, 1), &mut kit.effects);
     let effects = kit.pass(0);
     assert_eq!(effects.len(), first.len());
-    assert_eq!(kit.core.load(0, 0).free.of(CPU).units(), 2.0);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).free.of(CPU).units(), 2.0);
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl Kit {
     }
 
     fn free(&self) -> f64 {
-        self.core.load(0, 0).free.of(CPU).units()
+        self.core.load(Millis(0), 0, 0).free.of(CPU).units()
     }
 
     /// Announces the location of the group: bundle 0 on this node, bundle 1 on node 2.

@@ -141,7 +141,7 @@ impl Contest {
         }
         self.settle();
         let core = &self.kit.core;
-        let reported = || ReportedResources::of(&core.load(0, 0), core.placement.node(NODE).unwrap().total());
+        let reported = || ReportedResources::of(&core.load(self.now, 0, 0), core.placement.node(NODE).unwrap().total());
         self.planner.pass(self.now, || [(NODE, reported())].into(), &mut self.planned);
         if !self.planned.is_empty() {
             self.settle();

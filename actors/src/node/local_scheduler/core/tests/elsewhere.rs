@@ -125,5 +125,5 @@ fn a_lease_that_ends_while_blocked_releases_its_remaining_resources() {
     kit.core.on_blocked(lease(first));
     kit.core.on_return(lease(first), LeaseEnd::Idle, &mut kit.effects);
     kit.demand(0, 1, 1.0, 0);
-    assert_eq!(kit.core.load(0, 0).free.of(CPU).units(), 1.0);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).free.of(CPU).units(), 1.0);
 }

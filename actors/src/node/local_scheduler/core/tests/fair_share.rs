@@ -271,9 +271,9 @@ fn with_starved_parent() -> (Busy, LeaseId, ClassSpec) {
 #[test]
 fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_group() {
     let (mut busy, _, spec) = with_starved_parent();
-    assert_eq!(busy.kit.core.load(0, 0).pinned[0].2, ResourceSet::new().with(GPU, 1.0));
+    assert_eq!(busy.kit.core.load(Millis(0), 0, 0).pinned[0].2, ResourceSet::new().with(GPU, 1.0));
     let job = GroupJob { id: JobId(3), share: JobShare { priority: 2, ..JobShare::default() } };
-    busy.kit.core.on_group_waits(Millis(busy.now), PlacementGroupId(1), job, spec.demand);
+    busy.kit.core.on_group_waits(Millis(busy.now), PlacementGroupId(1), job, spec.demand, None);
     assert!(busy.run(9)[0] > 1.0);
 }
 

@@ -354,9 +354,9 @@ fn a_lease_beyond_the_bound_lends_its_cpu_once_another_resumes() {
     let all = needed(&kit.demand(0, 1, 1.0, LENT_MAX as u32 + 1));
     all.iter().for_each(|number| kit.core.on_blocked(lease(*number)));
     kit.pass(0);
-    assert_eq!(kit.core.load(0, 0).free.of(CPU).units(), LENT_MAX as f64);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).free.of(CPU).units(), LENT_MAX as f64);
     kit.demand(1, 1, 1.0, 0);
     kit.core.on_return(lease(all[0]), LeaseEnd::Idle, &mut kit.effects);
     kit.pass(1);
-    assert_eq!(kit.core.load(0, 0).free.of(CPU).units(), LENT_MAX as f64 + 1.0);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).free.of(CPU).units(), LENT_MAX as f64 + 1.0);
 }

@@ -63,7 +63,7 @@ fn a_job_spills_if_its_workers_cannot_start_here() {
     kit.core.on_no_worker(lease(first[0]), "no space", &mut kit.effects);
     let effects = kit.pass(1);
     assert!(matches!(&effects[..], [LocalSchedulerEffect::Spill(_)]), "{effects:?}");
-    assert_eq!(kit.core.load(0, 0).start_failures.len(), 1);
+    assert_eq!(kit.core.load(Millis(0), 0, 0).start_failures.len(), 1);
     // A demand bound to this node fails.
     let effects = kit.ask(2, 2, to(1, false, 1.0), 1);
     assert!(matches!(&effects[..], [LocalSchedulerEffect::Infeasible(_, _, why)] if why == "no space"), "{effects:?}");
