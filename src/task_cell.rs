@@ -683,6 +683,7 @@ impl<K: Invoke> Task for TaskCell<K> {
                 .as_ref()
                 .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
             trace: self.trace_parent(),
+            payload: Box::default(),
         };
         let exported = panics::catch(|| args.export(exporter)).unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);

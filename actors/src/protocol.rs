@@ -526,6 +526,22 @@ pub struct RunTask {
     /// The span in which the call was made.
     #[serde(default)]
     pub trace: Option<Box<TraceParent>>,
+    /// Bytes that only the importer of `function` reads. Unlike an argument, they cost a single allocation. Usually empty.
+    #[serde(default, with = "as_bytes")]
+    pub payload: Box<[u8]>,
+}
+
+/// Encodes bytes as one binary value, not as a sequence of numbers.
+mod as_bytes {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(bytes)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]>, D::Error> {
+        Ok(Vec::from(bytes::Bytes::deserialize(deserializer)?).into())
+    }
 }
 
 /// A span of a distributed trace (W3C Trace Context, section 3.2).

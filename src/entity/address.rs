@@ -31,6 +31,7 @@ use super::{
     activation::Activation,
     class::{self, EntityType},
     own_timer,
+    remote_call::Target,
     rows::PARTITIONS,
     system,
     wire::{Action, Message},
@@ -135,6 +136,8 @@ pub(crate) struct EntityRef {
     pub(crate) address: Address,
     /// The activation that the first call has found, in an embedded runtime. While it lives, a call needs no lookup.
     pub(super) cached: OnceLock<Arc<Activation>>,
+    /// The same on a cluster.
+    pub(super) target: OnceLock<Arc<Target>>,
     timers: TimerOwner,
 }
 
@@ -194,7 +197,7 @@ impl Drop for HandleTimers {
 impl EntityRef {
     pub(crate) fn new(class: &'static EntityType, key: &[u8]) -> Result<Arc<Self>, TaskError> {
         let (address, timers) = (Address::new(class, key)?, TimerOwner::Handle(OnceLock::new()));
-        Ok(Arc::new(Self { class, address, cached: OnceLock::new(), timers }))
+        Ok(Arc::new(Self { class, address, cached: OnceLock::new(), target: OnceLock::new(), timers }))
     }
 
     /// The reference in a decoded handle of class `A`.
@@ -211,6 +214,7 @@ impl EntityRef {
             class: activation.class,
             address: activation.address.clone(),
             cached: OnceLock::new(),
+            target: OnceLock::new(),
             timers,
         }))
     }
@@ -229,7 +233,13 @@ impl EntityRef {
             TimerOwner::Activation(activation) => TimerOwner::Activation(activation.clone()),
             TimerOwner::Handle(_) => TimerOwner::Handle(OnceLock::new()),
         };
-        Arc::new(Self { class: self.class, address: self.address.clone(), cached: OnceLock::new(), timers })
+        Arc::new(Self {
+            class: self.class,
+            address: self.address.clone(),
+            cached: OnceLock::new(),
+            target: OnceLock::new(),
+            timers,
+        })
     }
 
     pub(crate) fn id(&self) -> ActorId {

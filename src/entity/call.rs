@@ -22,10 +22,15 @@ use actinic_gcs::TaskId;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use serde::{
+    de::value::{self, UnitDeserializer},
+    Deserialize,
+};
 
 use super::{
     activation::{Activation, Attempt, Skipped},
     address::EntityRef,
+    direct::{has_no_params, opaque_args},
     own_timer, remote_call,
     system::{self, Access},
     wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
@@ -34,7 +39,6 @@ use crate::{
     actor::{remote::own_name, ActorHandle, Place},
     arg::ArgSet,
     method::{call_on, offer, Method},
-    opaque::Opaque,
     output::Output,
     reply::DeferredCall,
     task_cell::{Body, Given, Invoke, TaskCell},
@@ -179,6 +183,10 @@ impl<M: Method> EntityCall<M> {
         })
     }
 
+    fn take_direct_args(&self) -> Option<EncodedArg> {
+        self.direct_args.lock().take()
+    }
+
     /// Whether it is a stored message, for which no caller waits.
     fn is_of_outbox(&self) -> bool {
         self.received
@@ -242,12 +250,12 @@ type Begun<M> = (Attempt, Params<M>, Option<Vec<u8>>);
 impl<M: Method> TaskCell<EntityCall<M>> {
     /// Begins the attempt, or ends the call.
     fn begin(self: &Arc<Self>, node: &Arc<Engine>) -> Option<Begun<M>> {
-        let EntityCall { activation, received, direct_args, .. } = &self.kind;
+        let EntityCall { activation, received, .. } = &self.kind;
         // User code that fails here has not touched the state, so it is no crash.
         let prepared = panics::catch(|| {
             let input = match received {
                 Some(received) => received.input.lock().take(),
-                None => direct_args.lock().take().map(|args| Input::Live(Opaque(args.into()))),
+                None => self.kind.take_direct_args().map(|args| Input::Live(opaque_args(args.into()))),
             };
             let params = match input {
                 Some(input) => input.decode()?,
@@ -283,6 +291,33 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             }
         }
         None
+    }
+
+    /// Runs a synchronous direct call. It writes nothing, so it needs no [`Attempt`].
+    fn run_direct(self: &Arc<Self>, args: EncodedArg, run: impl FnOnce(Params<M>) -> Body<Value<M>>) -> Ran {
+        let (node, Activation { host, address, .. }) = (self.kind.actor().node(), &*self.kind.activation);
+        let params = match args {
+            EncodedArg::Plain(bytes) if bytes.is_empty() && has_no_params::<M>() => {
+                Params::<M>::deserialize(UnitDeserializer::<value::Error>::new())
+                    .map_err(|error| address.not_run(M::INFO.name, error))
+            }
+            args => {
+                panics::catch(|| opaque_args(args.into()).decode()).unwrap_or_else(|panic| Err(self.panicked(panic)))
+            }
+        };
+        let error = match params {
+            Ok(params) if host.wait_for_lease() => {
+                host.wait_for_room();
+                return self.run_body(node, || run(params)).map_or_else(Ran::Crashed, |_| Ran::Done);
+            }
+            Ok(params) => {
+                panics::contain_drop(params);
+                address.not_run(M::INFO.name, "its host has left the cluster")
+            }
+            Err(error) => error,
+        };
+        self.end_without_retry(node, error);
+        Ran::Done
     }
 
     /// Encodes the result if the call is a message. Runs user code.
@@ -396,6 +431,9 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
     }
 
     fn run(self: Arc<Self>, state: &mut M::Actor) -> Ran {
+        if let Some(args) = self.kind.take_direct_args() {
+            return self.run_direct(args, |params| M::run(state, params));
+        }
         let node = self.kind.actor().node();
         let Some((attempt, params, event)) = self.begin(node) else { return Ran::Done };
         let ran = panics::catch(|| {
@@ -406,6 +444,9 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
     }
 
     fn run_shared(self: Arc<Self>, state: &M::Actor) -> Ran {
+        if let Some(args) = self.kind.take_direct_args() {
+            return self.run_direct(args, |params| M::run_shared(state, params));
+        }
         let node = self.kind.actor().node();
         let Some((attempt, params, _)) = self.begin(node) else { return Ran::Done };
         let ran =

@@ -21,7 +21,6 @@ use actinic_actors::{
         context::{self, Frame},
         engine::Engine,
         slot::{Dependent, Waiter},
-        task::Task,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -142,14 +141,14 @@ impl Client {
         number
     }
 
-    /// Sends a [direct call](super::direct). Returns `call` if it must be a request.
+    /// Sends a [direct call](super::direct). Returns its number, or `call` if it must be a request.
     #[allow(clippy::result_large_err)] // A box would cost each durable call an allocation.
     pub(super) fn submit_direct(
-        self: &Arc<Self>,
+        &self,
         call: EncodedCall,
         trace: Option<Box<TraceParent>>,
-    ) -> Result<Arc<DirectCall>, EncodedCall> {
-        let mut core = self.lanes[usize::from(call.partition)].core.lock();
+    ) -> Result<(u64, Weak<DirectCall>), EncodedCall> {
+        let mut core = self.lanes[usize::from(call.to.partition)].core.lock();
         let route = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct()).flatten();
         let Some((number, (host, generation))) = route else { return Err(call) };
         let Ok(Place::There(host)) = host.raw().place() else {
@@ -158,9 +157,11 @@ impl Client {
         };
         let (host, generation) = (host.clone(), *generation);
         drop(core);
-        let direct = DirectCall::new(self, (host.id(), generation), number, call, trace);
-        host.call(direct.clone(), direct.head().parent, true);
-        Ok(direct)
+        let caller = call.task.head().parent;
+        let direct = DirectCall::new((host.id(), generation), number, call, trace);
+        let sent = Arc::downgrade(&direct);
+        host.call(direct, caller, true);
+        Ok((number, sent))
     }
 
     pub(super) fn on_direct_answer(&self, partition: u16) {
@@ -170,7 +171,7 @@ impl Client {
     /// Continues a direct call as a request, the first attempt of which has ended with `error`.
     pub(super) fn on_direct_failure(&self, direct: &DirectCall, error: TaskError) {
         let Some(node) = self.node.upgrade() else { return };
-        let (partition, request) = (direct.call.partition, Arc::new(direct.call.clone().into_request(node)));
+        let (partition, request) = (direct.call.to.partition, Arc::new(direct.call.clone().into_request(node)));
         let mut core = self.lanes[usize::from(partition)].core.lock();
         // Read under the lock: a later cancel or close finds the request.
         let is_over = direct.call.task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);

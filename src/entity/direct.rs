@@ -8,13 +8,13 @@
 //! - Its method has no `Reply`, so it has ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{any::TypeId, marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
     core_worker::{CoreWorker, EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
-    protocol::{RunTask, TraceParent, WireArg, WireValue},
+    protocol::{RunTask, TraceParent, WireArg},
     runtime::{
         actor::AnyActor,
         context,
@@ -28,13 +28,13 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::{
     address::Address,
-    client::Client,
     member::Member,
     remote_call::EncodedCall,
     wire::{Delivery, Outcome},
 };
 use crate::{
     method::Method,
+    opaque::Opaque,
     output::Output,
     services::Services,
     task_cell::{Invoke, TaskCell},
@@ -56,8 +56,23 @@ fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
 }
 
-/// The start of the only argument of a direct call: the generation, two lengths, the method's name, and the address. The encoded
-/// parameters follow.
+/// Whether a method has no parameters. The arguments of its calls are then not encoded.
+pub(super) fn has_no_params<M: Method>() -> bool {
+    TypeId::of::<M::Args>() == TypeId::of::<()>()
+}
+
+/// The arguments for a request. That needs an encoded value, also if there are no parameters.
+pub(super) fn opaque_args(mut args: Parts) -> Opaque {
+    /// `()` in MessagePack.
+    const NIL: &[u8] = &[0xc0];
+    if args.meta.is_empty() {
+        args.meta = Bytes::from_static(NIL);
+    }
+    Opaque(args)
+}
+
+/// The start of the payload of a direct call: the generation, two lengths, the method's name, and the address. The encoded parameters
+/// follow. If they have buffers or references, they are the only argument instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DirectHeader<'a> {
     pub(super) generation: u64,
@@ -66,7 +81,7 @@ pub(super) struct DirectHeader<'a> {
 }
 
 impl<'a> DirectHeader<'a> {
-    fn encode(&self, params: &[u8]) -> Bytes {
+    fn encode(&self, params: &[u8]) -> Box<[u8]> {
         let mut bytes = Vec::with_capacity(12 + self.method.len() + self.to.len() + params.len());
         bytes.put_u64(self.generation);
         bytes.put_u16(self.method.len() as u16);
@@ -92,7 +107,6 @@ impl<'a> DirectHeader<'a> {
 /// A direct call on its way to the host. It has the id of the caller's task, and passes the results on to that task.
 pub(super) struct DirectCall {
     head: TaskHead,
-    client: Arc<Client>,
     generation: u64,
     pub(super) number: u64,
     pub(super) call: EncodedCall,
@@ -101,7 +115,6 @@ pub(super) struct DirectCall {
 
 impl DirectCall {
     pub(super) fn new(
-        client: &Arc<Client>,
         (host, generation): (ActorId, u64),
         number: u64,
         call: EncodedCall,
@@ -109,7 +122,7 @@ impl DirectCall {
     ) -> Arc<Self> {
         let of = call.task.head();
         let head = TaskHead::new(of.id, of.parent, of.name, TaskKind::Method(host), None, None);
-        Arc::new(Self { head, client: client.clone(), generation, number, call, trace })
+        Arc::new(Self { head, generation, number, call, trace })
     }
 }
 
@@ -129,12 +142,14 @@ impl Task for DirectCall {
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let EncodedCall { task, to, method, args, .. } = &self.call;
-        let header = DirectHeader { generation: self.generation, method, to: to.as_bytes() };
-        let (meta, buffers) = (header.encode(&args.meta), args.buffers.clone());
-        let args = match args.refs.is_empty() {
-            true => Ok(WireValue { meta, buffers, ..WireValue::default() }),
-            false => exporter.value(WireForm::Inline(Parts { meta, buffers, refs: args.refs.clone().into() })),
+        let EncodedCall { task, to, method, args } = &self.call;
+        let header = DirectHeader { generation: self.generation, method, to: to.address.as_bytes() };
+        let (payload, args) = match args.buffers.is_empty() && args.refs.is_empty() {
+            true => (header.encode(&args.meta), Ok(Vec::new())),
+            false => {
+                let value = exporter.value(WireForm::Inline(args.clone().into()));
+                (header.encode(&[]), value.map(|value| vec![WireArg::Value(value)]))
+            }
         };
         let run = |args| RunTask {
             id: self.head.id,
@@ -143,13 +158,14 @@ impl Task for DirectCall {
             attempt: 0,
             function: function(),
             num_returns: 1,
-            args: vec![WireArg::Value(args)],
+            args,
             gpus: Vec::new(),
             has_cpu: true,
             is_additional: task.head().is_essential(),
             name: None,
             inputs: Vec::new(),
             trace: self.trace.clone(),
+            payload,
         };
         Some(args.map(|args| Box::new(run(args))))
     }
@@ -158,7 +174,7 @@ impl Task for DirectCall {
         match outcomes.first() {
             Some(Err(error)) if is_rejection(error) => self.fail(error.clone()),
             _ if self.head.finish() => {
-                self.client.on_direct_answer(self.call.partition);
+                self.call.to.client.on_direct_answer(self.call.to.partition);
                 self.call.task.clone().settle(node, outcomes);
             }
             _ => {}
@@ -167,7 +183,7 @@ impl Task for DirectCall {
 
     fn fail(&self, error: TaskError) {
         if self.head.finish() {
-            self.client.on_direct_failure(self, error);
+            self.call.to.client.on_direct_failure(self, error);
         }
     }
 
@@ -185,16 +201,15 @@ impl Task for DirectCall {
 pub(crate) fn import(
     mut args: ReceivedArgs<'_>,
     host: Arc<dyn AnyActor>,
-    run: RunTask,
+    mut run: RunTask,
 ) -> Result<ReceivedTask, TaskError> {
     let invalid = || TaskErrorKind::codec("a call to an entity", "its header is invalid".to_owned());
-    let Some(ReceivedArg::Value(WireForm::Inline(Parts { meta, buffers, refs }))) = args.next() else {
-        return Err(invalid());
-    };
-    let (header, params) = DirectHeader::decode(&meta).ok_or_else(invalid)?;
-    let args = match buffers.is_empty() && refs.is_empty() {
-        true => EncodedArg::Plain(params.into()),
-        false => Parts { meta: meta.slice_ref(params), buffers, refs }.into(),
+    let payload = std::mem::take(&mut run.payload);
+    let (header, params) = DirectHeader::decode(&payload).ok_or_else(invalid)?;
+    let args = match args.next() {
+        None => EncodedArg::Plain(params.into()),
+        Some(ReceivedArg::Value(WireForm::Inline(parts))) => parts.into(),
+        Some(_) => return Err(invalid()),
     };
     context::with_thread(|thread| {
         let member = Services::of(&thread.node).entities.member.lock().upgrade();

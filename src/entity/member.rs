@@ -40,7 +40,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     address::Address,
     class,
-    direct::{rejection, DirectHeader},
+    direct::{opaque_args, rejection, DirectHeader},
     directory::{self, core::Directory},
     host::{spawn, Host},
     keeper::class_names,
@@ -52,7 +52,6 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    opaque::Opaque,
     remote,
     services::Services,
     storage::StorageUrl,
@@ -278,7 +277,7 @@ impl Member {
         let method = class.direct_method(header.method).ok_or_else(rejection)?;
         if let Some(parked) = &mut gate.parked {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), run);
-            let message = Message::of_call(to, header.method, Opaque(args.into()));
+            let message = Message::of_call(to, header.method, opaque_args(args.into()));
             parked.push(Arrival { generation, message, delivery });
             return Ok(received);
         }

@@ -6,7 +6,7 @@ use std::{
     collections::hash_map::Entry,
     marker::PhantomData,
     sync::{
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
         Arc, Weak,
     },
 };
@@ -31,7 +31,7 @@ use super::{
     activation::Activation,
     address::{Address, EntityRef},
     client::Client,
-    direct::DirectCall,
+    direct::{has_no_params, opaque_args, DirectCall},
     wire::{Delivery, Message, Outcome},
 };
 use crate::{
@@ -39,13 +39,9 @@ use crate::{
     arg::ArgSet,
     method::{arm, Method},
     object_ref::codec_error,
-    opaque::Opaque,
     output::Output,
     task_cell::{Invoke, TaskCell},
 };
-
-/// The number of a call that was not sent.
-const NOT_SENT: u64 = u64::MAX;
 
 /// A call in the queue of its caller.
 pub(super) trait StalledCall: Send + Sync {
@@ -82,26 +78,50 @@ pub(super) fn submit_in_order(client: &Arc<Client>, caller: TaskId, message: Mes
     client.submit(message, delivery, true);
 }
 
+/// An entity, as the calls of one client need it. A handle keeps it, so that a call computes no hash.
+pub(super) struct Target {
+    pub(super) client: Arc<Client>,
+    pub(super) address: Address,
+    pub(super) partition: u16,
+    id: ActorId,
+    is_durable: bool,
+}
+
+impl Target {
+    fn of(entity: &EntityRef, client: &Arc<Client>) -> Arc<Self> {
+        let new = || {
+            let (client, address, is_durable) = (client.clone(), entity.address.clone(), entity.class.is_durable());
+            Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable })
+        };
+        let kept = entity.target.get_or_init(new);
+        if Arc::ptr_eq(&kept.client, client) {
+            kept.clone()
+        } else {
+            new()
+        }
+    }
+}
+
 /// A call with encoded arguments.
 #[derive(Clone)]
 pub(super) struct EncodedCall {
     /// Gets the results.
     pub(super) task: Arc<dyn Task>,
-    pub(super) to: Address,
-    pub(super) partition: u16,
+    pub(super) to: Arc<Target>,
     pub(super) method: &'static str,
+    /// Empty if the method has no parameters.
     pub(super) args: Encoded,
 }
 
 impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
-        let Self { task, to, method, args, .. } = self;
+        let Self { task, to, method, args } = self;
         let (message, is_essential) =
-            (Message::of_call(to.clone(), method, Opaque(args.into())), task.head().is_essential());
+            (Message::of_call(to.address.clone(), method, opaque_args(args.into())), task.head().is_essential());
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
-                outcome => outcome.into_results(&to, task.head().name),
+                outcome => outcome.into_results(&to.address, task.head().name),
             };
             task.settle(&node, results);
         };
@@ -111,13 +131,11 @@ impl EncodedCall {
 
 /// [`Invoke`] for calls that go to a host.
 struct ToHost<M: Method> {
-    client: Arc<Client>,
-    to: Address,
+    to: Arc<Target>,
     caller: TaskId,
-    is_durable: bool,
     is_claimed: AtomicBool,
-    number: AtomicU64,
-    direct: Mutex<Weak<DirectCall>>,
+    /// The number of the call, and its direct attempt. It is taken by the last cancel.
+    sent: Mutex<Option<(u64, Weak<DirectCall>)>>,
     method: PhantomData<fn() -> M>,
 }
 
@@ -132,16 +150,14 @@ pub(super) fn call<M: Method>(
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
         _ => None,
     };
-    let id = entity.id();
+    let to = Target::of(entity, client);
+    let id = to.id;
     let kind = TaskKind::Method(own.filter(|own| own.address == entity.address).map_or(id, |own| own.cell.id()));
     let cell = TaskCell::<ToHost<M>>::with(thread, M::INFO.name, kind, Some(args), None, |parent| ToHost {
-        client: client.clone(),
-        to: entity.address.clone(),
+        to,
         caller: thread.caller(parent),
-        is_durable: entity.class.is_durable(),
         is_claimed: AtomicBool::new(false),
-        number: AtomicU64::new(NOT_SENT),
-        direct: Mutex::default(),
+        sent: Mutex::default(),
         method: PhantomData,
     });
     let refs = M::Out::refs(&cell);
@@ -157,7 +173,7 @@ pub(super) fn call<M: Method>(
     let mut stalled = client.stalled.lock();
     if is_plain && (stalled.is_empty() || !stalled.contains_key(&cell.kind.queue())) {
         drop(stalled);
-        cell.send(&thread.node);
+        cell.send_as(task, &thread.node);
         return refs;
     }
     stalled.entry(cell.kind.queue()).or_default().push_back(cell.clone());
@@ -170,12 +186,12 @@ pub(super) fn call<M: Method>(
 
 impl<M: Method> ToHost<M> {
     fn queue(&self) -> (TaskId, ActorId) {
-        (self.caller, self.to.id())
+        (self.caller, self.to.id)
     }
 
     /// Sends the calls at the front of this call's queue that are ready, on a worker thread.
     fn send_ready(&self) {
-        let (client, key) = (self.client.clone(), self.queue());
+        let (client, key) = (self.to.client.clone(), self.queue());
         let send = move |node: &Arc<Engine>| {
             let front = || client.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
             // A call stays in the queue while it is sent, so that no later one overtakes it.
@@ -200,37 +216,42 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
     }
 
     fn send(self: Arc<Self>, node: &Arc<Engine>) {
-        if !self.head.claim() {
-            return;
+        self.send_as(self.clone(), node);
+    }
+}
+
+impl<M: Method> TaskCell<ToHost<M>> {
+    /// Runs user code. `None` after a shutdown.
+    fn encode_args(&self) -> Option<Result<Encoded, TaskError>> {
+        if has_no_params::<M>() {
+            return Some(Ok(Encoded::default()));
         }
-        let Some(params) = self.params() else { return };
-        let encoded = params.and_then(|params| {
+        Some(self.params()?.and_then(|params| {
             let not_encoded = |error| codec_error::<<M::Args as ArgSet>::Params>(&error);
             panics::catch(move || codec::encode(&params).map_err(not_encoded))
                 .unwrap_or_else(|panic| Err(self.panicked(panic)))
-        });
-        let args = match encoded {
-            Ok(args) => args,
-            Err(error) => return self.end_without_retry(node, error),
+        }))
+    }
+
+    /// As [`StalledCall::send`]. `task` is this cell.
+    fn send_as(self: &Arc<Self>, task: Arc<dyn Task>, node: &Arc<Engine>) {
+        let args = match self.head.claim().then(|| self.encode_args()).flatten() {
+            Some(Ok(args)) => args,
+            Some(Err(error)) => return self.end_without_retry(node, error),
+            None => return,
         };
         self.head.set_run_mark(RunMark::Elsewhere);
-        let ToHost { client, to, is_durable, .. } = &self.kind;
+        let Target { client, is_durable, .. } = &*self.kind.to;
         let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
-        let (partition, method) = (to.partition(), const { own_name(M::INFO) });
-        let call = EncodedCall { task: self.clone(), to: to.clone(), partition, method, args };
-        let number = match if may_be_direct { client.submit_direct(call, self.trace_parent()) } else { Err(call) } {
-            Ok(direct) => {
-                *self.kind.direct.lock() = Arc::downgrade(&direct);
-                direct.number
-            }
-            Err(call) => {
-                let (message, delivery) = call.into_request(node.clone());
-                client.submit(message, delivery, *is_durable)
-            }
-        };
-        self.kind.number.store(number, Ordering::SeqCst);
+        let call = EncodedCall { task, to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args };
+        let sent = if may_be_direct { client.submit_direct(call, self.trace_parent()) } else { Err(call) };
+        *self.kind.sent.lock() = Some(sent.unwrap_or_else(|call| {
+            let (message, delivery) = call.into_request(node.clone());
+            (client.submit(message, delivery, *is_durable), Weak::new())
+        }));
+        // The lock orders this after a cancel that has found nothing.
         if self.head.is_cancelled() {
-            ToHost::on_cancel(&self);
+            ToHost::on_cancel(self);
         }
     }
 }
@@ -261,14 +282,13 @@ impl<M: Method> Invoke for ToHost<M> {
 
     fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
-        let number = match cell.head.state() {
-            TaskState::Done => cell.kind.number.swap(NOT_SENT, Ordering::SeqCst),
-            _ => cell.kind.number.load(Ordering::SeqCst),
+        let sent = match cell.head.state() {
+            TaskState::Done => cell.kind.sent.lock().take(),
+            _ => cell.kind.sent.lock().clone(),
         };
-        if number != NOT_SENT {
-            let direct = cell.kind.direct.lock().upgrade();
-            direct.into_iter().for_each(Task::nudge);
-            cell.kind.client.cancel(cell.kind.to.partition(), number);
+        if let Some((number, direct)) = sent {
+            direct.upgrade().into_iter().for_each(Task::nudge);
+            cell.kind.to.client.cancel(cell.kind.to.partition, number);
         }
         // The core worker cancels the children of a direct call that has ended.
         cell.head.state() != TaskState::Done

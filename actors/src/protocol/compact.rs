@@ -8,7 +8,8 @@
 //!           MARKER  CALL    actor (16)  task               values   count (4), then for each: length (4)  bytes
 //!           MARKER  DONE    lease  task id (16)  ran_us (8)  values
 //!           MARKER  ANSWER  actor (16)  task id (16)  values
-//! task      id (16)  parent (16)  function (16)  attempt (4)  num_returns (4)  flags (1)  [caller (16)]  values
+//! task      id (16)  parent (16)  function (16)  attempt (4)  num_returns (4)  flags (1)  [caller (16)]  inputs  payload  values
+//! payload   length (4)  bytes
 //! ```
 
 use actinic_gcs::{ActorId, FunctionId, NodeId, ObjectId, TaskId};
@@ -108,6 +109,7 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
         name,
         inputs,
         trace,
+        payload,
     } = run;
     if !gpus.is_empty() || name.is_some() || trace.is_some() || inputs.len() > RunTask::INPUTS_MAX {
         return None;
@@ -122,6 +124,7 @@ fn put_task(run: &RunTask, out: &mut Vec<u8>) -> Option<()> {
         out.extend_from_slice(&input.task.0.to_le_bytes());
         out.extend_from_slice(&input.index.to_le_bytes());
     }
+    put_bytes(payload, out)?;
     put_values(args.iter().map(|arg| if let WireArg::Value(value) = arg { Some(value) } else { None }), out)
 }
 
@@ -132,9 +135,14 @@ fn put_values<'a>(values: impl ExactSizeIterator<Item = Option<&'a WireValue>>, 
         if !buffers.is_empty() || !refs.is_empty() || !actors.is_empty() || remote.is_some() {
             return None;
         }
-        out.extend_from_slice(&u32::try_from(meta.len()).ok()?.to_le_bytes());
-        out.extend_from_slice(meta);
+        put_bytes(meta, out)?;
     }
+    Some(())
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    out.extend_from_slice(&u32::try_from(bytes.len()).ok()?.to_le_bytes());
+    out.extend_from_slice(bytes);
     Some(())
 }
 
@@ -158,6 +166,13 @@ impl Input<'_> {
 
     fn u64(&mut self) -> Option<u64> {
         self.take().map(u64::from_le_bytes)
+    }
+
+    fn bytes(&mut self) -> Option<&[u8]> {
+        let length = self.u32()? as usize;
+        let (bytes, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(bytes)
     }
 
     fn lease(&mut self) -> Option<LeaseId> {
@@ -189,6 +204,7 @@ impl Input<'_> {
             inputs.push(ObjectId { task: TaskId(self.id()?), index: self.u32()? });
         }
         let (has_cpu, is_additional) = (flags & HAS_CPU != 0, flags & IS_ADDITIONAL != 0);
+        let payload = self.bytes()?.into();
         let (args, gpus, name, trace) = (self.values(WireArg::Value)?, Vec::new(), None, None);
         let run = RunTask {
             id,
@@ -204,6 +220,7 @@ impl Input<'_> {
             name,
             inputs,
             trace,
+            payload,
         };
         Some(Box::new(run))
     }
@@ -213,10 +230,7 @@ impl Input<'_> {
         let count = Some(self.u32()? as usize).filter(|count| *count <= self.0.len() / 4)?;
         let mut values = Vec::with_capacity(count);
         for _ in 0..count {
-            let length = self.u32()? as usize;
-            let (meta, rest) = self.0.split_at_checked(length)?;
-            self.0 = rest;
-            values.push(wrap(WireValue { meta: Bytes::copy_from_slice(meta), ..WireValue::default() }));
+            values.push(wrap(WireValue { meta: Bytes::copy_from_slice(self.bytes()?), ..WireValue::default() }));
         }
         Some(values)
     }
@@ -242,6 +256,7 @@ mod tests {
             let run = Box::new(RunTask {
                 inputs: vec![ObjectId::of_return(task, 1); numbers[0] as usize % 20],
                 trace: None,
+                payload: vec![7; numbers[1] as usize % 5].into(),
                 id: task,
                 parent: TaskId(ids[2]),
                 caller: flags[0].then_some(TaskId(ids[3])),
