@@ -278,6 +278,8 @@ pub enum WorkerToNode {
     Vacated,
     /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
     Expendable(LeaseId),
+    /// The reply to [`NodeToWorker::Probe`] if the lease is idle. The worker runs no more tasks under it.
+    Expired(LeaseId),
     /// A message for a process without a direct connection.
     Relay {
         to: ProcessId,
@@ -346,6 +348,13 @@ pub enum NodeToWorker {
     Revoked(LeaseId),
     /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
     Yield(LeaseId),
+    /// The owner has not returned this recalled lease. Repeated while that lasts.
+    Probe(LeaseId),
+    /// Sent to the owner with each probe of this worker. It answers with [`WorkerToWorker::KeepLease`].
+    Overdue {
+        lease: LeaseId,
+        worker: ProcessId,
+    },
     /// A node lacks resources for a class for which it has granted the owner no lease yet, while the owner holds other leases
     /// there.
     ResourceShortage {
@@ -638,6 +647,8 @@ pub enum WorkerToWorker {
     },
     /// This lease has lent its CPUs for a while, so it may not get them back.
     LongLoan(LeaseId),
+    /// The owner of an overdue lease is responsive, so the lease must not expire. It may still encode a task.
+    KeepLease(LeaseId),
     /// All tasks that the sender has under this lease wait at an `await`, so it can run more of them.
     WaitingTasks {
         lease: LeaseId,

@@ -98,6 +98,44 @@ fn a_job_with_priority_takes_all_nodes_from_a_busy_one() {
     batch.cancel(&backlog);
 }
 
+#[remote]
+struct BacklogOwner(Vec<ObjectRef<u32>>);
+
+#[remote]
+impl BacklogOwner {
+    fn new() -> Self {
+        Self((0..300).map(|_| computes.options().max_retries(0).remote()).collect())
+    }
+
+    /// Returns its process once several workers serve it.
+    fn pid_when_busy(&self) -> u32 {
+        let _ = self.0[20].get();
+        std::process::id()
+    }
+
+    fn successes(&self) -> usize {
+        self.0.iter().filter(|task| task.get().is_ok()).count()
+    }
+}
+
+#[test]
+fn a_suspended_owner_does_not_block_another_job() {
+    use rustix::process::{kill_process, Pid, Signal};
+
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
+    let (batch, owner) = (connect(&cluster), BacklogOwner::remote());
+    let process = Pid::from_raw(batch.get(owner.pid_when_busy()).unwrap() as i32).unwrap();
+    kill_process(process, Signal::STOP).unwrap();
+    let urgent = Runtime::builder().address(cluster.address()).priority(1).init().unwrap();
+    let together = tempfile::tempdir().unwrap();
+    let tasks: Vec<_> = (0..2).map(|_| meets.remote(together.path().to_owned(), 2)).collect();
+    let met = urgent.get_timeout(&tasks, Duration::from_secs(60));
+    kill_process(process, Signal::CONT).unwrap();
+    met.unwrap();
+    let _entered = batch.enter();
+    assert_eq!(batch.get(owner.successes()), Ok(300));
+}
+
 /// Waits for one child after the other. It starts when both such tasks run.
 #[remote]
 fn waits_for_children(together: std::path::PathBuf) {

@@ -413,6 +413,7 @@ impl CoreWorker {
     ) -> Result<usize, TaskError> {
         let run = self.export_task(to, task)?;
         let bytes: usize = run.args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
+        let bytes = bytes + run.payload.len();
         // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
         let values = || run.args.iter().flat_map(WireArg::values);
         let releases_args = actor.wire().max_task_retries == 0

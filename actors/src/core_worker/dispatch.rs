@@ -106,6 +106,7 @@ impl CoreWorker {
                 self.carry_out(self.submitter.on_tasks_stolen(lease, &tasks));
                 self.submitter.wake();
             }
+            WorkerToWorker::KeepLease(lease) => self.receiver.on_lease_kept(lease),
             WorkerToWorker::LongLoan(lease) => self.carry_out(self.submitter.on_long_loan(lease)),
             WorkerToWorker::WaitingTasks { lease, count } => {
                 self.carry_out(self.submitter.on_waiting_tasks(lease, count as usize));
@@ -181,6 +182,11 @@ impl CoreWorker {
         let args = ReceivedArgs::new(self, from, std::mem::take(&mut run.args));
         let Some(node) = self.engine() else { return };
         let (id, function, has_cpu, is_additional) = (run.id, run.function, run.has_cpu, run.is_additional);
+        if !self.receiver.serve(lease, Some(from), has_cpu) {
+            drop(args);
+            let _ = self.to_process(from, &WorkerToWorker::TasksStolen { lease, tasks: vec![id] });
+            return;
+        }
         let imported = match self.receiver.importer(function) {
             Some(import) => import(args, run),
             None => Err(unknown_function(&node)),
@@ -192,7 +198,6 @@ impl CoreWorker {
                     imported.task.head().set_grant(Grant::beside_others());
                 }
                 self.objects.check_inputs(&imported.task, &inputs);
-                self.receiver.serve(lease, Some(from), has_cpu);
                 let _ = context::with_thread(|thread| node.submit_here(&imported.task, thread));
                 self.answer_when_done(from, ReplyTo::Task(lease), imported);
             }
@@ -401,6 +406,13 @@ impl FrameHandler for NodeHandler {
                     if !core.peers.defer_recall(lease) {
                         core.recalled(lease);
                     }
+                }
+                NodeToWorker::Probe(lease) if core.receiver.on_probe(lease) => {
+                    core.to_node(&WorkerToNode::Expired(lease))
+                }
+                NodeToWorker::Probe(_) => {}
+                NodeToWorker::Overdue { lease, worker } => {
+                    _ = core.to_process(worker, &WorkerToWorker::KeepLease(lease))
                 }
                 NodeToWorker::Yield(lease) => core.receiver.on_yield(lease),
                 NodeToWorker::Revoked(lease) => core.run_user_code(move |core| core.revoked(lease)),

@@ -125,6 +125,9 @@ pub(super) struct BlockedDetector {
     has_cpu: bool,
     /// The latest lease with resources that another job claims.
     yielding: Option<LeaseId>,
+    /// The lease that has had no task since its last probe.
+    probed: Option<LeaseId>,
+    expired: Option<LeaseId>,
     progress: u64,
     looks: u32,
     notified: Option<LeaseId>,
@@ -133,9 +136,21 @@ pub(super) struct BlockedDetector {
 }
 
 impl BlockedDetector {
-    /// A task of `owner` or an actor has arrived under this lease.
-    pub(super) fn serve(&mut self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) {
-        (self.serving, self.owner, self.has_cpu) = (Some(lease), owner, has_cpu);
+    /// A task of `owner` or an actor has arrived under this lease. Returns `false` if the lease has expired.
+    pub(super) fn serve(&mut self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) -> bool {
+        if self.expired == Some(lease) {
+            return false;
+        }
+        (self.serving, self.owner, self.has_cpu, self.probed) = (Some(lease), owner, has_cpu, None);
+        true
+    }
+
+    /// Returns whether the lease has expired. That takes two probes, since a task may be arriving during the first one.
+    pub(super) fn on_probe(&mut self, lease: LeaseId, is_busy: bool) -> bool {
+        if std::mem::replace(&mut self.probed, (!is_busy).then_some(lease)) == Some(lease) && !is_busy {
+            (self.expired, self.yielding) = (Some(lease), Some(lease));
+        }
+        self.expired == Some(lease)
     }
 
     pub(super) fn on_yield(&mut self, lease: LeaseId) {

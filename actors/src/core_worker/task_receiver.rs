@@ -117,9 +117,19 @@ impl TaskReceiver {
     }
 
     /// A task of `owner` or an actor has arrived under this lease. `has_cpu` tells whether this worker may run tasks of its own under
-    /// it.
-    pub(super) fn serve(&self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) {
-        self.blocked_detector.lock().serve(lease, owner, has_cpu);
+    /// it. Returns `false` if the lease has expired.
+    pub(super) fn serve(&self, lease: LeaseId, owner: Option<ProcessId>, has_cpu: bool) -> bool {
+        self.blocked_detector.lock().serve(lease, owner, has_cpu)
+    }
+
+    /// The owner has not returned this recalled lease. Returns whether it has expired.
+    pub(super) fn on_probe(&self, lease: LeaseId) -> bool {
+        let is_busy = self.inbound.lock().running().any(|execution| execution.to == ReplyTo::Task(lease));
+        self.blocked_detector.lock().on_probe(lease, is_busy)
+    }
+
+    pub(super) fn on_lease_kept(&self, lease: LeaseId) {
+        self.blocked_detector.lock().on_probe(lease, true);
     }
 
     /// This worker may run no more tasks of its own under this lease.

@@ -53,6 +53,7 @@ pub enum LocalSchedulerEvent {
     Vacated(ProcessId),
     /// The worker of a revoked lease can be ended.
     Expendable(LeaseId),
+    Expired(LeaseId),
     /// Input objects arrived from another node: bytes and microseconds.
     Transfer(u64, u64),
     /// The worker pool has a worker for a lease.
@@ -154,6 +155,10 @@ impl LocalScheduler {
                 }
                 LocalSchedulerEffect::Yield(worker, lease) => {
                     self.shared.router.to_process(worker, NodeToWorker::Yield(lease))
+                }
+                LocalSchedulerEffect::Probe { owner, worker, lease } => {
+                    self.shared.router.to_process(worker, NodeToWorker::Probe(lease));
+                    self.shared.router.to_process(owner, NodeToWorker::Overdue { lease, worker });
                 }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
                     // A lease outlasts its manager only if this node takes the actor over.
@@ -315,6 +320,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Vacated(worker) => self.core.on_vacated(worker),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),
+            LocalSchedulerEvent::Expired(lease) => self.core.on_expired(self.shared.now(), lease, &mut self.effects),
             LocalSchedulerEvent::Expendable(lease) => self.core.on_expendable(lease, &mut self.effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => self.core.on_transfer(bytes, took_us),
             LocalSchedulerEvent::Worker(lease, worker) => self.core.on_worker(lease, worker, &mut self.effects),

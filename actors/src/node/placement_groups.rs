@@ -25,7 +25,7 @@ use std::{
 
 use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet};
 
-use self::notices::{JobNotices, Waiter};
+use self::notices::JobNotices;
 use crate::{
     placement::{explain::list_first, plan_bundles, GroupRequest, NodeResources, PlacementStrategy},
     protocol::{
@@ -46,6 +46,8 @@ pub const REFUSALS_MAX: u32 = 16;
 pub const EARLY_MAX: usize = 32;
 /// The owner of a group that no set of nodes can hold is notified after this time.
 pub const UNPLACEABLE_MS: u64 = 1_000;
+/// The owner of a group with lost bundles is notified after this time.
+const INCOMPLETE_MS: u64 = 5_000;
 
 /// Effects for the shell.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,8 +72,9 @@ pub struct ReportedResources {
     pub holders: Vec<(JobId, JobShare, ResourceSet)>,
     /// The resources of actors, bundles and blocked tasks for each job.
     pub pinned: Vec<(JobId, JobShare, ResourceSet)>,
-    /// The resources of work that has not ended for long, by its age in milliseconds.
-    pub lasting: Vec<(u64, ResourceSet)>,
+    /// See [`NodeLoad::lasting`].
+    pub lasting: ResourceSet,
+    pub patience_ms: u64,
     pub total: ResourceSet,
 }
 
@@ -89,6 +92,7 @@ impl ReportedResources {
             holders: load.holders.clone(),
             pinned: load.pinned.clone(),
             lasting: load.lasting.clone(),
+            patience_ms: load.patience_ms,
             total,
         }
     }
@@ -109,12 +113,10 @@ impl ReportedResources {
         claimable
     }
 
-    /// The resources without those of lasting work that began before a wait of this length, or in its first sixth. A reservation of
-    /// [`starvation`](crate::placement::starvation) expects the end of all later work.
-    fn attainable(&self, waited_ms: u64) -> ResourceSet {
+    /// The resources without those of lasting work.
+    fn attainable(&self) -> ResourceSet {
         let mut attainable = self.total.clone();
-        let older = self.lasting.iter().filter(|(age_ms, _)| *age_ms > waited_ms / 6 * 5);
-        older.for_each(|(_, held)| subtract(&mut attainable, held));
+        subtract(&mut attainable, &self.lasting);
         attainable
     }
 }
@@ -148,8 +150,8 @@ struct Group {
     refused_by: Option<NodeId>,
     age: u64,
     next_check: Check,
-    /// The first pass that found no place for the missing bundles.
-    waits_since: Option<Millis>,
+    /// The time of the warning that lost bundles find no place.
+    warns_at: Option<Millis>,
 }
 
 /// When to check whether idle nodes could hold a waiting group.
@@ -248,7 +250,7 @@ impl PlacementGroupCore {
             refused_by: None,
             age: self.round,
             next_check: Check::NotWaiting,
-            waits_since: None,
+            warns_at: None,
         };
         self.groups.insert(id, group);
     }
@@ -308,6 +310,7 @@ impl PlacementGroupCore {
             }
             let lost = group.at.iter_mut().filter(|at| **at == Some(node)).map(|at| *at = None).count();
             if lost > 0 {
+                group.warns_at = Some(now.after(INCOMPLETE_MS));
                 effects.push(PlacementGroupEffect::Tell(group.asker.process, *id, PlacementGroupUpdate::Lost(node)));
                 changed.push(*id);
             }
@@ -341,7 +344,7 @@ impl PlacementGroupCore {
             .extend(nodes.into_iter().map(|node| PlacementGroupEffect::Send(node, PlacementGroupMessage::Commit(id))));
         attempt.at.into_iter().for_each(|(index, node)| group.at[index] = Some(node));
         group.next_check = Check::NotWaiting;
-        (group.refusals, group.refused_by, group.waits_since) = (0, None, None);
+        (group.refusals, group.refused_by, group.warns_at) = (0, None, None);
         let nodes = group.at.iter().copied().flatten().collect();
         effects.push(PlacementGroupEffect::Tell(group.asker.process, id, PlacementGroupUpdate::Placed(nodes)));
         self.send_locations(id, effects);
@@ -376,13 +379,11 @@ impl PlacementGroupCore {
             group.next = Millis(now.0 + RETRY_MS);
             try_group(now, id, group, self.round, &mut nodes, effects);
             if group.attempt.is_none() {
-                let waited_ms = now.since(*group.waits_since.get_or_insert(now));
-                notices.entry(group.asker.job.id).or_default().send(
-                    id,
-                    Waiter { group, waited_ms },
-                    &reported,
-                    effects,
-                );
+                notices.entry(group.asker.job.id).or_default().send(id, group, &reported, effects);
+                if group.warns_at.take_if(|at| now >= *at).is_some() && group.at.iter().any(Option::is_some) {
+                    let update = PlacementGroupUpdate::Unplaceable(incomplete(id, group));
+                    effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
+                }
             }
             if group.attempt.is_none() && group.is_check_due(now) && !fits_on_idle_nodes(group, &reported) {
                 group.next_check = Check::Notified;
@@ -521,6 +522,16 @@ fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, Rep
         group.strategy,
         list_first(group.bundles.iter().map(ToString::to_string)),
         list_first(nodes.values().map(|known| known.total.to_string())),
+    )
+}
+
+/// The notification of the owner that a group keeps some bundles, and waits for others.
+fn incomplete(id: PlacementGroupId, group: &Group) -> String {
+    format!(
+        "placement group {id} has no place for {} lost bundles, and keeps its {} others; two such groups can wait for each other; add a \
+         node, or remove the group and create it again",
+        group.at.iter().filter(|at| at.is_none()).count(),
+        group.at.iter().flatten().count(),
     )
 }
 

@@ -40,9 +40,15 @@ pub struct NodeLoad {
     /// The same for actors, bundles and blocked tasks.
     #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
-    /// The resources of old actors and bundles, and of tasks that were recalled long ago, by a lower bound of that age in milliseconds.
+    /// The resources of actors, bundles and recalled tasks that have run for longer than the node expects.
     #[serde(default)]
-    pub lasting: Vec<(u64, ResourceSet)>,
+    pub lasting: ResourceSet,
+    /// The expected maximum life of an actor or a bundle, in milliseconds.
+    #[serde(default)]
+    pub patience_ms: u64,
+    /// The jobs with blocked leases that hold what a higher priority lacks, with that priority.
+    #[serde(default)]
+    pub inheriting: Vec<(JobId, i32)>,
 }
 
 /// A demand that a local scheduler gives to a global scheduler, because it cannot or should not serve it.

@@ -53,6 +53,14 @@ pub struct Site {
     pub bundles: Vec<(ResourceSet, Option<NodeId>)>,
 }
 
+/// The chances of a waiting group, from the reports of all nodes that it needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    pub obstacle: Option<Obstacle>,
+    /// The longest time in which one of these nodes expects its other actors and bundles to end.
+    pub patience_ms: u64,
+}
+
 /// Where lasting work keeps a group waiting, as seen from the node that gets the notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
@@ -88,7 +96,7 @@ pub enum PlacementGroupMessage {
         job: GroupJob,
     },
     /// The next group of a job waits for these resources. Repeated until the group is placed.
-    Waits { group: PlacementGroupId, job: GroupJob, resources: ResourceSet, obstacle: Option<Obstacle> },
+    Waits { group: PlacementGroupId, job: GroupJob, resources: ResourceSet, outlook: Outlook },
     /// All nodes have reserved their bundles; keep them.
     Commit(PlacementGroupId),
     /// Free these bundles as soon as nothing runs in them.

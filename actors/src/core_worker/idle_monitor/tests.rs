@@ -117,3 +117,14 @@ fn a_worker_that_stays_blocked_is_checked_less_often() {
     assert_eq!(at_rest, [false, false, false, true, true]);
     assert!(!detector.check(&Look { progress: 2, at_await: 1, ..BLOCKED }).is_at_rest);
 }
+
+#[test]
+fn a_lease_expires_at_the_second_probe_without_a_task() {
+    let mut detector = BlockedDetector::default();
+    assert!(!detector.on_probe(LEASE, false) && detector.serve(LEASE, Some(OWNER), true));
+    assert_eq!(
+        [false, true, false, false].map(|is_busy| detector.on_probe(LEASE, is_busy)),
+        [false, false, false, true]
+    );
+    assert!(!detector.serve(LEASE, Some(OWNER), true));
+}

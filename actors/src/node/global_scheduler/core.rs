@@ -47,7 +47,7 @@ use crate::{
     node::placement_groups::ReportedResources,
     options::SchedulingStrategy,
     placement::explain::list_first,
-    protocol::{ClassId, ClassSpec, NodeLoad, ProcessId, SpilledDemand},
+    protocol::{ClassId, ClassSpec, InheritedPriority, NodeLoad, ProcessId, SpilledDemand},
 };
 
 /// Leases of one demand that are placed at the same time; more would only queue.
@@ -108,6 +108,8 @@ pub struct GlobalSchedulerCore {
     nodes: BTreeMap<NodeId, NodeEstimate>,
     asked: BTreeMap<DemandKey, PendingDemand>,
     effort: Effort,
+    /// The nodes with jobs that inherit a priority.
+    inheriting: BTreeSet<NodeId>,
 }
 
 impl GlobalSchedulerCore {
@@ -127,6 +129,10 @@ impl GlobalSchedulerCore {
     /// A node reported its load.
     pub fn on_load(&mut self, node: NodeId, load: NodeLoad) {
         if let Some(known) = self.nodes.get_mut(&node).filter(|known| load.revision >= known.load.revision) {
+            match load.inheriting.is_empty() {
+                true => self.inheriting.remove(&node),
+                false => self.inheriting.insert(node),
+            };
             known.on_load(load);
         }
     }
@@ -140,6 +146,7 @@ impl GlobalSchedulerCore {
     /// A node disconnected.
     pub fn on_node_died(&mut self, node: NodeId) {
         self.nodes.remove(&node);
+        self.inheriting.remove(&node);
         self.asked.retain(|(owner, _), _| owner.node != node);
         for asked in self.asked.values_mut() {
             asked.placed.remove(&node);
@@ -152,7 +159,13 @@ impl GlobalSchedulerCore {
     }
 
     /// A demand has spilled, or is repeated.
-    pub fn on_spilled(&mut self, now: Millis, spilled: SpilledDemand) {
+    pub fn on_spilled(&mut self, now: Millis, mut spilled: SpilledDemand) {
+        // A blocked holder may wait for any task of its job, such as one that an actor on another node has submitted.
+        let reported =
+            self.inheriting.iter().filter_map(|node| self.nodes.get(node)).flat_map(|known| &known.load.inheriting);
+        let of_job =
+            reported.filter(|(job, _)| *job == spilled.code.job).map(|(_, priority)| InheritedPriority::new(*priority));
+        spilled.inherited_priority = spilled.inherited_priority.max(of_job.max());
         let key = (spilled.owner, spilled.class);
         let asked = self.asked.entry(key).or_insert_with(|| PendingDemand {
             last: spilled.clone(),

@@ -43,11 +43,13 @@ mod bundle_room;
 mod bundles;
 mod demands;
 mod drain;
+mod expiry;
 mod fair_share;
 mod grant;
 mod group_removal;
 mod loans;
 mod past_use;
+mod patience;
 mod peers;
 mod room;
 mod spill;
@@ -64,6 +66,7 @@ use actinic_gcs::{
 use self::{
     bundles::Groups,
     demands::Demands,
+    expiry::Expiry,
     loans::{CpuLoans, Recalls},
     peers::Peers,
     spill::SpillRecord,
@@ -135,6 +138,8 @@ pub enum LocalSchedulerEffect {
     Recall(ProcessId, LeaseId),
     /// Request the worker of a lease to run no more of its own tasks under it.
     Yield(ProcessId, LeaseId),
+    /// Probe the owner and the worker of an overdue lease. The worker may answer with [`LocalSchedulerCore::on_expired`].
+    Probe { owner: ProcessId, worker: ProcessId, lease: LeaseId },
     /// Request an actor manager to move the actor of a lease to another node.
     Vacate(ProcessId, LeaseId),
     /// Notify an owner that these resources are missing for one of its classes, while its other leases hold some of them.
@@ -235,6 +240,11 @@ impl GrantedLease {
         self.since.after(RECALL_AFTER_MS)
     }
 
+    /// Whether it has resources, and not from a bundle.
+    fn has_node_resources(&self) -> bool {
+        self.bundle.is_none() && (!self.cpu_demand.is_empty() || !self.rest.demand().is_empty())
+    }
+
     /// The CPUs of the node that the lease can lend. Those of a bundle return to the bundle.
     fn lendable_cpus(&self) -> Quantity {
         if self.bundle.is_some() {
@@ -255,6 +265,7 @@ pub struct LocalSchedulerCore {
     of_process: BTreeSet<(ProcessId, u64)>,
     loans: CpuLoans,
     recalls: Recalls,
+    expiry: Expiry,
     peers: Peers,
     gone: DeadProcesses,
     groups: Groups,
@@ -281,6 +292,7 @@ impl LocalSchedulerCore {
             of_process: BTreeSet::new(),
             loans: CpuLoans::default(),
             recalls: Recalls::default(),
+            expiry: Expiry::default(),
             peers: Peers::default(),
             gone: DeadProcesses::default(),
             groups: Groups::default(),
@@ -400,7 +412,7 @@ impl LocalSchedulerCore {
     /// An owner returns a lease.
     pub fn on_return(&mut self, lease: LeaseId, end: LeaseEnd, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some((key, worker)) = self.leases.get(&lease.number).map(|granted| (granted.key, granted.worker)) else {
-            return;
+            return self.end_expired(|number, _, _| (number == lease.number).then_some(end), effects);
         };
         self.end_in_use(lease.number, worker.filter(|_| key.owner.is_manager() || end == LeaseEnd::Abandoned));
         // The reduced demand may arrive later, by way of other nodes. Until then, other demands come first.
@@ -472,6 +484,11 @@ impl LocalSchedulerCore {
             let end = if is_abandoned { LeaseEnd::Abandoned } else { LeaseEnd::Idle };
             effects.push(LocalSchedulerEffect::Ended(lease, end));
         }
+        let end_of = |_, owner, worker| match owner == process {
+            true => Some(LeaseEnd::Abandoned),
+            false => (worker == process).then_some(LeaseEnd::Idle),
+        };
+        self.end_expired(end_of, effects);
         self.wanted.remove_owner(process);
     }
 
@@ -498,7 +515,7 @@ impl LocalSchedulerCore {
     /// Another node disconnected. Its processes may still run.
     pub fn on_peer_died(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.peers.on_died(now, node);
-        let holders = self.leases.values().map(|granted| granted.key.owner);
+        let holders = self.leases.values().map(|granted| granted.key.owner).chain(self.expiry.owners());
         let gone: BTreeSet<ProcessId> =
             self.wanted.owners().chain(holders).filter(|owner| owner.node == node).collect();
         // They are not recorded as dead: the node can connect again.
@@ -549,6 +566,8 @@ impl LocalSchedulerCore {
         self.place_in_groups(now, effects);
         self.check_waiting_groups(now);
         let mut shares = self.job_shares(now);
+        self.recalls.pinned_patience.on_pass(now, shares.is_contested());
+        self.recalls.task_patience.on_pass(now, true);
         self.record_use(&shares);
         self.make_room(now, effects);
         self.make_room_in_bundles(now, effects);
@@ -558,8 +577,10 @@ impl LocalSchedulerCore {
         self.spill(now, &shares, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
+        self.probe_overdue(now, effects);
         self.wanted.settle();
-        self.due = self.next_due(now).into_iter().chain(shares.next_due(now)).min();
+        self.recalls.inheriting = shares.inheriting();
+        self.due = [self.next_due(now), shares.next_due(now), self.next_probe()].into_iter().flatten().min();
     }
 }
 

@@ -12,7 +12,7 @@ use actinic_gcs::{JobId, NodeId, PlacementGroupId, ResourceSet};
 use super::{Group, PlacementGroupEffect, ReportedResources};
 use crate::{
     placement::NodeResources,
-    protocol::placement_groups::{GroupJob, Obstacle, PlacementGroupMessage},
+    protocol::placement_groups::{GroupJob, Obstacle, Outlook, PlacementGroupMessage},
 };
 
 /// The groups of a job that one pass examines, once one has got notices.
@@ -34,14 +34,14 @@ impl JobNotices {
     pub(super) fn send(
         &mut self,
         group: PlacementGroupId,
-        waiter: Waiter<'_>,
+        waiter: &Group,
         all: &Reports,
         effects: &mut Vec<PlacementGroupEffect>,
     ) {
-        let job = waiter.group.asker.job;
+        let job = waiter.asker.job;
         let rooms = self.rooms.plan(job, all, |nodes| waiter.needs_of_tasks(nodes));
-        for (node, resources, obstacle) in waiter.with_obstacles(rooms, all) {
-            if obstacle != Some(Obstacle::Elsewhere) {
+        for (node, resources, outlook) in with_outlooks(&rooms, all) {
+            if outlook.obstacle != Some(Obstacle::Elsewhere) {
                 effects
                     .push(PlacementGroupEffect::Send(node, PlacementGroupMessage::MakeRoom { group, resources, job }));
             }
@@ -49,8 +49,8 @@ impl JobNotices {
         // A group that no recall can help costs up to six plans here.
         if self.waits.tries < NOTICE_TRIES_MAX {
             let waits = self.waits.plan(job, all, |nodes| waiter.needs_of_any_work(nodes));
-            for (node, resources, obstacle) in waiter.with_obstacles(waits, all) {
-                let notice = PlacementGroupMessage::Waits { group, resources, job, obstacle };
+            for (node, resources, outlook) in with_outlooks(&waits, all) {
+                let notice = PlacementGroupMessage::Waits { group, resources, job, outlook };
                 effects.push(PlacementGroupEffect::Send(node, notice));
             }
         }
@@ -81,13 +81,7 @@ impl Notices {
     }
 }
 
-/// A group that has waited so long.
-pub(super) struct Waiter<'a> {
-    pub(super) group: &'a Group,
-    pub(super) waited_ms: u64,
-}
-
-impl Waiter<'_> {
+impl Group {
     /// `None` unless the group would fit after recalls.
     fn needs_of_tasks(&self, nodes: &Reports) -> Option<Needs> {
         let has_tasks = nodes.values().any(|known| known.after_recalls != known.free);
@@ -97,13 +91,13 @@ impl Waiter<'_> {
     /// `None` unless the group would fit after the end of all work without a higher priority.
     fn needs_of_any_work(&self, nodes: &Reports) -> Option<Needs> {
         // Nodes with tasks come first, then those with actors and bundles of other jobs, then those with the job's own.
-        self.needs(nodes, &[&|_| false, &|other| other != self.group.asker.job.id, &|_| true])
+        self.needs(nodes, &[&|_| false, &|other| other != self.asker.job.id, &|_| true])
     }
 
     /// The resources that the missing bundles would take on each node. `may_end` has the choices of jobs with ending actors and
     /// bundles, best first.
     fn needs(&self, nodes: &Reports, may_end: &[&dyn Fn(JobId) -> bool]) -> Option<Needs> {
-        let priority = self.group.asker.job.share.priority;
+        let priority = self.asker.job.share.priority;
         let plan_within = |limit: &dyn Fn(&ReportedResources) -> ResourceSet| {
             may_end.iter().find_map(|may_end| {
                 let usable = |known: &ReportedResources| {
@@ -114,24 +108,25 @@ impl Waiter<'_> {
                     usable.min_with(&limit(known));
                     NodeResources::new(usable)
                 };
-                self.group.plan(&mut nodes.iter().map(|(node, known)| (*node, usable(known))).collect())
+                self.plan(&mut nodes.iter().map(|(node, known)| (*node, usable(known))).collect())
             })
         };
         let has_lasting = || nodes.values().any(|known| !known.lasting.is_empty());
-        let plan = plan_within(&|known| known.attainable(self.waited_ms))
+        let plan = plan_within(&ReportedResources::attainable)
             .or_else(|| has_lasting().then(|| plan_within(&|known| known.total.clone()))?)?;
         let mut needs = Needs::new();
-        plan.into_iter().for_each(|(index, node)| needs.entry(node).or_default().add(&self.group.bundles[index]));
+        plan.into_iter().for_each(|(index, node)| needs.entry(node).or_default().add(&self.bundles[index]));
         Some(needs)
     }
+}
 
-    /// Adds to each need where lasting work is in the way.
-    fn with_obstacles(&self, needs: Needs, nodes: &Reports) -> Vec<(NodeId, ResourceSet, Option<Obstacle>)> {
-        let is_attainable = |(node, need): (&NodeId, &ResourceSet)| {
-            nodes.get(node).is_some_and(|known| known.attainable(self.waited_ms).covers(need))
-        };
-        let is_blocked = !needs.iter().all(is_attainable);
-        let side = |need| if is_attainable(need) { Obstacle::Elsewhere } else { Obstacle::Here };
-        needs.iter().map(|(node, need)| (*node, need.clone(), is_blocked.then(|| side((node, need))))).collect()
-    }
+/// Adds the outlook to each need.
+fn with_outlooks(needs: &Needs, nodes: &Reports) -> Vec<(NodeId, ResourceSet, Outlook)> {
+    let is_attainable =
+        |(node, need): (&NodeId, &ResourceSet)| nodes.get(node).is_some_and(|known| known.attainable().covers(need));
+    let is_blocked = !needs.iter().all(is_attainable);
+    let patience_ms = needs.keys().filter_map(|node| Some(nodes.get(node)?.patience_ms)).max().unwrap_or(0);
+    let side = |need| if is_attainable(need) { Obstacle::Elsewhere } else { Obstacle::Here };
+    let outlook = |need| Outlook { obstacle: is_blocked.then(|| side(need)), patience_ms };
+    needs.iter().map(|(node, need)| (*node, need.clone(), outlook((node, need)))).collect()
 }

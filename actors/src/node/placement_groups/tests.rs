@@ -306,3 +306,16 @@ fn a_job_requests_room_on_each_node_with_another_job() {
         assert_eq!(receivers.collect::<BTreeSet<_>>().len(), expected);
     }
 }
+
+#[test]
+fn the_owner_of_a_group_that_stays_incomplete_is_warned_once() {
+    let mut kit = kit(&[(1, 1.0), (2, 1.0), (3, 1.0)]);
+    kit.free.insert(NodeId(3), ResourceSet::new());
+    kit.create(&[1.0, 1.0], PlacementStrategy::StrictSpread);
+    let (_, round) = prepared(&kit.pass(0));
+    [1, 2].into_iter().for_each(|node| drop(kit.answer(1, node, round, true)));
+    kit.free.remove(&NodeId(2));
+    kit.core.on_node_died(Millis(0), NodeId(2), &mut Vec::new());
+    let updates = [100, INCOMPLETE_MS, 2 * INCOMPLETE_MS].map(|now| updates_in(&kit.pass(now)).len());
+    assert_eq!(updates, [0, 1, 0]);
+}

@@ -71,7 +71,10 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         let Some(of) = self.classes.get_mut(&held.class) else { return };
         for task in tasks {
             let at = held.under_way.iter().position(|sent| sent.entry.task.id() == *task);
-            let Some(entry) = at.and_then(|at| held.remove(at)).map(|sent| sent.entry) else { continue };
+            // The worker of an expired lease also returns additional tasks.
+            let entry =
+                at.and_then(|at| held.remove(at)).map(|sent| sent.entry).or_else(|| held.additional.take_back(task));
+            let Some(entry) = entry else { continue };
             self.under_way -= 1;
             if entry.task.put_back() {
                 let place = of.queue.partition_point(|queued| queued.number < entry.number);
@@ -86,6 +89,7 @@ impl<T: QueuedTask + Clone> TaskSubmitterCore<T> {
         if held.under_way.is_empty() {
             (held.idle_since, held.stall) = (now, StallState::default());
         }
+        of.shared.update(slot, held);
         of.rank(slot, held);
         of.touch(class, &mut self.touched);
         if empty {

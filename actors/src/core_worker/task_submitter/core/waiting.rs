@@ -37,6 +37,13 @@ impl<T> Default for AdditionalTasks<T> {
     }
 }
 
+impl<T> AdditionalTasks<T> {
+    /// The worker has refused a task, and gets no further one.
+    pub(super) fn take_back(&mut self, task: &TaskId) -> Option<Entry<T>> {
+        self.tasks.remove(task).inspect(|_| self.limit = 0)
+    }
+}
+
 /// Which workers of a class can be sent additional tasks.
 #[derive(Default)]
 pub(super) struct SharedWorkers {

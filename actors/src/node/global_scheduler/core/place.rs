@@ -156,8 +156,12 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<Nod
     let movable = missing + donors.iter().map(|(_, surplus)| surplus).sum::<u32>();
     // Each actor has a class of its own, and begins at another node.
     let first = asked.last.class.0 as usize % nodes.len().max(1);
-    let others =
-        || nodes.iter().skip(first).chain(nodes.iter().take(first)).filter(|(node, _)| **node != asked.last.owner.node);
+    // The owner's node gets an inherited priority only with a placed demand.
+    let home = nodes.get_key_value(&asked.last.owner.node).filter(|_| asked.last.inherited_priority.is_some());
+    let others = || {
+        let all = nodes.iter().skip(first).chain(nodes.iter().take(first));
+        all.filter(|(node, _)| **node != asked.last.owner.node).chain(home)
+    };
     for ((node, known), with_pinned) in
         [false, true].into_iter().flat_map(|with_pinned| others().map(move |node| (node, with_pinned)))
     {

@@ -455,3 +455,25 @@ fn an_actor_leaves_a_node_on_which_its_job_has_its_share() {
     core.on_load(NodeId(3), load(2.0, Vec::new(), 2));
     assert_eq!(placed(&mut core, 1_000), [(2, 0), (3, 1)]);
 }
+
+#[test]
+fn a_demand_inherits_the_priority_that_another_node_reports() {
+    for (cpus_elsewhere, target) in [(4.0, 2), (0.0, 1)] {
+        let mut core = core(&[(1, 4.0), (2, cpus_elsewhere), (3, 0.0)]);
+        let urgent = crate::protocol::JobShare { priority: 1, ..Default::default() };
+        let holders = vec![(JobId(2), urgent, ResourceSet::new().with(CPU, 4.0))];
+        for node in [1, 2] {
+            core.on_load(NodeId(node), NodeLoad { holders: holders.clone(), revision: 1, ..NodeLoad::default() });
+        }
+        let demand = spilled(1, 1.0, SchedulingStrategy::Default, 1);
+        core.on_load(
+            NodeId(3),
+            NodeLoad { inheriting: vec![(demand.code.job, 1)], revision: 1, ..NodeLoad::default() },
+        );
+        core.on_spilled(Millis(0), demand);
+        let mut effects = Vec::new();
+        [0, 500].into_iter().for_each(|now| core.place(Millis(now), &mut effects));
+        let Some(GlobalSchedulerEffect::Place(node, placed)) = effects.pop() else { panic!("{effects:?}") };
+        assert_eq!((node.0, placed.want, placed.priority()), (target, 1, 1));
+    }
+}

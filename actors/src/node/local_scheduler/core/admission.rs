@@ -5,11 +5,9 @@
 //!
 //! - The waiting job has a higher priority, or an equal one and less [use](super::past_use).
 //! - An actor may never end, or may wait for a new one. So the missing resources must belong to tasks, or to *recent* actors and bundles.
-//! - These are recent for [`EXPECT_MS_MAX`]. During a reservation of [`starvation`], so are all since the previous one.
+//! - These are recent for [`EXPECT_MS_MAX`], or as long as the node has [learned](super::patience). During a reservation of [`starvation`], so are all since the previous one.
 //! - A group gets free resources only after a round trip to its global scheduler. So even tasks leave them to it for a moment.
 //! - Older work is *lasting*. The node reports it, since a group that waits for it gains nothing from idle resources elsewhere.
-
-use std::collections::BTreeMap;
 
 use actinic_gcs::{resources::GPU, JobId, Millis, PlacementGroupId, ResourceSet};
 
@@ -22,13 +20,15 @@ use super::{
 use crate::{
     placement::starvation,
     protocol::{
-        placement_groups::{GroupJob, Obstacle},
+        placement_groups::{GroupJob, Obstacle, Outlook},
         JobShare,
     },
 };
 
 /// The number of different waiting demands that are examined.
 const WAITERS_MAX: usize = 16;
+/// New actors wait no longer for the end of other work, whatever the node has learned.
+const PATIENCE_MS_MAX: u64 = 3_600_000;
 
 /// A placement group that waits for resources of this node.
 pub(super) struct WaitingGroup {
@@ -39,6 +39,8 @@ pub(super) struct WaitingGroup {
     /// When the resources were first free. The group may still wait for other nodes.
     fits_since: Option<Millis>,
     is_blocked_elsewhere: bool,
+    /// How long a hold may help it.
+    patience_ms: u64,
     pub(super) expires: Millis,
 }
 
@@ -57,15 +59,16 @@ impl LocalSchedulerCore {
         id: PlacementGroupId,
         job: GroupJob,
         resources: ResourceSet,
-        obstacle: Option<Obstacle>,
+        Outlook { obstacle, patience_ms }: Outlook,
     ) {
         let known = self.groups.waiting.get(&job.id).filter(|known| known.id == id);
         let (since, fits_since) = known.map_or((now, None), |known| (known.since, known.fits_since));
         // The wait begins again when the lasting work has ended.
         let since = if obstacle.is_some() { now } else { since };
         let is_blocked_elsewhere = obstacle == Some(Obstacle::Elsewhere);
-        let (share, expires) = (job.share, now.after(REPEAT_MS_MAX));
-        let group = WaitingGroup { id, share, resources, since, fits_since, is_blocked_elsewhere, expires };
+        let (share, patience_ms, expires) = (job.share, patience_ms.max(EXPECT_MS_MAX), now.after(REPEAT_MS_MAX));
+        let group =
+            WaitingGroup { id, share, resources, since, fits_since, is_blocked_elsewhere, patience_ms, expires };
         self.groups.waiting.insert(job.id, group);
     }
 
@@ -79,10 +82,7 @@ impl LocalSchedulerCore {
     }
 
     fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
-        let actors = self.leases.values().filter(|lease| {
-            let has_resources = !lease.cpu_demand.is_empty() || !lease.rest.demand().is_empty();
-            has_resources && lease.key.owner.is_manager() && lease.bundle.is_none()
-        });
+        let actors = self.leases.values().filter(|lease| lease.key.owner.is_manager() && lease.has_node_resources());
         let actors = actors.filter_map(|lease| {
             let wanted = self.wanted.get(&lease.key)?;
             let (job, share) = (wanted.code.job, wanted.code.share);
@@ -102,17 +102,19 @@ impl LocalSchedulerCore {
         summed_by_job(self.pinned().map(|pinned| (pinned.job, pinned.share, pinned.resources)).chain(blocked))
     }
 
-    /// The resources of lasting work by its age. Ages keep four significant bits, so the report is short and changes rarely.
-    pub(super) fn lasting(&self, now: Millis) -> Vec<(u64, ResourceSet)> {
-        let pinned = self.pinned().map(|pinned| (now.since(pinned.since), pinned.resources));
-        let tasks = self.recallable_leases().filter_map(|(_, lease, held)| Some((now.since(lease.recalled?), held)));
-        let pinned = pinned.filter(|(age_ms, _)| *age_ms > EXPECT_MS_MAX);
-        let mut by_age = BTreeMap::<u64, ResourceSet>::new();
-        for (age_ms, held) in pinned.chain(tasks.filter(|(age_ms, _)| *age_ms > URGENT_EXPECT_MS_MAX)) {
-            let dropped_bits = age_ms.ilog2() - 3;
-            by_age.entry(age_ms >> dropped_bits << dropped_bits).or_default().add(held);
-        }
-        by_age.into_iter().collect()
+    /// The age up to which an actor or a bundle is recent.
+    pub(super) fn recent_ms(&self) -> u64 {
+        self.recalls.pinned_patience.ms(EXPECT_MS_MAX).min(PATIENCE_MS_MAX)
+    }
+
+    /// The resources of lasting work. That includes tasks long after their recall.
+    pub(super) fn lasting(&self, now: Millis) -> ResourceSet {
+        let pinned = self.pinned().filter(|pinned| now.since(pinned.since) > self.recent_ms());
+        let is_long = |at| now.since(at) > self.recalls.task_patience.ms(URGENT_EXPECT_MS_MAX);
+        let tasks = self.recallable_leases().filter(|(_, lease, _)| lease.recalled.is_some_and(is_long));
+        let mut lasting = ResourceSet::new();
+        pinned.map(|pinned| pinned.resources).chain(tasks.map(|(.., held)| held)).for_each(|held| lasting.add(held));
+        lasting
     }
 
     /// Whether a rival has a better claim than a job. Both come with their priority.
@@ -125,7 +127,7 @@ impl LocalSchedulerCore {
         let waiting_groups =
             || self.groups.waiting.iter().filter(|(rival, group)| self.is_promising(now, **rival, group));
         let groups = waiting_groups().filter_map(|(rival, group)| {
-            let hold_ms = if pins { EXPECT_MS_MAX } else { REPEAT_MS_MAX };
+            let hold_ms = if pins { group.patience_ms } else { REPEAT_MS_MAX };
             let is_held = group.fits_since.map_or(pins, |since| now.since(since) < hold_ms);
             is_held.then_some(((*rival, group.share.priority), &group.resources, group.since))
         });
@@ -161,7 +163,7 @@ impl LocalSchedulerCore {
         let has_turnover =
             |begin: u64| self.pinned().any(|pinned| pinned.job != job && pinned.since >= group.since.after(begin / 2));
         !group.is_blocked_elsewhere
-            && (waited_ms < EXPECT_MS_MAX || starvation::reserved_since(waited_ms).is_some_and(has_turnover))
+            && (waited_ms < group.patience_ms || starvation::reserved_since(waited_ms).is_some_and(has_turnover))
     }
 
     /// Whether the free fractions of GPUs are enough in sum, but not on one device.
@@ -173,9 +175,10 @@ impl LocalSchedulerCore {
     /// The resources that other jobs will probably free for a job that has waited so long.
     fn expected_by(&self, now: Millis, (job, priority): (JobId, i32), waited_ms: u64) -> ResourceSet {
         let recent_ms =
-            starvation::reserved_since(waited_ms).map_or(0, |begin| waited_ms - begin / 2).max(EXPECT_MS_MAX);
+            starvation::reserved_since(waited_ms).map_or(0, |begin| waited_ms - begin / 2).max(self.recent_ms());
         let recent = self.pinned().filter(|pinned| now.since(pinned.since) <= recent_ms);
-        let is_short = |lease: &GrantedLease| lease.recalled.is_none_or(|at| now.since(at) <= EXPECT_MS_MAX);
+        let short_ms = self.recalls.task_patience.ms(EXPECT_MS_MAX).min(PATIENCE_MS_MAX);
+        let is_short = |lease: &GrantedLease| lease.recalled.is_none_or(|at| now.since(at) <= short_ms);
         let tasks = self.recallable_leases().filter(|(_, lease, _)| is_short(lease));
         let tasks = tasks.filter_map(|(_, lease, _)| self.wanted.get(&lease.key));
         let mut expected = ResourceSet::new();

@@ -20,7 +20,7 @@ use crate::{
     options::SchedulingStrategy,
     placement::{GroupRequest, Lease, PlacementStrategy, GROUP_REMOVED},
     protocol::{
-        placement_groups::{GroupJob, PlacementGroupMessage, Site},
+        placement_groups::{GroupJob, Outlook, PlacementGroupMessage, Site},
         SpilledDemand,
     },
     recent::Recent,
@@ -124,8 +124,8 @@ impl LocalSchedulerCore {
                     self.on_room_request(now, group, resources, job.share.priority);
                 }
             }
-            PlacementGroupMessage::Waits { group, job, resources, obstacle } => {
-                self.on_group_waits(now, group, job, resources, obstacle);
+            PlacementGroupMessage::Waits { group, job, resources, outlook } => {
+                self.on_group_waits(now, group, job, resources, outlook)
             }
             PlacementGroupMessage::Commit(group) => {
                 let ours =
@@ -162,7 +162,7 @@ impl LocalSchedulerCore {
         let protected = self.protected_from(now, job.id, job.share.priority, true);
         let is_refused = protected.iter().chain(kept).any(|other| self.takes_from(&demand, other));
         if is_refused && self.groups.waiting.get(&job.id).is_none_or(|waiting| waiting.id == group) {
-            self.on_group_waits(now, group, job, demand, None);
+            self.on_group_waits(now, group, job, demand, Outlook::default());
         }
         !is_refused
     }
@@ -199,6 +199,7 @@ impl LocalSchedulerCore {
 
     fn release_bundle(&mut self, key: (PlacementGroupId, u32)) {
         if let Some(bundle) = self.groups.bundles.remove(&key) {
+            self.recalls.pinned_patience.on_ended(bundle.since);
             self.placement.remove_group(bundle.place, false, &mut Vec::new());
         }
     }

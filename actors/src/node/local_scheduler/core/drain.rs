@@ -27,6 +27,11 @@ impl LocalSchedulerCore {
         let bundles = self.groups.bundle_count();
         let mut left = Vec::new();
         left.extend((bundles > 0).then(|| (None, format!("placement groups have {bundles} bundles on this node"))));
+        left.extend(
+            self.expiry
+                .owners()
+                .map(|owner| (None, format!("process {owner} does not return a lease; is it suspended?"))),
+        );
         for number in self.leases.keys().copied().collect::<Vec<u64>>() {
             let (lease, granted) = (LeaseId { node: self.node, number }, &self.leases[&number]);
             let (owner, has_worker) = (granted.key.owner, granted.worker.is_some());

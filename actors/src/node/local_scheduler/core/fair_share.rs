@@ -14,7 +14,7 @@
 //!   parents, which block, too. A blocked task may need one of those, so each deferral ends after a time ([`DEFERRAL_MS`]).
 //! - While another job waits, a demand with more blocked leases than CPUs is deferred for [`STILL_MS`].
 //! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority. So its children can run. On each node,
-//!   this applies to one task at a time, and to one new actor in [`INHERITED_ACTOR_MS`]. Spilled demands carry the priority to other nodes.
+//!   this applies to one task at a time, and to one new actor in [`INHERITED_ACTOR_MS`]. Global schedulers pass it to other nodes with the job's demands.
 //! - A node with one job computes no shares.
 
 use std::{
@@ -160,6 +160,15 @@ impl Shares {
     /// The priority that a job inherits through its blocked leases on this node.
     pub(super) fn priority_from_holders(&self, job: JobId) -> Option<i32> {
         self.jobs.get(&job)?.priority_from_holders
+    }
+
+    /// The same for all jobs, for a load report.
+    pub(super) fn inheriting(&self) -> Vec<(JobId, i32)> {
+        self.jobs
+            .iter()
+            .filter_map(|(job, usage)| Some((*job, usage.priority_from_holders?)))
+            .take(HOLDERS_MAX)
+            .collect()
     }
 
     pub(super) fn rank(&self, job: JobId, is_actor: bool) -> Rank {

@@ -298,6 +298,10 @@ impl LocalSchedulerCore {
     /// As [`LocalSchedulerCore::end`]. Only the CPUs are free before `user` has [vacated](LocalSchedulerCore::on_vacated) the resources.
     pub(super) fn end_in_use(&mut self, number: u64, user: Option<ProcessId>) -> bool {
         let Some(granted) = self.leases.remove(&number) else { return false };
+        if granted.key.owner.is_manager() && granted.has_node_resources() {
+            self.recalls.pinned_patience.on_ended(granted.since);
+        }
+        granted.recalled.into_iter().for_each(|at| self.recalls.task_patience.on_ended(at));
         let lent = granted.lends.then(|| granted.lendable_cpus());
         let rest = match user.filter(|_| !granted.rest.demand().is_empty()) {
             Some(worker) => self.loans.of_retired.insert(worker, granted.rest),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
-    fair_share::EXPECT_MS_MAX, past_use::PastUse, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX,
-    OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
+    fair_share::EXPECT_MS_MAX, past_use::PastUse, patience::Patience, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX,
+    MOVING_PAUSE_MS_MAX, OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
 };
 use crate::{protocol::ProcessId, recent::Recent};
 
@@ -246,6 +246,12 @@ pub(super) struct Recalls {
     pub(super) task_use: PastUse,
     /// Decides about new actors and bundles.
     pub(super) total_use: PastUse,
+    /// For the lives of actors and bundles.
+    pub(super) pinned_patience: Patience,
+    /// For the time from a recall to the end of its lease.
+    pub(super) task_patience: Patience,
+    /// The jobs that inherit a priority through their blocked leases, as of the last pass.
+    pub(super) inheriting: Vec<(JobId, i32)>,
 }
 
 impl Recalls {
@@ -260,6 +266,11 @@ impl Recalls {
     /// The number of recalled leases that will probably free CPUs soon.
     pub(super) fn pending(&self, now: Millis) -> usize {
         self.pending.values().filter(|recalled| now.0 < recalled.0 + RECALL_AGAIN_MS).count()
+    }
+
+    /// The recalled leases that hold CPUs, with the time of the recall.
+    pub(super) fn all_pending(&self) -> impl Iterator<Item = (u64, Millis)> + '_ {
+        self.pending.iter().map(|(lease, at)| (*lease, *at))
     }
 
     /// The next time at which a recalled lease no longer counts as pending.

@@ -44,6 +44,8 @@ impl LocalSchedulerCore {
             holders: self.holders(),
             pinned: self.pinned_by_job(),
             lasting: self.lasting(now),
+            patience_ms: self.recent_ms(),
+            inheriting: self.recalls.inheriting.clone(),
             draining,
             free,
             recallable,

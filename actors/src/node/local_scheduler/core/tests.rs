@@ -12,6 +12,7 @@ mod blocked;
 mod bundles;
 mod competing_jobs;
 mod elsewhere;
+mod expiry;
 mod fair_share;
 mod lasting_work;
 mod nested;
@@ -89,6 +90,11 @@ fn needed(effects: &[LocalSchedulerEffect]) -> Vec<u64> {
         _ => None,
     };
     effects.iter().filter_map(need).collect()
+}
+
+fn without_probes(mut effects: Vec<LocalSchedulerEffect>) -> Vec<LocalSchedulerEffect> {
+    effects.retain(|effect| !matches!(effect, LocalSchedulerEffect::Probe { .. }));
+    effects
 }
 
 fn lease(number: u64) -> LeaseId {
@@ -292,8 +298,8 @@ fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     let again = RECALL_AFTER_MS + RECALL_AGAIN_MS;
     assert_eq!(kit.pass(crate::placement::starvation::STARVING_MS), []);
     assert_eq!(kit.core.deadline(), Some(Millis(again)));
-    assert_eq!(kit.pass(again), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
-    assert_eq!(kit.pass(again + RECALL_AGAIN_MS), [], "each lease is recalled once");
+    assert_eq!(without_probes(kit.pass(again)), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
+    assert_eq!(without_probes(kit.pass(again + RECALL_AGAIN_MS)), [], "each lease is recalled once");
     kit.core.on_return(lease(first[1]), LeaseEnd::Idle, &mut kit.effects);
     assert_eq!(needed(&kit.pass(again + RECALL_AGAIN_MS)).len(), 1);
 }

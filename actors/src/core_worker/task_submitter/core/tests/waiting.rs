@@ -149,3 +149,15 @@ fn additional_tasks_are_lost_with_their_worker() {
         kit.take().into_iter().filter(|effect| matches!(effect, TaskSubmitterEffect::Lost { was_alone: false, .. }));
     assert_eq!(lost.count(), 2);
 }
+
+#[test]
+fn an_additional_task_that_returns_waits_for_another_lease() {
+    let mut kit = Kit::lent();
+    kit.submit(ASYNC..ASYNC + 2);
+    kit.waiting(5, 1, 1);
+    assert_eq!(kit.additional(), [(1, ASYNC + 1)]);
+    kit.core.on_recalled(lease(1), &mut kit.effects);
+    kit.core.on_tasks_stolen(Millis(6), lease(1), &[TaskId::driver(JobId(1)).child(ASYNC + 1)], &mut kit.effects);
+    kit.grant(2);
+    assert_eq!(kit.sent(), [(2, ASYNC + 1)]);
+}

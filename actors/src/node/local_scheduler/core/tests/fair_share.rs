@@ -179,7 +179,7 @@ fn the_last_task_of_a_job_does_not_yield_to_an_equal_actor() {
     let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), manager, &JobCode { job: JobId(2), ..code(manager) }, demand, &mut kit.effects);
     let effects: Vec<_> = (0..20).flat_map(|second| kit.pass(second * 1_000)).collect();
-    assert_eq!(effects, [LocalSchedulerEffect::Recall(process(1, 100), long)]);
+    assert_eq!(without_probes(effects), [LocalSchedulerEffect::Recall(process(1, 100), long)]);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn a_blocked_holder_of_a_gpu_inherits_the_priority_of_a_group() {
     let (mut busy, _, spec) = with_starved_parent();
     assert_eq!(busy.kit.core.load(Millis(0), 0, 0).pinned[0].2, ResourceSet::new().with(GPU, 1.0));
     let job = GroupJob { id: JobId(3), share: JobShare { priority: 2, ..JobShare::default() } };
-    busy.kit.core.on_group_waits(Millis(busy.now), PlacementGroupId(1), job, spec.demand, None);
+    busy.kit.core.on_group_waits(Millis(busy.now), PlacementGroupId(1), job, spec.demand, Default::default());
     assert!(busy.run(9)[0] > 1.0);
 }
 

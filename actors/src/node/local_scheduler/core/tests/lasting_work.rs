@@ -57,8 +57,10 @@ impl Nodes {
         Some(number)
     }
 
-    fn end_all(&mut self, node: usize) {
-        let leases: Vec<_> = self.kits[node].core.leases.iter().map(|(number, lease)| (*number, lease.key)).collect();
+    /// Ends the work of at least this age.
+    fn end_older(&mut self, node: usize, age_ms: u64) {
+        let older = self.kits[node].core.leases.iter().filter(|(_, lease)| self.now.since(lease.since) >= age_ms);
+        let leases: Vec<_> = older.map(|(number, lease)| (*number, lease.key)).collect();
         for (number, key) in leases {
             self.demand(node, key.owner, key.class, 0);
             self.kits[node].core.on_return(lease(number), LeaseEnd::Idle, &mut Vec::new());
@@ -89,7 +91,7 @@ impl Nodes {
     fn refusals(&mut self, seconds: u64, owner: ProcessId) -> usize {
         let is_refused = |_: &u64| {
             self.step();
-            self.end_all(1);
+            self.end_older(1, 0);
             self.start(1, owner).is_none()
         };
         (0..seconds * 1_000 / STEP_MS).filter(is_refused).count()
@@ -100,7 +102,7 @@ impl Nodes {
 fn a_group_that_waits_for_an_old_actor_holds_no_other_node() {
     let mut nodes = Nodes::with_blocked_group(2, ACTORS);
     assert_eq!(nodes.refusals(100, ACTORS), 0);
-    nodes.end_all(0);
+    nodes.end_older(0, 0);
     assert_eq!(nodes.start(0, ACTORS), None, "the freed resources are kept for the group");
     nodes.refusals(1, ACTORS);
     assert!(nodes.is_placed);
@@ -112,7 +114,7 @@ fn a_group_holds_other_nodes_for_a_minute_of_a_long_task() {
     let mut nodes = Nodes::with_blocked_group(2, tasks);
     assert!(nodes.refusals(61, tasks) > 1_000);
     assert_eq!(nodes.refusals(100, tasks), 0);
-    nodes.end_all(0);
+    nodes.end_older(0, 0);
     nodes.refusals(1, tasks);
     assert!(nodes.is_placed);
 }
@@ -124,4 +126,22 @@ fn a_waiting_group_prefers_nodes_without_old_actors() {
     nodes.step();
     let is_notified = |kit: &Kit| !kit.core.groups.waiting.is_empty();
     assert_eq!(Vec::from_iter(nodes.kits.iter().map(is_notified)), [false, true, true]);
+}
+
+#[test]
+fn a_group_gets_its_nodes_from_a_stream_of_long_work() {
+    for (owner, life_ms) in [(ACTORS, 12_000), (ACTORS, 300_000), (process(1, 1), 300_000)] {
+        let mut nodes = Nodes::with_blocked_group(2, owner);
+        let (began, mut starts) = (nodes.now, 0);
+        while !nodes.is_placed {
+            assert!(nodes.now.since(began) < 3 * life_ms, "{owner} with lives of {life_ms} ms");
+            (0..2).for_each(|node| nodes.end_older(node, life_ms));
+            // The lives are staggered, so no node becomes empty by itself.
+            if nodes.now.since(began) >= starts * life_ms / 8 {
+                nodes.start(starts as usize % 2, owner);
+                starts += 1;
+            }
+            nodes.step();
+        }
+    }
 }

@@ -1,0 +1,61 @@
+//! `Patience`: how long the node expects running work to last, learned from work that has ended.
+//!
+//! A short limit would let a stream of long actors starve a wider demand. A long one would keep resources idle for an actor that never
+//! ends. So the limit is short, until work has ended after a longer time while another job waited.
+
+use actinic_gcs::Millis;
+
+#[derive(Default)]
+pub(super) struct Patience {
+    /// The earliest beginning of the work that has ended since the last pass.
+    ended: Option<Millis>,
+    /// Since when a demand or group waits. Only that part of a duration counts.
+    waits_since: Option<Millis>,
+    learned_ms: u64,
+    /// When `learned_ms` is forgotten.
+    until: Millis,
+}
+
+impl Patience {
+    pub(super) fn on_ended(&mut self, began: Millis) {
+        self.ended = Some(self.ended.map_or(began, |other| other.min(began)));
+    }
+
+    /// `has_waiter` tells whether a demand or group waits for such work.
+    pub(super) fn on_pass(&mut self, now: Millis, has_waiter: bool) {
+        if now >= self.until {
+            self.learned_ms = 0;
+        }
+        self.waits_since = has_waiter.then(|| self.waits_since.unwrap_or(now));
+        let began = self.ended.take().zip(self.waits_since).map(|(began, waits_since)| began.max(waits_since));
+        let twice_ms = began.map(|began| now.since(began).saturating_mul(2));
+        if let Some(twice_ms) = twice_ms.filter(|twice_ms| *twice_ms >= self.learned_ms) {
+            (self.learned_ms, self.until) = (twice_ms, now.after(twice_ms.saturating_mul(2)));
+        }
+    }
+
+    /// Twice the longest recent duration, or `least_ms`.
+    pub(super) fn ms(&self, least_ms: u64) -> u64 {
+        self.learned_ms.max(least_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_counts_only_beside_a_waiter_and_for_a_while() {
+        let mut patience = Patience::default();
+        let mut after = |began, now, has_waiter| {
+            patience.on_ended(Millis(began));
+            patience.on_pass(Millis(now), has_waiter);
+            patience.ms(10)
+        };
+        assert_eq!(after(0, 100, false), 10);
+        assert_eq!(after(0, 1_000, true), 10);
+        assert_eq!(after(0, 1_100, true), 200);
+        assert_eq!(after(1_498, 1_499, true), 200);
+        assert_eq!(after(1_499, 1_500, true), 10);
+    }
+}

@@ -1,0 +1,38 @@
+//! Tests of leases that their owner does not return.
+
+use super::*;
+
+/// Owner 1 holds both CPUs, and ignores a recall for owner 2. Returns the lease that has expired.
+fn with_expired_lease() -> (Kit, LeaseId) {
+    let mut kit = kit(2.0);
+    for (number, worker) in needed(&kit.demand(0, 1, 1.0, 9)).into_iter().zip(50..) {
+        kit.core.on_worker(lease(number), process(1, worker), &mut Vec::new());
+    }
+    kit.demand(0, 2, 1.0, 1);
+    let probed = |effect| if let LocalSchedulerEffect::Probe { lease, .. } = effect { Some(lease) } else { None };
+    let overdue = (0..20).find_map(|_| kit.pass(kit.core.deadline()?.0).into_iter().find_map(probed)).unwrap();
+    kit.core.on_expired(Millis(2_000), overdue, &mut kit.effects);
+    (kit, overdue)
+}
+
+#[test]
+fn an_expired_lease_frees_its_resources_and_keeps_its_worker() {
+    let (mut kit, expired) = with_expired_lease();
+    let effects = kit.pass(2_000);
+    assert!(!effects.iter().any(|effect| matches!(effect, LocalSchedulerEffect::Ended(..))));
+    let granted = needed(&effects)[0];
+    assert_eq!(kit.core.leases[&granted].key.owner, process(1, 2));
+    kit.demand(2_000, 2, 1.0, 0);
+    kit.core.on_return(lease(granted), LeaseEnd::Idle, &mut Vec::new());
+    assert!(needed(&kit.pass(2_001)).is_empty(), "an unresponsive owner gets no lease");
+    kit.core.on_return(expired, LeaseEnd::Idle, &mut kit.effects);
+    let effects = kit.pass(2_002);
+    assert!(effects.contains(&LocalSchedulerEffect::Ended(expired, LeaseEnd::Idle)) && needed(&effects).len() == 1);
+}
+
+#[test]
+fn an_expired_lease_ends_with_its_owner() {
+    let (mut kit, expired) = with_expired_lease();
+    kit.core.on_process_died(process(1, 1), &mut kit.effects);
+    assert!(kit.pass(2_000).contains(&LocalSchedulerEffect::Ended(expired, LeaseEnd::Abandoned)));
+}
