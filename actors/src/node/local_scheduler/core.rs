@@ -526,7 +526,7 @@ impl LocalSchedulerCore {
                 self.forget(owner, effects);
             }
         }
-        self.groups_lose_node(node, effects);
+        self.groups_lose_node(now, node, effects);
     }
 
     /// Withdraws the demands of a lost actor manager, and ends its leases. Detached actors continue, so that this node can take
@@ -554,6 +554,7 @@ impl LocalSchedulerCore {
     pub fn dispatch(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         self.wanted.forget_late(now);
         self.forget_uncommitted(now);
+        self.forget_freed_bundles();
         self.recalls.task_use.advance(now);
         self.recalls.total_use.advance(now);
         self.end_revoked(now, effects);

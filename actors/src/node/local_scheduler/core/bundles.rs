@@ -47,6 +47,8 @@ pub(super) struct Bundle {
 #[derive(Default)]
 pub(super) struct Groups {
     bundles: BTreeMap<(PlacementGroupId, u32), Bundle>,
+    /// Released bundles that keep their resources until their leases have ended. `since` is the time of the release.
+    released: Vec<Bundle>,
     sites: BTreeMap<PlacementGroupId, Site>,
     /// The latest removed groups.
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
@@ -71,7 +73,7 @@ impl Groups {
     }
 
     pub(super) fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
-        (self.bundles.values()).map(|Bundle { job, resources, since, .. }| Pinned {
+        self.bundles.values().chain(&self.released).map(|Bundle { job, resources, since, .. }| Pinned {
             job: job.id,
             share: job.share,
             resources,
@@ -134,7 +136,7 @@ impl LocalSchedulerCore {
             }
             PlacementGroupMessage::Release(group, bundles) => {
                 self.groups.handover = Some((from, now.after(HANDOVER_MS)));
-                bundles.into_iter().for_each(|index| self.release_bundle((group, index)))
+                bundles.into_iter().for_each(|index| self.release_bundle(now, (group, index)))
             }
             PlacementGroupMessage::Where(site) => {
                 // Its node sends no location after the removal of a group. So only the connection to that node was lost.
@@ -180,14 +182,14 @@ impl LocalSchedulerCore {
         for (index, demand) in bundles {
             let key = (group, *index);
             // Reserved by an earlier attempt that failed.
-            self.release_bundle(key);
+            self.release_bundle(now, key);
             let place = PlacementGroupId(u128::from(self.number()));
             let (bundles, strategy) = (vec![demand.clone()], PlacementStrategy::Pack);
             let request = GroupRequest { id: place, bundles, strategy, wait_for_nodes: false };
             let made = self.placement.create(request, &mut Vec::new());
             if !matches!(made, Ok(true)) {
                 self.placement.remove_group(place, true, &mut Vec::new());
-                taken.into_iter().for_each(|key| self.release_bundle(key));
+                taken.into_iter().for_each(|key| self.release_bundle(now, key));
                 return false;
             }
             let resources = demand.clone();
@@ -197,11 +199,18 @@ impl LocalSchedulerCore {
         true
     }
 
-    fn release_bundle(&mut self, key: (PlacementGroupId, u32)) {
+    fn release_bundle(&mut self, now: Millis, key: (PlacementGroupId, u32)) {
         if let Some(bundle) = self.groups.bundles.remove(&key) {
             self.recalls.pinned_patience.on_ended(bundle.since);
             self.placement.remove_group(bundle.place, false, &mut Vec::new());
+            if self.placement.group_nodes(bundle.place).is_some() {
+                self.groups.released.push(Bundle { since: now, ..bundle });
+            }
         }
+    }
+
+    pub(super) fn forget_freed_bundles(&mut self) {
+        self.groups.released.retain(|bundle| self.placement.group_nodes(bundle.place).is_some());
     }
 
     /// The group was removed: waiting demands fail, and its leases end.
@@ -223,10 +232,10 @@ impl LocalSchedulerCore {
     }
 
     /// A node disconnected. The groups that its global scheduler placed are removed.
-    pub(super) fn groups_lose_node(&mut self, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
+    pub(super) fn groups_lose_node(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
         let ours = self.groups.bundles.iter().filter(|(_, bundle)| bundle.home == node);
         let lost: Vec<_> = ours.map(|(key, _)| *key).collect();
-        lost.into_iter().for_each(|key| self.release_bundle(key));
+        lost.into_iter().for_each(|key| self.release_bundle(now, key));
         let of_node = self.groups.sites.values().filter(|site| site.home == node);
         let gone: Vec<_> = of_node.map(|site| site.group).collect();
         gone.into_iter().for_each(|group| self.group_removed(group, effects));
@@ -236,7 +245,7 @@ impl LocalSchedulerCore {
     pub(super) fn forget_uncommitted(&mut self, now: Millis) {
         let late = |bundle: &Bundle| !bundle.committed && now.0 >= bundle.since.0 + PREPARED_MS_MAX;
         let late: Vec<_> = self.groups.bundles.iter().filter(|(_, bundle)| late(bundle)).map(|(key, _)| *key).collect();
-        late.into_iter().for_each(|key| self.release_bundle(key));
+        late.into_iter().for_each(|key| self.release_bundle(now, key));
     }
 
     /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.

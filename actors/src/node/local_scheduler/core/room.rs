@@ -127,10 +127,11 @@ impl LocalSchedulerCore {
         has_smaller && held.covers(&self.lacking(demand))
     }
 
-    /// The resources that would be free after a recall of all leases.
+    /// The resources that would be free after a recall of all leases, and the end of retired workers.
     pub(super) fn recallable(&self) -> ResourceSet {
         let mut all = ResourceSet::new();
         self.recallable_leases().for_each(|(_, _, demand)| all.add(demand));
+        self.loans.of_retired.values().for_each(|ending| all.add(ending.demand()));
         all
     }
 

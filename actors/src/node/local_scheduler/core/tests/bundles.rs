@@ -69,9 +69,10 @@ fn a_demand_for_a_group_is_granted_in_its_bundle_only() {
     assert_eq!(granted.len(), 1, "the bundle holds one lease, although the node has more resources");
     kit.group(2, PlacementGroupMessage::Release(GROUP, vec![0]));
     assert_eq!(kit.free(), 3.0, "a running task keeps the resources of the bundle");
+    assert_eq!(kit.core.pinned_by_job()[0].2, cpus(1.0), "a waiting group can still expect them");
     kit.core.on_return(lease(granted[0]), LeaseEnd::Idle, &mut kit.effects);
     kit.pass(2);
-    assert_eq!(kit.free(), 4.0);
+    assert_eq!((kit.free(), kit.core.pinned_by_job().len()), (4.0, 0));
 }
 
 #[test]
