@@ -348,10 +348,10 @@ pub enum NodeToWorker {
     Revoked(LeaseId),
     /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
     Yield(LeaseId),
-    /// The owner has not returned this recalled lease. Repeated while that lasts.
+    /// Others wait for the resources of this lease. Repeated while that lasts.
     Probe(LeaseId),
     /// Sent to the owner with each probe of this worker. It answers with [`WorkerToWorker::KeepLease`].
-    Overdue {
+    ProbeOwner {
         lease: LeaseId,
         worker: ProcessId,
     },
@@ -647,7 +647,7 @@ pub enum WorkerToWorker {
     },
     /// This lease has lent its CPUs for a while, so it may not get them back.
     LongLoan(LeaseId),
-    /// The owner of an overdue lease is responsive, so the lease must not expire. It may still encode a task.
+    /// The owner of a probed lease is responsive, so the lease must not expire. It may still encode a task.
     KeepLease(LeaseId),
     /// All tasks that the sender has under this lease wait at an `await`, so it can run more of them.
     WaitingTasks {

@@ -126,10 +126,10 @@ fn a_suspended_owner_does_not_block_another_job() {
     let (batch, owner) = (connect(&cluster), BacklogOwner::remote());
     let process = Pid::from_raw(batch.get(owner.pid_when_busy()).unwrap() as i32).unwrap();
     kill_process(process, Signal::STOP).unwrap();
-    let urgent = Runtime::builder().address(cluster.address()).priority(1).init().unwrap();
+    let lower = Runtime::builder().address(cluster.address()).priority(-1).init().unwrap();
     let together = tempfile::tempdir().unwrap();
     let tasks: Vec<_> = (0..2).map(|_| meets.remote(together.path().to_owned(), 2)).collect();
-    let met = urgent.get_timeout(&tasks, Duration::from_secs(60));
+    let met = lower.get_timeout(&tasks, Duration::from_secs(60));
     kill_process(process, Signal::CONT).unwrap();
     met.unwrap();
     let _entered = batch.enter();

@@ -411,7 +411,7 @@ impl FrameHandler for NodeHandler {
                     core.to_node(&WorkerToNode::Expired(lease))
                 }
                 NodeToWorker::Probe(_) => {}
-                NodeToWorker::Overdue { lease, worker } => {
+                NodeToWorker::ProbeOwner { lease, worker } => {
                     _ = core.to_process(worker, &WorkerToWorker::KeepLease(lease))
                 }
                 NodeToWorker::Yield(lease) => core.receiver.on_yield(lease),

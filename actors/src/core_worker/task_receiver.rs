@@ -122,7 +122,7 @@ impl TaskReceiver {
         self.blocked_detector.lock().serve(lease, owner, has_cpu)
     }
 
-    /// The owner has not returned this recalled lease. Returns whether it has expired.
+    /// Others wait for the resources of this lease. Returns whether it has expired.
     pub(super) fn on_probe(&self, lease: LeaseId) -> bool {
         let is_busy = self.inbound.lock().running().any(|execution| execution.to == ReplyTo::Task(lease));
         self.blocked_detector.lock().on_probe(lease, is_busy)

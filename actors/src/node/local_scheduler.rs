@@ -158,7 +158,7 @@ impl LocalScheduler {
                 }
                 LocalSchedulerEffect::Probe { owner, worker, lease } => {
                     self.shared.router.to_process(worker, NodeToWorker::Probe(lease));
-                    self.shared.router.to_process(owner, NodeToWorker::Overdue { lease, worker });
+                    self.shared.router.to_process(owner, NodeToWorker::ProbeOwner { lease, worker });
                 }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
                     // A lease outlasts its manager only if this node takes the actor over.

@@ -138,7 +138,7 @@ pub enum LocalSchedulerEffect {
     Recall(ProcessId, LeaseId),
     /// Request the worker of a lease to run no more of its own tasks under it.
     Yield(ProcessId, LeaseId),
-    /// Probe the owner and the worker of an overdue lease. The worker may answer with [`LocalSchedulerCore::on_expired`].
+    /// Probe the owner and the worker of a lease. The worker may answer with [`LocalSchedulerCore::on_expired`].
     Probe { owner: ProcessId, worker: ProcessId, lease: LeaseId },
     /// Request an actor manager to move the actor of a lease to another node.
     Vacate(ProcessId, LeaseId),
@@ -578,10 +578,10 @@ impl LocalSchedulerCore {
         self.spill(now, &shares, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
-        self.probe_overdue(now, effects);
+        self.probe(now, shares.is_contested(), effects);
         self.wanted.settle();
         self.recalls.inheriting = shares.inheriting();
-        self.due = [self.next_due(now), shares.next_due(now), self.next_probe()].into_iter().flatten().min();
+        self.due = [self.next_due(now), shares.next_due(now), self.expiry.next_probe].into_iter().flatten().min();
     }
 }
 

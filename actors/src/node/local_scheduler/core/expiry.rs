@@ -1,8 +1,8 @@
-//! Takes back the resources of recalled leases that their owner does not return, such as a driver after Ctrl-Z.
+//! Takes back the resources of idle leases from an unresponsive owner, such as a driver after Ctrl-Z.
 //!
-//! 1. The node *probes* the owner and the worker of each overdue lease. A responsive owner sends a message to the worker.
+//! 1. The node *probes* the owner and the worker of a lease. A responsive owner sends a message to the worker.
 //! 2. Without that message and without a task between two probes, the lease *expires*. The worker returns later tasks to the owner.
-//! 3. The node frees the resources, and recalls the owner's other leases.
+//! 3. The node frees the resources, and recalls all leases of the owner.
 //!
 //! Invariants:
 //! - The worker of an expired lease serves no other one until the owner has returned it. So the owner loses no task and no result.
@@ -19,7 +19,7 @@ use crate::protocol::{LeaseEnd, LeaseId, ProcessId};
 pub(super) struct Expiry {
     /// The workers of expired leases, by owner and lease.
     workers: BTreeMap<(ProcessId, u64), ProcessId>,
-    next_probe: Millis,
+    pub(super) next_probe: Option<Millis>,
 }
 
 impl Expiry {
@@ -33,34 +33,39 @@ impl Expiry {
 }
 
 impl LocalSchedulerCore {
-    pub(super) fn probe_overdue(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
-        if self.next_probe().is_none_or(|at| now < at) {
+    /// Probes overdue leases. While jobs compete it probes all others, too: a higher priority or a share may exempt them from recalls.
+    pub(super) fn probe(&mut self, now: Millis, is_contested: bool, effects: &mut Vec<LocalSchedulerEffect>) {
+        if !is_contested && !self.recalls.has_pending() {
+            self.expiry.next_probe = None;
             return;
         }
-        self.expiry.next_probe = now.after(RECALL_AGAIN_MS);
-        for (number, _) in self.recalls.all_pending().filter(|(_, at)| now.since(*at) >= RECALL_AGAIN_MS) {
-            let Some(granted) = self.leases.get(&number).filter(|granted| granted.bundle.is_none()) else { continue };
-            let (owner, lease) = (granted.key.owner, LeaseId { node: self.node, number });
-            effects.extend(granted.worker.map(|worker| LocalSchedulerEffect::Probe { owner, worker, lease }));
+        if now < *self.expiry.next_probe.get_or_insert(now.after(RECALL_AGAIN_MS)) {
+            return;
         }
-    }
-
-    pub(super) fn next_probe(&self) -> Option<Millis> {
-        let oldest = self.recalls.all_pending().map(|(_, at)| at).min()?;
-        Some(oldest.after(RECALL_AGAIN_MS).max(self.expiry.next_probe))
+        self.expiry.next_probe = Some(now.after(RECALL_AGAIN_MS));
+        let probes = self.recallable_leases().filter_map(|(number, granted, _)| {
+            let is_overdue = granted.recalled.is_some_and(|at| now.since(at) >= RECALL_AGAIN_MS);
+            let (owner, lease) = (granted.key.owner, LeaseId { node: self.node, number });
+            (is_contested || is_overdue).then_some(LocalSchedulerEffect::Probe {
+                owner,
+                worker: granted.worker?,
+                lease,
+            })
+        });
+        effects.extend(probes);
     }
 
     /// The worker of a probed lease accepts no more tasks under it.
     pub fn on_expired(&mut self, now: Millis, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
         let Some(granted) = self.leases.get(&lease.number) else { return };
         let (owner, Some(worker)) = (granted.key.owner, granted.worker) else { return };
-        self.end(lease.number);
-        self.expiry.workers.insert((owner, lease.number), worker);
         let held = self.of_process.range((owner, 0)..=(owner, u64::MAX)).map(|(_, number)| *number);
         let is_owned = |number: &u64| self.leases.get(number).is_some_and(|other| other.key.owner == owner);
-        let others: Vec<_> =
+        let unrecalled: Vec<_> =
             held.filter(|number| is_owned(number) && self.recalls.candidates().contains(number)).collect();
-        others.into_iter().for_each(|number| self.recall_lease(now, number, effects));
+        unrecalled.into_iter().for_each(|number| self.recall_lease(now, number, effects));
+        self.end(lease.number);
+        self.expiry.workers.insert((owner, lease.number), worker);
     }
 
     /// Ends the expired leases for which `end_of` returns an end. It gets the number, the owner and the worker.

@@ -268,9 +268,9 @@ impl Recalls {
         self.pending.values().filter(|recalled| now.0 < recalled.0 + RECALL_AGAIN_MS).count()
     }
 
-    /// The recalled leases that hold CPUs, with the time of the recall.
-    pub(super) fn all_pending(&self) -> impl Iterator<Item = (u64, Millis)> + '_ {
-        self.pending.iter().map(|(lease, at)| (*lease, *at))
+    /// Whether any recalled lease holds CPUs.
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// The next time at which a recalled lease no longer counts as pending.

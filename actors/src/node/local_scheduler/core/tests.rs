@@ -78,6 +78,12 @@ impl Kit {
     }
 
     fn pass(&mut self, now: u64) -> Vec<LocalSchedulerEffect> {
+        let mut effects = self.pass_with_probes(now);
+        effects.retain(|effect| !matches!(effect, LocalSchedulerEffect::Probe { .. }));
+        effects
+    }
+
+    fn pass_with_probes(&mut self, now: u64) -> Vec<LocalSchedulerEffect> {
         self.core.dispatch(Millis(now), &mut self.effects);
         self.core.sanity_check();
         std::mem::take(&mut self.effects)
@@ -90,11 +96,6 @@ fn needed(effects: &[LocalSchedulerEffect]) -> Vec<u64> {
         _ => None,
     };
     effects.iter().filter_map(need).collect()
-}
-
-fn without_probes(mut effects: Vec<LocalSchedulerEffect>) -> Vec<LocalSchedulerEffect> {
-    effects.retain(|effect| !matches!(effect, LocalSchedulerEffect::Probe { .. }));
-    effects
 }
 
 fn lease(number: u64) -> LeaseId {
@@ -298,8 +299,8 @@ fn a_starving_owner_gets_a_lease_of_the_largest_holder() {
     let again = RECALL_AFTER_MS + RECALL_AGAIN_MS;
     assert_eq!(kit.pass(crate::placement::starvation::STARVING_MS), []);
     assert_eq!(kit.core.deadline(), Some(Millis(again)));
-    assert_eq!(without_probes(kit.pass(again)), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
-    assert_eq!(without_probes(kit.pass(again + RECALL_AGAIN_MS)), [], "each lease is recalled once");
+    assert_eq!(kit.pass(again), [LocalSchedulerEffect::Recall(process(1, 1), lease(first[1]))]);
+    assert_eq!(kit.pass(again + RECALL_AGAIN_MS), [], "each lease is recalled once");
     kit.core.on_return(lease(first[1]), LeaseEnd::Idle, &mut kit.effects);
     assert_eq!(needed(&kit.pass(again + RECALL_AGAIN_MS)).len(), 1);
 }

@@ -2,6 +2,11 @@
 
 use super::*;
 
+fn first_probed(kit: &mut Kit) -> LeaseId {
+    let probed = |effect| if let LocalSchedulerEffect::Probe { lease, .. } = effect { Some(lease) } else { None };
+    (0..20).find_map(|_| kit.pass_with_probes(kit.core.deadline()?.0).into_iter().find_map(probed)).unwrap()
+}
+
 /// Owner 1 holds both CPUs, and ignores a recall for owner 2. Returns the lease that has expired.
 fn with_expired_lease() -> (Kit, LeaseId) {
     let mut kit = kit(2.0);
@@ -9,8 +14,7 @@ fn with_expired_lease() -> (Kit, LeaseId) {
         kit.core.on_worker(lease(number), process(1, worker), &mut Vec::new());
     }
     kit.demand(0, 2, 1.0, 1);
-    let probed = |effect| if let LocalSchedulerEffect::Probe { lease, .. } = effect { Some(lease) } else { None };
-    let overdue = (0..20).find_map(|_| kit.pass(kit.core.deadline()?.0).into_iter().find_map(probed)).unwrap();
+    let overdue = first_probed(&mut kit);
     kit.core.on_expired(Millis(2_000), overdue, &mut kit.effects);
     (kit, overdue)
 }
@@ -35,4 +39,21 @@ fn an_expired_lease_ends_with_its_owner() {
     let (mut kit, expired) = with_expired_lease();
     kit.core.on_process_died(process(1, 1), &mut kit.effects);
     assert!(kit.pass(2_000).contains(&LocalSchedulerEffect::Ended(expired, LeaseEnd::Abandoned)));
+}
+
+#[test]
+fn a_lease_of_a_higher_priority_can_expire_without_a_recall() {
+    let mut kit = kit(1.0);
+    let held = lease(needed(&kit.demand(0, 1, 1.0, 9))[0]);
+    kit.core.on_worker(held, process(1, 50), &mut Vec::new());
+    let (owner, spec) = (process(1, 2), spec(1.0, SchedulingStrategy::Default));
+    let share = crate::protocol::JobShare { priority: -1, ..Default::default() };
+    let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
+    kit.core.on_demand(Millis(0), owner, &JobCode { job: JobId(2), share, ..code(owner) }, demand, &mut kit.effects);
+    kit.pass(0);
+    assert_eq!(first_probed(&mut kit), held);
+    kit.core.on_expired(Millis(2_000), held, &mut kit.effects);
+    let effects = kit.pass(2_000);
+    assert!(effects.contains(&LocalSchedulerEffect::Recall(process(1, 1), held)));
+    assert_eq!(kit.core.leases[&needed(&effects)[0]].key.owner, owner);
 }

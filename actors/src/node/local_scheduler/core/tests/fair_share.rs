@@ -179,7 +179,7 @@ fn the_last_task_of_a_job_does_not_yield_to_an_equal_actor() {
     let demand = Demand { class: ClassId(0), spec, want: 1, elsewhere: 0, work: Workload::default(), revision: 1 };
     kit.core.on_demand(Millis(0), manager, &JobCode { job: JobId(2), ..code(manager) }, demand, &mut kit.effects);
     let effects: Vec<_> = (0..20).flat_map(|second| kit.pass(second * 1_000)).collect();
-    assert_eq!(without_probes(effects), [LocalSchedulerEffect::Recall(process(1, 100), long)]);
+    assert_eq!(effects, [LocalSchedulerEffect::Recall(process(1, 100), long)]);
 }
 
 #[test]
