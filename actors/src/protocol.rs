@@ -278,7 +278,9 @@ pub enum WorkerToNode {
     Vacated,
     /// The reply to [`NodeToWorker::Revoked`] if tasks still run, and no other process needs this worker.
     Expendable(LeaseId),
-    /// The reply to [`NodeToWorker::Probe`] if the lease is idle. The worker runs no more tasks under it.
+    /// The reply to [`NodeToWorker::Probe`] if the lease has had no task since the last one.
+    Quiet(LeaseId),
+    /// The reply to the next probe of a quiet lease, unless its owner has answered. The worker runs no more tasks under it.
     Expired(LeaseId),
     /// A message for a process without a direct connection.
     Relay {
@@ -348,9 +350,9 @@ pub enum NodeToWorker {
     Revoked(LeaseId),
     /// To the worker of a lease: another job claims its resources. The tasks that the worker submits need leases of their own.
     Yield(LeaseId),
-    /// Others wait for the resources of this lease. Repeated while that lasts.
+    /// Checks whether a lease for tasks is in use.
     Probe(LeaseId),
-    /// Sent to the owner with each probe of this worker. It answers with [`WorkerToWorker::KeepLease`].
+    /// A lease of this process is quiet. The process answers its worker with [`WorkerToWorker::KeepLease`].
     ProbeOwner {
         lease: LeaseId,
         worker: ProcessId,

@@ -407,10 +407,9 @@ impl FrameHandler for NodeHandler {
                         core.recalled(lease);
                     }
                 }
-                NodeToWorker::Probe(lease) if core.receiver.on_probe(lease) => {
-                    core.to_node(&WorkerToNode::Expired(lease))
+                NodeToWorker::Probe(lease) => {
+                    core.receiver.on_probe(lease).iter().for_each(|reply| core.to_node(reply))
                 }
-                NodeToWorker::Probe(_) => {}
                 NodeToWorker::ProbeOwner { lease, worker } => {
                     _ = core.to_process(worker, &WorkerToWorker::KeepLease(lease))
                 }

@@ -125,8 +125,8 @@ pub(super) struct BlockedDetector {
     has_cpu: bool,
     /// The latest lease with resources that another job claims.
     yielding: Option<LeaseId>,
-    /// The lease that has had no task since its last probe.
-    probed: Option<LeaseId>,
+    /// The last probed lease, and the number of its probes without a task or a message of its owner between them.
+    probed: Option<(LeaseId, u32)>,
     expired: Option<LeaseId>,
     progress: u64,
     looks: u32,
@@ -145,12 +145,18 @@ impl BlockedDetector {
         true
     }
 
-    /// Returns whether the lease has expired. That takes two probes, since a task may be arriving during the first one.
-    pub(super) fn on_probe(&mut self, lease: LeaseId, is_busy: bool) -> bool {
-        if std::mem::replace(&mut self.probed, (!is_busy).then_some(lease)) == Some(lease) && !is_busy {
-            (self.expired, self.yielding) = (Some(lease), Some(lease));
+    /// Returns the reply to a probe. `is_used` tells whether a task of the lease runs, or its owner has answered.
+    pub(super) fn on_probe(&mut self, lease: LeaseId, is_used: bool) -> Option<WorkerToNode> {
+        let probes = self.probed.filter(|(probed, _)| *probed == lease).map_or(0, |(_, probes)| probes) + 1;
+        self.probed = (!is_used).then_some((lease, probes));
+        match self.probed?.1 {
+            1 => None,
+            2 => Some(WorkerToNode::Quiet(lease)),
+            _ => {
+                (self.expired, self.yielding) = (Some(lease), Some(lease));
+                Some(WorkerToNode::Expired(lease))
+            }
         }
-        self.expired == Some(lease)
     }
 
     pub(super) fn on_yield(&mut self, lease: LeaseId) {

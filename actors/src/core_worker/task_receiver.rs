@@ -122,8 +122,8 @@ impl TaskReceiver {
         self.blocked_detector.lock().serve(lease, owner, has_cpu)
     }
 
-    /// Others wait for the resources of this lease. Returns whether it has expired.
-    pub(super) fn on_probe(&self, lease: LeaseId) -> bool {
+    /// The node checks whether a lease is in use. Returns the reply.
+    pub(super) fn on_probe(&self, lease: LeaseId) -> Option<WorkerToNode> {
         let is_busy = self.inbound.lock().running().any(|execution| execution.to == ReplyTo::Task(lease));
         self.blocked_detector.lock().on_probe(lease, is_busy)
     }

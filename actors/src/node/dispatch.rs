@@ -92,6 +92,7 @@ impl FrameHandler for WorkerHandler {
                 WorkerToNode::Blocked(lease) => self.shared.local(LocalSchedulerEvent::Blocked(lease)),
                 WorkerToNode::Unblocked(lease) => self.shared.local(LocalSchedulerEvent::Unblocked(lease)),
                 WorkerToNode::Vacated => self.shared.local(LocalSchedulerEvent::Vacated(self.process)),
+                WorkerToNode::Quiet(lease) => self.shared.local(LocalSchedulerEvent::Quiet(lease)),
                 WorkerToNode::Expired(lease) => self.shared.local(LocalSchedulerEvent::Expired(lease)),
                 WorkerToNode::Expendable(lease) => self.shared.local(LocalSchedulerEvent::Expendable(lease)),
                 WorkerToNode::FlushLogs => {

@@ -53,6 +53,7 @@ pub enum LocalSchedulerEvent {
     Vacated(ProcessId),
     /// The worker of a revoked lease can be ended.
     Expendable(LeaseId),
+    Quiet(LeaseId),
     Expired(LeaseId),
     /// Input objects arrived from another node: bytes and microseconds.
     Transfer(u64, u64),
@@ -156,8 +157,10 @@ impl LocalScheduler {
                 LocalSchedulerEffect::Yield(worker, lease) => {
                     self.shared.router.to_process(worker, NodeToWorker::Yield(lease))
                 }
-                LocalSchedulerEffect::Probe { owner, worker, lease } => {
-                    self.shared.router.to_process(worker, NodeToWorker::Probe(lease));
+                LocalSchedulerEffect::Probe(worker, lease) => {
+                    self.shared.router.to_process(worker, NodeToWorker::Probe(lease))
+                }
+                LocalSchedulerEffect::ProbeOwner { owner, worker, lease } => {
                     self.shared.router.to_process(owner, NodeToWorker::ProbeOwner { lease, worker });
                 }
                 LocalSchedulerEffect::Vacate(owner, lease) => {
@@ -288,7 +291,11 @@ impl Actor for LocalScheduler {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(REPORT, |this, _| this.report());
+        ctx.run_interval(REPORT, |this, _| {
+            this.report();
+            this.core.probe(this.shared.now(), &mut this.effects);
+            this.carry_out();
+        });
     }
 }
 
@@ -320,6 +327,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Vacated(worker) => self.core.on_vacated(worker),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),
+            LocalSchedulerEvent::Quiet(lease) => self.core.on_quiet(lease, &mut self.effects),
             LocalSchedulerEvent::Expired(lease) => self.core.on_expired(self.shared.now(), lease, &mut self.effects),
             LocalSchedulerEvent::Expendable(lease) => self.core.on_expendable(lease, &mut self.effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => self.core.on_transfer(bytes, took_us),

@@ -72,7 +72,7 @@ pub struct ReportedResources {
     pub holders: Vec<(JobId, JobShare, ResourceSet)>,
     /// The resources of actors, bundles and blocked tasks for each job.
     pub pinned: Vec<(JobId, JobShare, ResourceSet)>,
-    /// See [`NodeLoad::lasting`].
+    /// The resources of work that has run for longer than the node expects.
     pub lasting: ResourceSet,
     pub patience_ms: u64,
     pub total: ResourceSet,
@@ -91,8 +91,8 @@ impl ReportedResources {
             after_recalls,
             holders: load.holders.clone(),
             pinned: load.pinned.clone(),
-            lasting: load.lasting.clone(),
-            patience_ms: load.patience_ms,
+            lasting: load.contention.lasting.clone(),
+            patience_ms: load.contention.patience_ms,
             total,
         }
     }

@@ -40,14 +40,18 @@ pub struct NodeLoad {
     /// The same for actors, bundles and blocked tasks.
     #[serde(default)]
     pub pinned: Vec<(JobId, super::JobShare, ResourceSet)>,
-    /// The resources of actors, bundles and recalled tasks that have run for longer than the node expects.
     #[serde(default)]
+    pub contention: Box<Contention>,
+}
+
+/// What a node reports about the work for which other jobs may wait.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contention {
+    /// The resources of actors, bundles and recalled tasks that have run for longer than the node expects.
     pub lasting: ResourceSet,
     /// The expected maximum life of an actor or a bundle, in milliseconds.
-    #[serde(default)]
     pub patience_ms: u64,
     /// The jobs with blocked leases that hold what a higher priority lacks, with that priority.
-    #[serde(default)]
     pub inheriting: Vec<(JobId, i32)>,
 }
 

@@ -119,12 +119,11 @@ fn a_worker_that_stays_blocked_is_checked_less_often() {
 }
 
 #[test]
-fn a_lease_expires_at_the_second_probe_without_a_task() {
+fn a_lease_expires_at_the_third_probe_without_use() {
     let mut detector = BlockedDetector::default();
-    assert!(!detector.on_probe(LEASE, false) && detector.serve(LEASE, Some(OWNER), true));
-    assert_eq!(
-        [false, true, false, false].map(|is_busy| detector.on_probe(LEASE, is_busy)),
-        [false, false, false, true]
-    );
+    assert!(detector.on_probe(LEASE, false).is_none() && detector.serve(LEASE, Some(OWNER), true));
+    let replies = [false, false, true, false, false, false].map(|is_used| detector.on_probe(LEASE, is_used));
+    use WorkerToNode::{Expired, Quiet};
+    assert!(matches!(replies, [None, Some(Quiet(LEASE)), None, None, Some(Quiet(LEASE)), Some(Expired(LEASE))]));
     assert!(!detector.serve(LEASE, Some(OWNER), true));
 }

@@ -129,7 +129,7 @@ impl GlobalSchedulerCore {
     /// A node reported its load.
     pub fn on_load(&mut self, node: NodeId, load: NodeLoad) {
         if let Some(known) = self.nodes.get_mut(&node).filter(|known| load.revision >= known.load.revision) {
-            match load.inheriting.is_empty() {
+            match load.contention.inheriting.is_empty() {
                 true => self.inheriting.remove(&node),
                 false => self.inheriting.insert(node),
             };
@@ -161,8 +161,11 @@ impl GlobalSchedulerCore {
     /// A demand has spilled, or is repeated.
     pub fn on_spilled(&mut self, now: Millis, mut spilled: SpilledDemand) {
         // A blocked holder may wait for any task of its job, such as one that an actor on another node has submitted.
-        let reported =
-            self.inheriting.iter().filter_map(|node| self.nodes.get(node)).flat_map(|known| &known.load.inheriting);
+        let reported = self
+            .inheriting
+            .iter()
+            .filter_map(|node| self.nodes.get(node))
+            .flat_map(|known| &known.load.contention.inheriting);
         let of_job =
             reported.filter(|(job, _)| *job == spilled.code.job).map(|(_, priority)| InheritedPriority::new(*priority));
         spilled.inherited_priority = spilled.inherited_priority.max(of_job.max());

@@ -66,7 +66,6 @@ use actinic_gcs::{
 use self::{
     bundles::Groups,
     demands::Demands,
-    expiry::Expiry,
     loans::{CpuLoans, Recalls},
     peers::Peers,
     spill::SpillRecord,
@@ -138,8 +137,10 @@ pub enum LocalSchedulerEffect {
     Recall(ProcessId, LeaseId),
     /// Request the worker of a lease to run no more of its own tasks under it.
     Yield(ProcessId, LeaseId),
-    /// Probe the owner and the worker of a lease. The worker may answer with [`LocalSchedulerCore::on_expired`].
-    Probe { owner: ProcessId, worker: ProcessId, lease: LeaseId },
+    /// Probe the worker of a lease. It may answer with [`LocalSchedulerCore::on_quiet`] or [`LocalSchedulerCore::on_expired`].
+    Probe(ProcessId, LeaseId),
+    /// Probe the owner of a quiet lease.
+    ProbeOwner { owner: ProcessId, worker: ProcessId, lease: LeaseId },
     /// Request an actor manager to move the actor of a lease to another node.
     Vacate(ProcessId, LeaseId),
     /// Notify an owner that these resources are missing for one of its classes, while its other leases hold some of them.
@@ -265,7 +266,6 @@ pub struct LocalSchedulerCore {
     of_process: BTreeSet<(ProcessId, u64)>,
     loans: CpuLoans,
     recalls: Recalls,
-    expiry: Expiry,
     peers: Peers,
     gone: DeadProcesses,
     groups: Groups,
@@ -292,7 +292,6 @@ impl LocalSchedulerCore {
             of_process: BTreeSet::new(),
             loans: CpuLoans::default(),
             recalls: Recalls::default(),
-            expiry: Expiry::default(),
             peers: Peers::default(),
             gone: DeadProcesses::default(),
             groups: Groups::default(),
@@ -515,7 +514,7 @@ impl LocalSchedulerCore {
     /// Another node disconnected. Its processes may still run.
     pub fn on_peer_died(&mut self, now: Millis, node: NodeId, effects: &mut Vec<LocalSchedulerEffect>) {
         self.peers.on_died(now, node);
-        let holders = self.leases.values().map(|granted| granted.key.owner).chain(self.expiry.owners());
+        let holders = self.leases.values().map(|granted| granted.key.owner).chain(self.recalls.expiry.owners());
         let gone: BTreeSet<ProcessId> =
             self.wanted.owners().chain(holders).filter(|owner| owner.node == node).collect();
         // They are not recorded as dead: the node can connect again.
@@ -561,7 +560,7 @@ impl LocalSchedulerCore {
         self.unbind(now, effects);
         self.loans.on_pass(now);
         self.lend();
-        self.take_cpus_back();
+        self.take_cpus_back(now);
         self.recall_for_debts(now, effects);
         self.recall_from_fallbacks(now, effects);
         self.place_in_groups(now, effects);
@@ -578,10 +577,9 @@ impl LocalSchedulerCore {
         self.spill(now, &shares, effects);
         self.notify_of_shortage(now, effects);
         self.recall(now, &shares, effects);
-        self.probe(now, shares.is_contested(), effects);
         self.wanted.settle();
         self.recalls.inheriting = shares.inheriting();
-        self.due = [self.next_due(now), shares.next_due(now), self.expiry.next_probe].into_iter().flatten().min();
+        self.due = self.next_due(now).into_iter().chain(shares.next_due(now)).min();
     }
 }
 

@@ -223,6 +223,7 @@ impl World {
             LocalSchedulerEvent::Return(lease, end) => core.on_return(lease, end, &mut effects),
             LocalSchedulerEvent::Blocked(lease) => core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => core.on_unblocked(lease),
+            LocalSchedulerEvent::Quiet(lease) => core.on_quiet(lease, &mut effects),
             LocalSchedulerEvent::Expired(lease) => core.on_expired(now, lease, &mut effects),
             LocalSchedulerEvent::Expendable(lease) => core.on_expendable(lease, &mut effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => core.on_transfer(bytes, took_us),
@@ -309,7 +310,9 @@ impl World {
                     self.kill(at, worker.worker)
                 }
                 // Simulated workers do not run their own tasks.
-                LocalSchedulerEffect::Yield(..) | LocalSchedulerEffect::Probe { .. } => {}
+                LocalSchedulerEffect::Yield(..)
+                | LocalSchedulerEffect::Probe(..)
+                | LocalSchedulerEffect::ProbeOwner { .. } => {}
                 // The simulation has no detached actors.
                 LocalSchedulerEffect::Orphaned(..) => {}
                 LocalSchedulerEffect::CannotRunJob(node, job) => self.to_node(at, node, NodeToNode::CannotRunJob(job)),

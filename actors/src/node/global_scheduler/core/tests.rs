@@ -466,10 +466,9 @@ fn a_demand_inherits_the_priority_that_another_node_reports() {
             core.on_load(NodeId(node), NodeLoad { holders: holders.clone(), revision: 1, ..NodeLoad::default() });
         }
         let demand = spilled(1, 1.0, SchedulingStrategy::Default, 1);
-        core.on_load(
-            NodeId(3),
-            NodeLoad { inheriting: vec![(demand.code.job, 1)], revision: 1, ..NodeLoad::default() },
-        );
+        let mut load = NodeLoad { revision: 1, ..NodeLoad::default() };
+        load.contention.inheriting.push((demand.code.job, 1));
+        core.on_load(NodeId(3), load);
         core.on_spilled(Millis(0), demand);
         let mut effects = Vec::new();
         [0, 500].into_iter().for_each(|now| core.place(Millis(now), &mut effects));

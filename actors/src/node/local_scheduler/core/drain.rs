@@ -28,7 +28,8 @@ impl LocalSchedulerCore {
         let mut left = Vec::new();
         left.extend((bundles > 0).then(|| (None, format!("placement groups have {bundles} bundles on this node"))));
         left.extend(
-            self.expiry
+            self.recalls
+                .expiry
                 .owners()
                 .map(|owner| (None, format!("process {owner} does not return a lease; is it suspended?"))),
         );

@@ -1,8 +1,9 @@
 //! Takes back the resources of idle leases from an unresponsive owner, such as a driver after Ctrl-Z.
 //!
-//! 1. The node *probes* the owner and the worker of a lease. A responsive owner sends a message to the worker.
-//! 2. Without that message and without a task between two probes, the lease *expires*. The worker returns later tasks to the owner.
-//! 3. The node frees the resources, and recalls all leases of the owner.
+//! 1. The node *probes* the worker of each lease for tasks. Without a task between two probes, the lease is *quiet*.
+//! 2. The node probes the owner of a quiet lease. A responsive owner sends a message to the worker.
+//! 3. Without that message, the lease *expires* at the next probe. The worker returns later tasks to the owner.
+//! 4. The node frees the resources, and recalls all leases of the owner.
 //!
 //! Invariants:
 //! - The worker of an expired lease serves no other one until the owner has returned it. So the owner loses no task and no result.
@@ -12,14 +13,17 @@ use std::collections::BTreeMap;
 
 use actinic_gcs::Millis;
 
-use super::{LocalSchedulerCore, LocalSchedulerEffect, RECALL_AGAIN_MS};
+use super::{LocalSchedulerCore, LocalSchedulerEffect};
 use crate::protocol::{LeaseEnd, LeaseId, ProcessId};
+
+/// The time between two probes of a lease.
+pub(super) const PROBE_MS: u64 = 500;
 
 #[derive(Default)]
 pub(super) struct Expiry {
     /// The workers of expired leases, by owner and lease.
     workers: BTreeMap<(ProcessId, u64), ProcessId>,
-    pub(super) next_probe: Option<Millis>,
+    next_probe: Millis,
 }
 
 impl Expiry {
@@ -33,26 +37,25 @@ impl Expiry {
 }
 
 impl LocalSchedulerCore {
-    /// Probes overdue leases. While jobs compete it probes all others, too: a higher priority or a share may exempt them from recalls.
-    pub(super) fn probe(&mut self, now: Millis, is_contested: bool, effects: &mut Vec<LocalSchedulerEffect>) {
-        if !is_contested && !self.recalls.has_pending() {
-            self.expiry.next_probe = None;
+    /// Call it several times a second. It probes without a waiting demand, too: other nodes send none to a full node.
+    pub fn probe(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
+        if now < self.recalls.expiry.next_probe {
             return;
         }
-        if now < *self.expiry.next_probe.get_or_insert(now.after(RECALL_AGAIN_MS)) {
-            return;
-        }
-        self.expiry.next_probe = Some(now.after(RECALL_AGAIN_MS));
-        let probes = self.recallable_leases().filter_map(|(number, granted, _)| {
-            let is_overdue = granted.recalled.is_some_and(|at| now.since(at) >= RECALL_AGAIN_MS);
-            let (owner, lease) = (granted.key.owner, LeaseId { node: self.node, number });
-            (is_contested || is_overdue).then_some(LocalSchedulerEffect::Probe {
-                owner,
-                worker: granted.worker?,
-                lease,
-            })
-        });
-        effects.extend(probes);
+        self.recalls.expiry.next_probe = now.after(PROBE_MS);
+        effects.extend(self.recallable_leases().filter_map(|(number, granted, _)| {
+            Some(LocalSchedulerEffect::Probe(granted.worker?, LeaseId { node: self.node, number }))
+        }));
+    }
+
+    /// The worker of a lease has had no task between two probes.
+    pub fn on_quiet(&self, lease: LeaseId, effects: &mut Vec<LocalSchedulerEffect>) {
+        let Some(granted) = self.leases.get(&lease.number) else { return };
+        effects.extend(granted.worker.map(|worker| LocalSchedulerEffect::ProbeOwner {
+            owner: granted.key.owner,
+            worker,
+            lease,
+        }));
     }
 
     /// The worker of a probed lease accepts no more tasks under it.
@@ -65,7 +68,7 @@ impl LocalSchedulerCore {
             held.filter(|number| is_owned(number) && self.recalls.candidates().contains(number)).collect();
         unrecalled.into_iter().for_each(|number| self.recall_lease(now, number, effects));
         self.end(lease.number);
-        self.expiry.workers.insert((owner, lease.number), worker);
+        self.recalls.expiry.workers.insert((owner, lease.number), worker);
     }
 
     /// Ends the expired leases for which `end_of` returns an end. It gets the number, the owner and the worker.
@@ -74,7 +77,7 @@ impl LocalSchedulerCore {
         end_of: impl Fn(u64, ProcessId, ProcessId) -> Option<LeaseEnd>,
         effects: &mut Vec<LocalSchedulerEffect>,
     ) {
-        self.expiry.workers.retain(|(owner, number), worker| {
+        self.recalls.expiry.workers.retain(|(owner, number), worker| {
             let Some(end) = end_of(*number, *owner, *worker) else { return true };
             effects.push(LocalSchedulerEffect::Ended(LeaseId { node: self.node, number: *number }, end));
             false

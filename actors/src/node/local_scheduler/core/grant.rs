@@ -64,11 +64,28 @@ impl LocalSchedulerCore {
         lent > Quantity::default() && free.0 < lent.0 + cpus.0
     }
 
-    /// Leases that continue get their CPUs back, before new leases are granted.
-    pub(super) fn take_cpus_back(&mut self) {
-        let Self { leases, loans, placement, node, .. } = self;
+    /// The highest priority of a demand that waits for CPUs of tasks, if several jobs compete.
+    fn top_waiting_priority(&self, now: Millis) -> Option<i32> {
+        let mut usable = self.placement.node(self.node).filter(|_| self.wanted.has_several_jobs())?.free().clone();
+        usable.set(CPU, Quantity(usable.of(CPU).0 + self.recallable().of(CPU).0));
+        let waiting = self.wanted.active().filter(|(key, wanted)| {
+            let demand = &wanted.spec.demand;
+            let lacks_cpus = wanted.unmet() > 0 && !demand.of(CPU).is_zero() && usable.covers(demand);
+            lacks_cpus && group_of(wanted).is_none() && self.is_for_here(now, key, wanted)
+        });
+        waiting.map(|(_, wanted)| wanted.code.share.priority).max()
+    }
+
+    /// Leases that continue get their CPUs back, before new leases are granted, except those of a higher priority.
+    pub(super) fn take_cpus_back(&mut self, now: Millis) {
+        let top = self.loans.has_debts().then(|| self.top_waiting_priority(now)).flatten();
+        let Self { leases, loans, placement, node, wanted, .. } = self;
         loans.give_back(|number| {
             let Some(granted) = leases.get_mut(&number) else { return false };
+            if granted.bundle.is_none() && wanted.get(&granted.key).is_some_and(|of| Some(of.code.share.priority) < top)
+            {
+                return true;
+            }
             granted.cpus = match granted.bundle {
                 None => placement.allocate_on(*node, &granted.cpu_demand).ok(),
                 Some(bundle) => placement.allocate_in_group(bundle, Some(0), &granted.cpu_demand).ok(),
@@ -84,7 +101,10 @@ impl LocalSchedulerCore {
         for number in self.loans.take_overdue(now) {
             let (Some(debtor), candidates) = (self.leases.get(&number), self.recalls.candidates()) else { continue };
             let frees_cpus = |other: &&u64| {
-                self.leases.get(other).is_some_and(|other| other.cpus.is_some() && other.bundle == debtor.bundle)
+                self.leases.get(other).is_some_and(|other| {
+                    let may_yield = self.priority_of(&other.key) <= self.priority_of(&debtor.key);
+                    may_yield && other.cpus.is_some() && other.bundle == debtor.bundle
+                })
             };
             let recalled = match debtor.key.owner.is_manager() {
                 true => candidates.iter().find(frees_cpus),

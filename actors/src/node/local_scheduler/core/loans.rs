@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actinic_gcs::{JobId, Millis, Quantity};
 
 use super::{
-    fair_share::EXPECT_MS_MAX, past_use::PastUse, patience::Patience, LENT_MAX, LENT_PAUSE_MS, LENT_PAUSE_MS_MAX,
-    MOVING_PAUSE_MS_MAX, OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
+    expiry::Expiry, fair_share::EXPECT_MS_MAX, past_use::PastUse, patience::Patience, LENT_MAX, LENT_PAUSE_MS,
+    LENT_PAUSE_MS_MAX, MOVING_PAUSE_MS_MAX, OWED_MS_MAX, RECALL_AGAIN_MS, STILL_MS,
 };
 use crate::{protocol::ProcessId, recent::Recent};
 
@@ -179,6 +179,11 @@ impl CpuLoans {
         self.lent > 0
     }
 
+    /// Whether any lease runs without its CPUs.
+    pub(super) fn has_debts(&self) -> bool {
+        !self.owed.is_empty()
+    }
+
     /// All lent CPUs.
     pub(super) fn cpus(&self) -> Quantity {
         self.cpus
@@ -246,6 +251,7 @@ pub(super) struct Recalls {
     pub(super) task_use: PastUse,
     /// Decides about new actors and bundles.
     pub(super) total_use: PastUse,
+    pub(super) expiry: Expiry,
     /// For the lives of actors and bundles.
     pub(super) pinned_patience: Patience,
     /// For the time from a recall to the end of its lease.
@@ -266,11 +272,6 @@ impl Recalls {
     /// The number of recalled leases that will probably free CPUs soon.
     pub(super) fn pending(&self, now: Millis) -> usize {
         self.pending.values().filter(|recalled| now.0 < recalled.0 + RECALL_AGAIN_MS).count()
-    }
-
-    /// Whether any recalled lease holds CPUs.
-    pub(super) fn has_pending(&self) -> bool {
-        !self.pending.is_empty()
     }
 
     /// The next time at which a recalled lease no longer counts as pending.

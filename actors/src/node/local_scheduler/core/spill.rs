@@ -98,7 +98,7 @@ impl LocalSchedulerCore {
         if self.start_failures.contains_key(&wanted.code.job) || self.is_turned_away(wanted) {
             return false;
         }
-        if self.expiry.is_unresponsive(key.owner) {
+        if self.recalls.expiry.is_unresponsive(key.owner) {
             return false;
         }
         if key.placed {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
+use crate::protocol::node::Contention;
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
 const UNFIT_TOLD_MAX: usize = 32;
@@ -43,9 +44,11 @@ impl LocalSchedulerCore {
             gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
             pinned: self.pinned_by_job(),
-            lasting: self.lasting(now),
-            patience_ms: self.recent_ms(),
-            inheriting: self.recalls.inheriting.clone(),
+            contention: Box::new(Contention {
+                lasting: self.lasting(now),
+                patience_ms: self.recent_ms(),
+                inheriting: self.recalls.inheriting.clone(),
+            }),
             draining,
             free,
             recallable,

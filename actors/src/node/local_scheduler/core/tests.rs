@@ -78,12 +78,6 @@ impl Kit {
     }
 
     fn pass(&mut self, now: u64) -> Vec<LocalSchedulerEffect> {
-        let mut effects = self.pass_with_probes(now);
-        effects.retain(|effect| !matches!(effect, LocalSchedulerEffect::Probe { .. }));
-        effects
-    }
-
-    fn pass_with_probes(&mut self, now: u64) -> Vec<LocalSchedulerEffect> {
         self.core.dispatch(Millis(now), &mut self.effects);
         self.core.sanity_check();
         std::mem::take(&mut self.effects)

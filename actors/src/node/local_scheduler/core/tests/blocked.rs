@@ -69,3 +69,19 @@ fn a_recalled_lease_goes_to_the_owner_that_caused_the_recall() {
         "{granted:?}"
     );
 }
+
+#[test]
+fn a_freed_cpu_goes_to_a_higher_priority_before_a_debtor() {
+    let mut kit = kit(1.0);
+    let stream = lease(needed(&kit.demand(0, 1, 1.0, 1))[0]);
+    kit.core.on_worker(stream, process(1, 50), &mut Vec::new());
+    kit.core.on_blocked(stream);
+    let (owner, spec) = (process(1, 2), spec(1.0, SchedulingStrategy::Default));
+    let share = crate::protocol::JobShare { priority: 1, ..Default::default() };
+    let demand = Demand { class: ClassId(0), spec, want: 9, elsewhere: 0, work: Workload::default(), revision: 1 };
+    kit.core.on_demand(Millis(0), owner, &JobCode { job: JobId(2), share, ..code(owner) }, demand, &mut kit.effects);
+    let urgent = lease(needed(&kit.pass(1))[0]);
+    kit.core.on_unblocked(stream);
+    kit.core.on_return(urgent, LeaseEnd::Idle, &mut Vec::new());
+    assert_eq!(needed(&kit.pass(1_000)).len(), 1);
+}

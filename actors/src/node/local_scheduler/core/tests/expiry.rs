@@ -3,11 +3,15 @@
 use super::*;
 
 fn first_probed(kit: &mut Kit) -> LeaseId {
-    let probed = |effect| if let LocalSchedulerEffect::Probe { lease, .. } = effect { Some(lease) } else { None };
-    (0..20).find_map(|_| kit.pass_with_probes(kit.core.deadline()?.0).into_iter().find_map(probed)).unwrap()
+    let mut effects = Vec::new();
+    kit.core.probe(Millis(500), &mut effects);
+    let LocalSchedulerEffect::Probe(worker, lease) = effects[0] else { panic!("{effects:?}") };
+    kit.core.on_quiet(lease, &mut effects);
+    assert_eq!(effects.pop(), Some(LocalSchedulerEffect::ProbeOwner { owner: process(1, 1), worker, lease }));
+    lease
 }
 
-/// Owner 1 holds both CPUs, and ignores a recall for owner 2. Returns the lease that has expired.
+/// Owner 1 holds both CPUs, and is suspended. Owner 2 waits. Returns the lease that has expired.
 fn with_expired_lease() -> (Kit, LeaseId) {
     let mut kit = kit(2.0);
     for (number, worker) in needed(&kit.demand(0, 1, 1.0, 9)).into_iter().zip(50..) {

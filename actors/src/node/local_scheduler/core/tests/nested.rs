@@ -178,7 +178,6 @@ impl World {
                             core.on_resource_shortage(class, NodeId(1), lacking, effects)
                         });
                     }
-                    LocalSchedulerEffect::Probe { .. } => {}
                     other => panic!("one node can do all of it: {other:?}"),
                 }
             }
