@@ -95,6 +95,18 @@ pub(super) struct PendingDemand {
 }
 
 impl PendingDemand {
+    /// Whether the owner's node serves it only if it is placed there.
+    fn needs_placement_at_home(&self) -> bool {
+        self.last.spec.strategy == SchedulingStrategy::Spread || self.has_fallen_back
+    }
+
+    /// Whether it may be placed on a node.
+    fn may_use(&self, known: &NodeEstimate) -> bool {
+        (self.needs_placement_at_home() || known.id() != self.last.owner.node)
+            && known.can_hold(&self.last.spec)
+            && known.is_fit(self.last.code.job)
+    }
+
     /// The number of leases that are not placed yet.
     fn missing(&self) -> u32 {
         self.last.want.min(PLACED_MAX).saturating_sub(self.placed.values().sum())

@@ -42,16 +42,12 @@ pub(super) fn grow(
         return;
     }
     let spec = asked.last.spec.clone();
-    let home = asked.last.owner.node;
-    let everywhere = spec.strategy == SchedulingStrategy::Spread || asked.has_fallen_back;
+    let everywhere = asked.needs_placement_at_home();
     let inputs = Inputs::new(&asked.last.work, nodes);
     let at_home = home_us(now, asked, &inputs, nodes);
     let per_lease = asked.last.work.tasks.div_ceil(u64::from(asked.last.want.max(1))).max(1);
     let work_us = asked.last.work.task_us.saturating_mul(per_lease);
-    let job = asked.last.code.job;
-    let may =
-        |id: NodeId, known: &NodeEstimate| (everywhere || id != home) && known.can_hold(&spec) && known.is_fit(job);
-    let ranked = |known: &NodeEstimate| may(known.id(), known).then(|| Reverse(rank(asked, &inputs, known)));
+    let ranked = |known: &NodeEstimate| asked.may_use(known).then(|| Reverse(rank(asked, &inputs, known)));
     let mut best: BinaryHeap<Reverse<Rank>> = match sample {
         Some(sample) => sample.iter().filter_map(|node| ranked(nodes.get(node)?)).collect(),
         None => nodes.values().filter_map(ranked).collect(),
@@ -106,7 +102,7 @@ pub(super) fn move_unserved(asked: &mut PendingDemand, nodes: &mut BTreeMap<Node
     let is_unserved =
         |node: &NodeId| nodes.get(node).is_some_and(|known| known.load.unserved.contains(&(*owner, *class)));
     let donors: Vec<_> = asked.placed.keys().copied().filter(is_unserved).collect();
-    let may_be_own = spec.strategy == SchedulingStrategy::Spread || asked.has_fallen_back;
+    let may_be_own = asked.needs_placement_at_home();
     let is_other = |node: NodeId| !donors.contains(&node) && (may_be_own || node != owner.node);
     let mut able =
         nodes.values_mut().filter(|known| is_other(known.id()) && known.can_hold(spec) && known.is_fit(code.job));
@@ -157,7 +153,8 @@ pub(super) fn claim(now: Millis, asked: &mut PendingDemand, nodes: &BTreeMap<Nod
     // Each actor has a class of its own, and begins at another node.
     let first = asked.last.class.0 as usize % nodes.len().max(1);
     // The owner's node gets an inherited priority only with a placed demand.
-    let home = nodes.get_key_value(&asked.last.owner.node).filter(|_| asked.last.inherited_priority.is_some());
+    let home = nodes.get_key_value(&asked.last.owner.node);
+    let home = home.filter(|_| asked.needs_placement_at_home() || asked.last.inherited_priority.is_some());
     let others = || {
         let all = nodes.iter().skip(first).chain(nodes.iter().take(first));
         all.filter(|(node, _)| **node != asked.last.owner.node).chain(home)
@@ -193,7 +190,8 @@ impl WaitingActors {
 
     fn key(asked: &PendingDemand) -> Option<(JobId, Option<NodeId>)> {
         let SpilledDemand { owner, code, spec, want, .. } = &asked.last;
-        let is_anywhere = matches!(spec.strategy, SchedulingStrategy::Default | SchedulingStrategy::Spread);
+        use SchedulingStrategy::{Default, LabelFallback, Spread};
+        let is_anywhere = matches!(spec.strategy, Default | Spread | LabelFallback(_));
         let node = asked.placed.iter().find(|(_, placed)| **placed > 0).map(|(node, _)| *node);
         (owner.is_manager() && *want > 0 && is_anywhere).then_some((code.job, node))
     }
@@ -223,8 +221,7 @@ impl WaitingActors {
             false => Prospect::of(known, asked) > prospect,
         };
         let target = nodes.iter().find(|(node, known)| {
-            let is_able = **node != asked.last.owner.node && known.can_hold(&asked.last.spec) && known.is_fit(job);
-            is_able && count(&(job, Some(**node))) < Self::ON_NODE && is_better(known)
+            asked.may_use(known) && count(&(job, Some(**node))) < Self::ON_NODE && is_better(known)
         });
         let Some((target, _)) = target else { return };
         asked.placed.values_mut().for_each(|placed| *placed = 0);

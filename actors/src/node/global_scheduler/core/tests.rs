@@ -476,3 +476,28 @@ fn a_demand_inherits_the_priority_that_another_node_reports() {
         assert_eq!((node.0, placed.want, placed.priority()), (target, 1, 1));
     }
 }
+
+#[test]
+fn a_demand_that_its_node_does_not_serve_claims_that_node() {
+    let fallback = || SchedulingStrategy::LabelFallback([Default::default()].into());
+    for (strategy, is_actor) in [(fallback(), false), (fallback(), true), (SchedulingStrategy::Spread, false)] {
+        let mut core = core(&[(1, 0.0), (2, 4.0)]);
+        let mut demand = spilled(1, 1.0, strategy.clone(), 1);
+        demand.code.share.priority = 1;
+        if strategy != SchedulingStrategy::Spread {
+            demand.spec.labels = actinic_gcs::spec::LabelSelector::default().with("zone", "a");
+        }
+        if is_actor {
+            demand.owner = ProcessId::manager(NodeId(1));
+        }
+        core.on_spilled(Millis(0), demand.clone());
+        assert_eq!(placed(&mut core, 0), [(2, 1)]);
+        let held = vec![(JobId(2), Default::default(), ResourceSet::new().with(CPU, 4.0))];
+        let unserved = Vec::from_iter((!is_actor).then_some((demand.owner, demand.class)));
+        let full = NodeLoad { waiting: 1, revision: 1, ..NodeLoad::default() };
+        core.on_node(node(1, 4.0));
+        core.on_load(NodeId(1), NodeLoad { holders: held.clone(), ..full.clone() });
+        core.on_load(NodeId(2), NodeLoad { pinned: held, unserved, ..full });
+        assert_eq!(placed(&mut core, 500), [(1, 1), (2, 0)], "{strategy:?}, an actor: {is_actor}");
+    }
+}
