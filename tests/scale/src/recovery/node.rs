@@ -22,7 +22,7 @@ use actinic_gcs::{
     tables::{
         ActorRead, ActorWrite, IfExists, NodeRead, NodeWrite, PageRequest, Read, RecordChange, Reply, TableError,
     },
-    ActorId, NodeId, ResourceSet, WorkerId,
+    ActorId, Millis, NodeId, ResourceSet, WorkerId,
 };
 use bytes::Bytes;
 
@@ -158,7 +158,7 @@ impl Node {
     }
 
     pub(super) fn leftovers(&self) -> Vec<String> {
-        let (load, id) = (self.local.load(0, 0), self.id.short());
+        let (load, id) = (self.local.load(Millis(0), 0, 0), self.id.short());
         let mut left: Vec<String> = self.local.held().into_iter().chain(self.local.waiting()).collect();
         left.extend((load.free.of(CPU).units() != CPUS).then(|| "CPUs are in use".to_owned()));
         left.extend((!self.manager.is_empty()).then(|| format!("{} actors", self.manager.len())));
@@ -323,7 +323,7 @@ impl World {
     fn tick_node(&mut self, id: NodeId) {
         self.at_replica(id, ProcessId::manager(id), Message::Tick);
         let now = self.millis();
-        let loads: Vec<_> = self.nodes.values().map(|node| (node.id, node.local.load(0, now.0))).collect();
+        let loads: Vec<_> = self.nodes.values().map(|node| (node.id, node.local.load(now, 0, now.0))).collect();
         let living: BTreeSet<NodeId> = self.nodes.keys().copied().collect();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         loads.into_iter().for_each(|(of, load)| node.global.on_load(of, load));

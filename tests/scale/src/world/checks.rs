@@ -3,7 +3,7 @@
 //! Checks the invariants of the cores that an event has affected. At the end it checks the whole cluster: no lost
 //! tasks, no leaked leases, and no workers of ended jobs.
 
-use actinic_gcs::resources::CPU;
+use actinic_gcs::{resources::CPU, Millis};
 
 use super::World;
 
@@ -26,7 +26,7 @@ impl World {
     pub(crate) fn leaks(&self) -> Vec<String> {
         let mut found = Vec::new();
         for node in self.nodes.iter().filter(|node| node.alive) {
-            let load = node.local.load(0, 0);
+            let load = node.local.load(Millis(0), 0, 0);
             let (free, all) = (load.free.of(CPU), self.resources().of(CPU));
             if free != all {
                 let held = node.local.held().join(", ");

@@ -368,7 +368,7 @@ impl World {
     }
 
     pub(super) fn report(&mut self, at: u32) {
-        let to = self.scheduler_of(at);
+        let (now, to) = (self.millis(at), self.scheduler_of(at));
         let all = self.settings.load_to == LoadTo::All;
         let node = &mut self.nodes[at as usize];
         if !node.alive {
@@ -376,7 +376,7 @@ impl World {
         }
         self.queue.at(self.now + REPORT_NS, Event::Report(at));
         let core = &node.local;
-        let load = self.meter.timed(Core::Local, || core.load(node.workers, node.reported.revision));
+        let load = self.meter.timed(Core::Local, || core.load(now, node.workers, node.reported.revision));
         let known = load == node.reported && (all || node.notified_to == Some(to));
         if (known && node.same < SAME_MAX) || node.same < skipped_reports_min(self.settings.nodes as usize) {
             node.same += 1;
