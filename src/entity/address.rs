@@ -136,7 +136,7 @@ pub(crate) struct EntityRef {
     pub(crate) address: Address,
     /// The activation that the first call has found, in an embedded runtime. While it lives, a call needs no lookup.
     pub(super) cached: OnceLock<Arc<Activation>>,
-    /// The same on a cluster.
+    /// On a cluster: the client, id and partition that the first call has found.
     pub(super) target: OnceLock<Arc<Target>>,
     timers: TimerOwner,
 }

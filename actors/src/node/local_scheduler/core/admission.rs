@@ -27,7 +27,7 @@ use crate::{
 
 /// The number of different waiting demands that are examined.
 const WAITERS_MAX: usize = 16;
-/// New actors wait no longer for the end of other work, whatever the node has learned.
+/// The upper limit of a learned [patience](super::patience).
 const PATIENCE_MS_MAX: u64 = 3_600_000;
 
 /// A placement group that waits for resources of this node.

@@ -76,7 +76,7 @@ impl LocalSchedulerCore {
         waiting.map(|(_, wanted)| wanted.code.share.priority).max()
     }
 
-    /// Leases that continue get their CPUs back, before new leases are granted, except those of a higher priority.
+    /// Leases that continue get their CPUs back before new leases are granted. Only a waiting demand of a higher priority comes first.
     pub(super) fn take_cpus_back(&mut self, now: Millis) {
         let top = self.loans.has_debts().then(|| self.top_waiting_priority(now)).flatten();
         let Self { leases, loans, placement, node, wanted, .. } = self;
