@@ -2,7 +2,12 @@
 //!
 //! User code runs on further threads, so it cannot delay the timers of requests.
 
-use std::{collections::BTreeMap, future::IntoFuture, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::IntoFuture,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use actinic::{metrics::Gauge, supervision::Exit, Data};
 use futures::{channel::oneshot, FutureExt};
@@ -57,6 +62,10 @@ pub(crate) async fn run<Q: Data, R: Data>(router: Arc<Router<Q, R>>, mut command
                 Command::Stop(id) => drop(stops.remove(&id)),
             },
             _ = ticks.tick() => {
+                let neglected = router.neglected_requests();
+                if !neglected.is_empty() {
+                    spawn_blocking(move || neglected.iter().filter_map(Weak::upgrade).for_each(|request| request.poll_for_caller()));
+                }
                 let has_ended = router.rt.has_ended();
                 let (status, unused) = router.decide(|state, now, effects| {
                     match has_ended {

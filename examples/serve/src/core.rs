@@ -239,6 +239,27 @@ impl<T> RouterCore<T> {
         self.dispatch(now, effects);
     }
 
+    /// A new request without a model arrives. If a replica takes it at once, this returns its ticket and that replica, in place of an
+    /// [`Effect::Call`]. Otherwise the request is not accepted yet.
+    pub(crate) fn on_lone_request(
+        &mut self,
+        now: Duration,
+        effects: &mut Vec<Effect<T>>,
+    ) -> Option<(Ticket, ReplicaId)> {
+        if self.is_refusing() || self.queue.len() > 0 || self.rollout.canary.is_some() {
+            return None;
+        }
+        let id = self.choose(now, &Lane { is_canary: false, model: None }, now);
+        let id = id.filter(|id| self.replicas[id].intake.batch_wait.is_zero())?;
+        let ticket = self.ticket(now, None)?;
+        self.occupy(id, 1, effects);
+        if self.autoscaler.on_request() {
+            self.reconcile(now, effects);
+        }
+        self.autoscaler.on_load(now, self.ongoing);
+        Some((ticket, id))
+    }
+
     /// The caller no longer waits. Returns the request if it is in the queue.
     pub(crate) fn on_withdrawn(&mut self, now: Duration, ticket: &Ticket, effects: &mut Vec<Effect<T>>) -> Option<T> {
         let request = self.queue.remove(ticket)?;
@@ -392,9 +413,14 @@ impl<T> RouterCore<T> {
             replica.models.push_front(LoadedModel { name: model.clone(), loaded_at, used_at: now });
             replica.models.truncate(self.limits.models_max);
         }
-        replica.calls += 1;
-        self.ongoing += requests.len();
+        self.occupy(id, requests.len(), effects);
         effects.push(Effect::Call(id, requests));
+    }
+
+    /// Counts a new call with so many requests.
+    fn occupy(&mut self, id: ReplicaId, requests: usize, effects: &mut Vec<Effect<T>>) {
+        self.replicas.get_mut(&id).expect("invariant: a chosen replica exists").calls += 1;
+        self.ongoing += requests;
         self.update(id, effects);
     }
 

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic::{Data, Handle, Runtime, TaskError, TaskErrorKind};
+use actinic::{Data, Handle, Runtime, TaskError};
 use futures::{channel::oneshot, future::Shared, FutureExt};
 use parking_lot::Mutex;
 
@@ -176,6 +176,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             rt,
             began: Instant::now(),
             calls: Mutex::default(),
+            requests: Mutex::default(),
             suspects: tokio::sync::Mutex::default(),
             open: Arc::default(),
         });
@@ -278,12 +279,7 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         timeout: Duration,
     ) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
         let owner = self.owner.clone();
-        async move {
-            let mut admission = owner.router.admit()?;
-            let answer = pin!(owner.router.request(&mut admission, request, owner.router.settings.retries_max));
-            let timed_out = || Err(TaskErrorKind::TimedOut { waited: timeout }.into());
-            owner.router.within(timeout, answer).await.unwrap_or_else(timed_out)
-        }
+        async move { owner.router.answer(request, timeout).await }
     }
 
     /// As [`Deployment::call`], for synchronous code.
@@ -396,8 +392,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.router().state.lock().core.status()
     }
 
-    /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. The futures and
-    /// streams of those requests must be polled or dropped meanwhile.
+    /// Refuses further requests of all handles, completes the accepted ones, and blocks until the replicas have ended. Open streams
+    /// must be polled or dropped meanwhile.
     ///
     /// A synchronous call without a caller gets the `timeout` of the deployment to end. Ten seconds later, its replica is killed.
     /// The wait for a constructor or a `Drop` also ends after ten seconds. A cluster frees the resources a moment later.

@@ -3,6 +3,11 @@
 //! Usually no other thread takes part in a request. The requests of a call share one future, which makes the call when one of them polls it.
 //! When the last of them is dropped, so is that future, which cancels the call. The controller also polls each call that takes long, so a caller
 //! that stops polling keeps no place at a replica.
+//!
+//! A request that need not wait for a replica begins as a cheaper [lone call](request).
+
+mod attended;
+mod request;
 
 use std::{
     collections::BTreeMap,
@@ -55,10 +60,12 @@ pub(crate) struct Admission {
 }
 
 pub(crate) type WeakCall<R> = WeakShared<BoxFuture<'static, Answers<R>>>;
+type SharedCall<R> = Shared<BoxFuture<'static, Answers<R>>>;
+type Submitted<Q, R> = (Arc<dyn Replica<Q, R>>, Box<dyn Answer<R>>);
 
 /// The place of a request in a call.
 pub(crate) struct Seat<R> {
-    call: Shared<BoxFuture<'static, Answers<R>>>,
+    call: SharedCall<R>,
     index: usize,
 }
 
@@ -97,6 +104,7 @@ pub(crate) struct Router<Q, R> {
     pub(crate) open: Arc<()>,
     /// An entry for each ongoing call. It is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
+    pub(crate) requests: request::Entries<Q, R>,
     /// Requests that were lost twice take turns. So one that ends each replica does not use up the retries of the others.
     pub(crate) suspects: tokio::sync::Mutex<()>,
 }
@@ -202,35 +210,67 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     fn seat(self: &Arc<Self>, id: ReplicaId, replica: Option<Arc<dyn Replica<Q, R>>>, waiters: Vec<Waiter<Q, R>>) {
-        let key = self.calls.lock().insert(None);
-        let ongoing = Ongoing { router: self.clone(), replica: id, requests: waiters.len(), key };
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
-        let call = Self::call(ongoing, replica, requests).boxed().shared();
-        self.calls.lock()[key] = call.downgrade();
+        let call = self.share(id, requests.len(), |ongoing| async move {
+            let (replica, answer) = ongoing.router.submit(id, replica, requests)?;
+            ongoing.router.clone().complete(id, replica, Unanswered(Some((answer, ongoing)))).await
+        });
         for (index, sender) in senders.into_iter().enumerate() {
             drop(sender.send(Seat { call: call.clone(), index }));
         }
     }
 
-    async fn call(ongoing: Ongoing<Q, R>, replica: Option<Arc<dyn Replica<Q, R>>>, requests: Vec<Q>) -> Answers<R> {
-        let (router, id, count) = (ongoing.router.clone(), ongoing.replica, ongoing.requests);
-        let fail = |error, is_moving: bool| -> Failure {
-            let core = &mut router.state.lock().core;
-            core.on_call_failed();
-            let call = FailedCall { error, requests: count, is_replica_gone: is_moving || core.is_gone(id) };
-            (call, Arc::new(Unhandled(router.clone())))
-        };
+    /// The future of a call that has its place at a replica, for its requests and for the controller.
+    fn share<F: Future<Output = Answers<R>> + Send + 'static>(
+        self: &Arc<Self>,
+        replica: ReplicaId,
+        requests: usize,
+        call: impl FnOnce(Ongoing<Q, R>) -> F,
+    ) -> SharedCall<R> {
+        let key = self.calls.lock().insert(None);
+        let call = call(Ongoing { router: self.clone(), replica, requests, key }).boxed().shared();
+        self.calls.lock()[key] = call.downgrade();
+        call
+    }
+
+    /// Makes a call that has its place at a replica. Runs user code.
+    fn submit(
+        self: &Arc<Self>,
+        id: ReplicaId,
+        replica: Option<Arc<dyn Replica<Q, R>>>,
+        requests: Vec<Q>,
+    ) -> Result<Submitted<Q, R>, Failure> {
+        let count = requests.len();
         let Some(replica) = replica.filter(|replica| !replica.is_moving()) else {
-            router.decide(|state, now, effects| state.core.on_moving(now, id, effects));
-            return Err(fail(router.ended(), true));
+            let _ = self.guarded("the drop of a request", || drop(requests));
+            self.decide(|state, now, effects| state.core.on_moving(now, id, effects));
+            return Err(self.failure(id, count, self.ended(), true));
         };
-        let submit = || router.rt.continue_work(|| replica.call(requests));
-        let answer = router.guarded("the closure of its version", submit).map_err(|error| fail(error, false))?;
-        let (mut answers, mut unanswered) = (answer.get(), Unanswered(Some((answer, ongoing))));
+        let answer = self.guarded("the closure of its version", || self.rt.continue_work(|| replica.call(requests)));
+        Ok((replica, answer.map_err(|error| self.failure(id, count, error, false))?))
+    }
+
+    /// The call must still have its place.
+    fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, is_moving: bool) -> Failure {
+        let core = &mut self.state.lock().core;
+        core.on_call_failed();
+        let call = FailedCall { error, requests, is_replica_gone: is_moving || core.is_gone(id) };
+        (call, Arc::new(Unhandled(self.clone())))
+    }
+
+    /// Waits for the answers of a call.
+    async fn complete(
+        self: Arc<Self>,
+        id: ReplicaId,
+        replica: Arc<dyn Replica<Q, R>>,
+        mut unanswered: Unanswered<Q, R>,
+    ) -> Answers<R> {
+        let (answer, ongoing) = unanswered.0.as_ref().expect("invariant: only this function takes the call");
+        let (mut answers, count) = (answer.get(), ongoing.requests);
         // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
         let answers = poll_fn(|cx| match answers.poll_unpin(cx) {
             Poll::Pending if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) => {
-                Poll::Ready(Err(router.interrupted("its replica was killed, and does not answer")))
+                Poll::Ready(Err(self.interrupted("its replica was killed, and does not answer")))
             }
             polled => polled,
         });
@@ -240,15 +280,15 @@ impl<Q: Data, R: Data> Router<Q, R> {
             Ok(Ok(answers)) if answers.len() == count => {
                 return Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
             }
-            Ok(Ok(answers)) => router.fault(format!("a batch of {count} requests got {} answers", answers.len())),
+            Ok(Ok(answers)) => self.fault(format!("a batch of {count} requests got {} answers", answers.len())),
             Ok(Err(error)) => error,
-            Err(_) => router.fault("the clone of its answer has panicked".to_owned()),
+            Err(_) => self.fault("the clone of its answer has panicked".to_owned()),
         };
         // Before the requests are repeated, and before the place of this call is free.
-        if router.is_lost(&*replica, &error).boxed().await {
-            router.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
+        if self.is_lost(&*replica, &error).boxed().await {
+            self.decide(|state, now, effects| state.core.on_broken(now, id, &error.to_string(), effects));
         }
-        Err(fail(error, false))
+        Err(self.failure(id, count, error, false))
     }
 
     /// Whether the runtime is drained, and no request is left. Starts and health checks would then only delay its end.
@@ -341,17 +381,21 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.within(SUSPECT_WAIT_MAX, retries.is_suspect().then(|| self.suspects.lock().boxed())?).await
     }
 
-    /// Answers a request. It is sent again up to `retries` times if it may have run at a lost replica.
+    /// Answers a request, which may have its `first` seat. It is sent again up to `retries` times if it may have run at a lost replica.
     pub(crate) async fn request(
         self: &Arc<Self>,
         admission: &mut Admission,
         request: Q,
         retries: u32,
+        mut first: Option<Seat<R>>,
     ) -> Result<R, TaskError> {
         let mut retries = Retries::new(retries);
         loop {
             let _turn = self.turn(&retries).await;
-            let seat = self.wait_for_seat(&mut admission.ticket, &request, retries.part).await;
+            let seat = match first.take() {
+                Some(seat) => Ok(seat),
+                None => self.wait_for_seat(&mut admission.ticket, &request, retries.part).await,
+            };
             let mut seat = seat.map_err(|error| retries.final_error(error))?;
             let seated = Seated(self);
             let answers = (&mut seat.call).await;

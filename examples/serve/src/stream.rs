@@ -224,7 +224,8 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         router.rt.continue_work(|| pipe.hold());
         let sink = Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData };
         let _open = router.open.clone();
-        let call = async move { router.request(&mut *admission.lock().await, Streamed { request, sink }, 0).await };
+        let call =
+            async move { router.request(&mut *admission.lock().await, Streamed { request, sink }, 0, None).await };
         self.attempt = Some(Attempt { _open, pipe, call: Either::Left(call.boxed()) });
         Ok(())
     }

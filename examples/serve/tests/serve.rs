@@ -350,6 +350,54 @@ fn a_caller_that_stops_polling_keeps_no_replica() {
 }
 
 #[test]
+fn a_request_ends_although_its_caller_stops_polling() {
+    let (rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let model = Deployment::builder("model", version(1).max_ongoing_calls(1)).start().unwrap();
+    let hang =
+        |timeout_ms| model.call_within(Request::Hang(folder.path().join("hangs")), Duration::from_millis(timeout_ms));
+    let answer = model.call_within(Request::Answer, Duration::MAX);
+    let mut paused = Box::pin(futures::future::join3(hang(1_000), hang(300), answer));
+    assert!(futures::FutureExt::now_or_never(&mut paused).is_none());
+    wait_until("all three have ended", || !rt.has_accepted_work());
+    model.shutdown();
+    let (lone, queued, answer) = block_on(paused);
+    assert!(lone.unwrap_err().is_timeout() && queued.unwrap_err().is_timeout());
+    assert_eq!(answer, Ok(1));
+}
+
+#[test]
+fn a_lone_call_times_out_and_frees_its_replica() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let model = Deployment::builder("model", version(1).max_ongoing_calls(1)).start().unwrap();
+    let (file, timeout, began) = (folder.path().join("hangs"), Duration::from_secs(1), Instant::now());
+    assert!(block_on(model.call_within(Request::Hang(file.clone()), timeout)).unwrap_err().is_timeout());
+    assert!(began.elapsed() >= timeout);
+    assert_eq!(model.call_blocking(Request::Answer), Ok(1));
+    assert!(!file.exists());
+}
+
+#[test]
+fn a_panic_before_a_lone_call_frees_its_replica() {
+    #[derive(Serialize, Deserialize)]
+    struct Fragile(u8);
+    impl Clone for Fragile {
+        fn clone(&self) -> Self {
+            assert_ne!(self.0, 1, "on purpose");
+            Self(self.0)
+        }
+    }
+    let _rt = Runtime::init().unwrap();
+    let call = |replica: &ModelHandle, request: Fragile| {
+        assert_ne!(request.0, 2, "on purpose");
+        replica.answer(Request::Answer)
+    };
+    let version = Version::new(|| Model::remote(1), call).max_ongoing_calls(1);
+    let model = Deployment::builder("model", version).start().unwrap();
+    assert_eq!([1, 2, 0].map(|kind| model.call_blocking(Fragile(kind)).ok()), [None, None, Some(1)]);
+    assert_eq!(model.status().ongoing_requests, 0);
+}
+
+#[test]
 fn a_replica_is_busy_until_its_abandoned_call_returns() {
     let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
     let version = Version::new(|| Model::remote(1), |replica, file: PathBuf| replica.block(file));

@@ -85,6 +85,18 @@ impl Kit {
     }
 
     fn request(&mut self, request: u32, model: Option<&str>) -> bool {
+        // The shell tries this unless the timeout of the request is short.
+        let mut is_lone = false;
+        if model.is_none() && request % 2 == 1 {
+            self.event(|core, now, effects| {
+                let place = core.on_lone_request(now, effects);
+                is_lone = place.is_some();
+                effects.extend(place.map(|(_, replica)| Effect::Call(replica, vec![request])));
+            });
+        }
+        if is_lone {
+            return true;
+        }
         let Some(ticket) = self.core.ticket(self.now, model.map(Arc::from)) else { return false };
         self.event(|core, now, effects| {
             core.on_request(now, &ticket, Queued { request, since: now, part: None }, effects)

@@ -1,0 +1,80 @@
+//! `Attended`: a future that the controller polls if its caller does not.
+//!
+//! So a request times out, is sent again, and releases its deployment while its caller is busy with something else.
+
+use std::{
+    sync::{
+        atomic::{AtomicU8, Ordering},
+        Arc,
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use futures::{future::BoxFuture, task::AtomicWaker, FutureExt};
+use parking_lot::Mutex;
+
+/// The waker of the future. It does not own the future, so the drop by the caller cancels that.
+struct Signal {
+    caller: AtomicWaker,
+    /// Zero after a poll, and one after a wake-up. The next tick of the controller sets it to two.
+    ticks: AtomicU8,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.ticks.fetch_max(1, Ordering::AcqRel);
+        self.caller.wake();
+    }
+}
+
+pub(crate) struct Attended<T> {
+    /// The future until its end, and its output until the caller takes it.
+    state: Mutex<(Option<BoxFuture<'static, T>>, Option<T>)>,
+    signal: Arc<Signal>,
+}
+
+impl<T> Attended<T> {
+    /// The future must not panic.
+    pub(super) fn new(future: BoxFuture<'static, T>) -> Arc<Self> {
+        let signal = Arc::new(Signal { caller: AtomicWaker::new(), ticks: AtomicU8::new(1) });
+        Arc::new(Self { state: Mutex::new((Some(future), None)), signal })
+    }
+
+    /// A poll by the caller.
+    pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<T> {
+        self.signal.caller.register(cx.waker());
+        let Some(mut state) = self.state.try_lock() else { return Poll::Pending };
+        self.advance(&mut state);
+        state.1.take().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// A tick of the controller. Returns whether the caller has ignored a wake-up for a whole tick.
+    pub(super) fn is_neglected(&self) -> bool {
+        let count = |ticks| (ticks > 0).then_some(2);
+        self.signal.ticks.fetch_update(Ordering::AcqRel, Ordering::Acquire, count) == Ok(2)
+    }
+
+    /// A poll by the controller. Runs user code.
+    pub(crate) fn poll_for_caller(&self) {
+        if let Some(mut state) = self.state.try_lock() {
+            self.advance(&mut state);
+            drop(state);
+            // The caller may have found the lock taken.
+            self.signal.caller.wake();
+        }
+    }
+
+    fn advance(&self, (future, output): &mut (Option<BoxFuture<'static, T>>, Option<T>)) {
+        self.signal.ticks.swap(0, Ordering::AcqRel);
+        let waker = Waker::from(self.signal.clone());
+        if let Some(Poll::Ready(value)) =
+            future.as_mut().map(|future| future.poll_unpin(&mut Context::from_waker(&waker)))
+        {
+            (*future, *output) = (None, Some(value));
+        }
+    }
+}
