@@ -60,13 +60,13 @@ impl TaskReceiver {
         (inbound.insert(execution), inbound.len() == 1)
     }
 
-    /// The results of a task are ready. Returns `None` if they are not sent. `is_additional` tells whether it ran beside others.
-    pub(super) fn on_done(&self, key: ExecutionKey, now: Instant, is_additional: bool) -> Option<Finished> {
+    /// The results of a task are ready. Returns `None` if they are not sent. `now` is `None` if it may have run beside others.
+    pub(super) fn on_done(&self, key: ExecutionKey, now: Option<Instant>) -> Option<Finished> {
         let mut inbound = self.inbound.lock();
         if !inbound.remove(key) {
             return None;
         }
-        let before = if is_additional { None } else { inbound.last_done.replace(now) };
+        let before = now.and_then(|now| inbound.last_done.replace(now));
         Some(Finished { is_last: inbound.is_empty(), before })
     }
 
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(count(&first), 1);
         let ((second, _), _again) = (receive(&receiver, 2, TASK), receive(&receiver, 1, CALL));
         assert_eq!((count(&first), count(&second)), (2, 1));
-        receiver.on_done(first_key, Instant::now(), false);
+        receiver.on_done(first_key, None);
         receiver.on_stolen(second.head().id, TASK);
         assert_eq!((count(&first), count(&second)), (1, 0));
     }
@@ -283,7 +283,7 @@ mod tests {
     fn taken_executions_run_until_they_end() {
         let receiver = TaskReceiver::new(BTreeMap::new());
         let (task, call) = (receive(&receiver, 1, TASK), receive(&receiver, 2, CALL));
-        let ends = |key| receiver.on_done(key, Instant::now(), false).is_some();
+        let ends = |key| receiver.on_done(key, None).is_some();
         assert_eq!(receiver.take_calls(ACTOR).len(), 1);
         assert_eq!(receiver.take_calls(ACTOR).len(), 0);
         assert_eq!(receiver.take_tasks(ProcessId { worker: WorkerId(2), ..OWNER }).len(), 0);

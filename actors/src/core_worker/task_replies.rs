@@ -7,7 +7,7 @@ use std::{
         atomic::{AtomicUsize, Ordering},
         Arc, Weak,
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
@@ -42,7 +42,7 @@ impl CoreWorker {
             id: task.head().id,
             task: Arc::downgrade(&task),
             is_additional: task.head().grant().is_some_and(|grant| grant.id == Grant::ELSEWHERE),
-            came: Instant::now(),
+            came: matches!(to, ReplyTo::Task(_)).then(Instant::now),
             left: AtomicUsize::new(objects.len()),
             objects,
         });
@@ -92,7 +92,8 @@ struct TaskReply {
     task: Weak<dyn Task>,
     /// Whether it runs beside other tasks of its lease.
     is_additional: bool,
-    came: Instant,
+    /// The time of its arrival. `None` for a call, since its answer has no duration.
+    came: Option<Instant>,
     left: AtomicUsize,
     /// Each object has this reply among its waiters until it is ready.
     objects: Vec<Arc<dyn Object>>,
@@ -107,13 +108,14 @@ impl Dependent for TaskReply {
         if self.core.is_gone() {
             return;
         }
-        let now = Instant::now();
+        let times = self.came.map(|came| (came, Instant::now()));
         // First: from `on_done` on, a cancel finds the children only here.
         self.core.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
             self.core.hosted.on_results(actor, self.id);
         }
-        let Some(Finished { is_last, before }) = self.core.receiver.on_done(self.key, now, self.is_additional) else {
+        let ended_in_turn = times.filter(|_| !self.is_additional).map(|(_, now)| now);
+        let Some(Finished { is_last, before }) = self.core.receiver.on_done(self.key, ended_in_turn) else {
             // The owner has stolen the task back.
             return;
         };
@@ -121,7 +123,7 @@ impl Dependent for TaskReply {
             return;
         }
         // Other tasks of a lease run one after the other. So this one started when it arrived, or when the previous one ended.
-        let ran = now.duration_since(before.map_or(self.came, |before| before.max(self.came)));
+        let ran = times.map_or(Duration::ZERO, |(came, now)| now - before.map_or(came, |before| before.max(came)));
         let ran_us = u64::try_from(ran.as_micros()).unwrap_or(u64::MAX);
         let outcomes = self.outcomes();
         if let ReplyTo::Call(actor) = self.to {

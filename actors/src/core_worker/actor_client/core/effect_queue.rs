@@ -32,6 +32,16 @@ impl<T: QueuedCall> EffectQueue<T> {
         !self.effects.is_empty() && !std::mem::replace(&mut self.busy, true)
     }
 
+    /// As [`EffectQueue::push`], for the effects that `decide` adds. An empty queue lends its memory.
+    pub fn push_with(&mut self, decide: impl FnOnce(&mut Vec<ActorCallEffect<T>>)) -> bool {
+        let mut effects = if self.effects.is_empty() { std::mem::take(&mut self.effects).into() } else { Vec::new() };
+        decide(&mut effects);
+        if self.effects.is_empty() {
+            self.effects = std::mem::take(&mut effects).into();
+        }
+        self.push(effects)
+    }
+
     /// The next effect. Without one, the thread stops.
     pub fn pop(&mut self) -> Option<ActorCallEffect<T>> {
         let next = match self.held.is_empty() {
