@@ -16,6 +16,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{user_code, CoreWorker},
+    data::codec::Encoded,
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
@@ -31,7 +32,7 @@ use actinic_actors::{
         RemoteObject, WireForm,
     },
 };
-use actinic_gcs::{FunctionId, ObjectId, TaskId};
+use actinic_gcs::{ActorId, FunctionId, ObjectId, TaskId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
@@ -116,6 +117,22 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     const IS_EXCLUSIVE: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
     fn function() -> Option<FunctionId> {
+        None
+    }
+    /// See [`Task::export`]. For a call without a [`Invoke::function`].
+    fn export(_cell: &TaskCell<Self>, _exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        None
+    }
+    /// Another process has sent these outcomes. If they end the call, returns the arguments to drop after they are stored.
+    fn on_answer(_cell: &Arc<TaskCell<Self>>, _outcomes: &[Result<WireForm, TaskError>]) -> Option<Encoded> {
+        Some(Encoded::default())
+    }
+    /// See [`Task::on_unanswered`].
+    fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
+        cell.fail(error);
+    }
+    /// See [`Task::forwarded_to`].
+    fn forwarded_to(_cell: &TaskCell<Self>) -> Option<ActorId> {
         None
     }
     /// See [`Task::pass_to_actor`].
@@ -602,6 +619,14 @@ impl<K: Invoke> Task for TaskCell<K> {
         self.drop_args();
     }
 
+    fn on_unanswered(self: Arc<Self>, error: TaskError) {
+        K::on_unanswered(self, error);
+    }
+
+    fn forwarded_to(&self) -> Option<ActorId> {
+        K::forwarded_to(self)
+    }
+
     fn pass_to_actor(self: Arc<Self>) {
         K::pass_to_actor(&self);
     }
@@ -662,7 +687,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let function = K::function()?;
+        let Some(function) = K::function() else { return K::export(self, exporter) };
         let args = self.shared_args()?;
         let num_returns = self.head.options.as_ref().and_then(|options| options.num_returns).unwrap_or(1) as u32;
         let run = |args| RunTask {
@@ -691,6 +716,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        let Some(_kept) = K::on_answer(&self, &outcomes) else { return };
         self.head.set_run_mark(RunMark::Elsewhere);
         let parts: Result<Vec<WireForm>, TaskError> = outcomes.into_iter().collect();
         let filled = parts.and_then(|parts| self.out.fill_encoded(parts));

@@ -437,6 +437,12 @@ impl CoreWorker {
         }
     }
 
+    /// As [`CoreWorker::cancel`], for a task that was [forwarded](actor_client::RemoteActor::forward) to `actor`.
+    pub fn cancel_forwarded(self: &Arc<Self>, head: &TaskHead, actor: ActorId) {
+        self.cancel_children_of(head.id);
+        self.cancel_call(head, actor);
+    }
+
     fn carry_out(self: &Arc<Self>, effects: Effects) {
         self.carry_out_loss(effects, "it ended");
     }
@@ -557,7 +563,7 @@ impl CoreWorker {
         self.export(to, |exporter| {
             let mut run = task.export(exporter).unwrap_or_else(|| Err(disconnected()))?;
             if !self.is_driver {
-                task.head().set_arguments_hash(lineage::fingerprints::of_arguments(&run.args));
+                task.head().set_arguments_hash(lineage::fingerprints::of_arguments(&run));
             }
             self.make_fit(to, &mut run.args, WireArg::values_mut, Self::argument_id(run.id))?;
             Ok(run)

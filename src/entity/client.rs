@@ -14,9 +14,9 @@ use std::{
 };
 
 use actinic_actors::{
+    core_worker::actor_client::RemoteActor,
     error::{TaskError, TaskErrorKind},
     options::MAX_PENDING_CALLS_DEFAULT,
-    protocol::TraceParent,
     runtime::{
         context::{self, Frame},
         engine::Engine,
@@ -28,7 +28,6 @@ use parking_lot::Mutex;
 
 use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
-    direct::DirectCall,
     directory,
     host::spawn,
     ledger::core::{Floor, Receipt},
@@ -141,27 +140,15 @@ impl Client {
         number
     }
 
-    /// Sends a [direct call](super::direct). Returns its number, or `call` if it must be a request.
-    #[allow(clippy::result_large_err)] // A box would cost each durable call an allocation.
-    pub(super) fn submit_direct(
-        &self,
-        call: EncodedCall,
-        trace: Option<Box<TraceParent>>,
-    ) -> Result<(u64, Weak<DirectCall>), EncodedCall> {
-        let mut core = self.lanes[usize::from(call.to.partition)].core.lock();
-        let route = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct()).flatten();
-        let Some((number, (host, generation))) = route else { return Err(call) };
+    /// Counts a [direct call](super::direct), and returns its number, its host and the generation. `None` if it must be a request.
+    pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
+        let mut core = self.lanes[usize::from(partition)].core.lock();
+        let (number, (host, generation)) = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct())??;
         let Ok(Place::There(host)) = host.raw().place() else {
             core.on_direct_answer();
-            return Err(call);
+            return None;
         };
-        let (host, generation) = (host.clone(), *generation);
-        drop(core);
-        let caller = call.task.head().parent;
-        let direct = DirectCall::new((host.id(), generation), number, call, trace);
-        let sent = Arc::downgrade(&direct);
-        host.call(direct, caller, true);
-        Ok((number, sent))
+        Some((number, host.clone(), *generation))
     }
 
     pub(super) fn on_direct_answer(&self, partition: u16) {
@@ -169,15 +156,15 @@ impl Client {
     }
 
     /// Continues a direct call as a request, the first attempt of which has ended with `error`.
-    pub(super) fn on_direct_failure(&self, direct: &DirectCall, error: TaskError) {
+    pub(super) fn on_direct_failure(&self, number: u64, call: EncodedCall, error: TaskError) {
         let Some(node) = self.node.upgrade() else { return };
-        let (partition, request) = (direct.call.to.partition, Arc::new(direct.call.clone().into_request(node)));
+        let (partition, task, request) = (call.to.partition, call.task.clone(), Arc::new(call.into_request(node)));
         let mut core = self.lanes[usize::from(partition)].core.lock();
         // Read under the lock: a later cancel or close finds the request.
-        let is_over = direct.call.task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
-        core.on_direct_failure(direct.number, request, is_over);
+        let is_over = task.head().is_cancelled() || self.is_closed.load(Ordering::Acquire);
+        core.on_direct_failure(number, request, is_over);
         drop(core);
-        self.on_outcome(partition, direct.number, Err(error));
+        self.on_outcome(partition, number, Err(error));
     }
 
     /// `None` if the runtime has ended.

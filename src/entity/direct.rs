@@ -11,15 +11,15 @@
 use std::{any::TypeId, marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
-    core_worker::{CoreWorker, EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
-    data::codec::Parts,
+    core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
+    data::codec::{Encoded, Parts},
     error::{TaskError, TaskErrorKind},
     protocol::{RunTask, TraceParent, WireArg},
     runtime::{
         actor::AnyActor,
         context,
         engine::Engine,
-        task::{Object, RunMark, Task, TaskEncoder, TaskHead, TaskKind},
+        task::{RunMark, Task, TaskEncoder, TaskHead, TaskKind},
         WireForm,
     },
 };
@@ -29,7 +29,6 @@ use bytes::{Buf, BufMut, Bytes};
 use super::{
     address::Address,
     member::Member,
-    remote_call::EncodedCall,
     wire::{Delivery, Outcome},
 };
 use crate::{
@@ -52,7 +51,7 @@ pub(super) fn rejection() -> TaskError {
     TaskErrorKind::ActorDied { actor: String::new(), method: String::new(), reason: String::new() }.into()
 }
 
-fn is_rejection(error: &TaskError) -> bool {
+pub(super) fn is_rejection(error: &TaskError) -> bool {
     matches!(error.kind(), TaskErrorKind::ActorDied { actor, .. } if actor.is_empty())
 }
 
@@ -104,56 +103,31 @@ impl<'a> DirectHeader<'a> {
 
 // --- at the caller ---------------------------------------------------------------------------------------------------
 
-/// A direct call on its way to the host. It has the id of the caller's task, and passes the results on to that task.
+/// A direct call without an answer. The caller's task keeps it.
+#[derive(Clone)]
 pub(super) struct DirectCall {
-    head: TaskHead,
-    generation: u64,
-    pub(super) number: u64,
-    pub(super) call: EncodedCall,
-    trace: Option<Box<TraceParent>>,
+    pub(super) host: ActorId,
+    pub(super) generation: u64,
+    /// Empty if the method has no parameters.
+    pub(super) args: Encoded,
 }
 
 impl DirectCall {
-    pub(super) fn new(
-        (host, generation): (ActorId, u64),
-        number: u64,
-        call: EncodedCall,
-        trace: Option<Box<TraceParent>>,
-    ) -> Arc<Self> {
-        let of = call.task.head();
-        let head = TaskHead::new(of.id, of.parent, of.name, TaskKind::Method(host), None, None);
-        Arc::new(Self { head, generation, number, call, trace })
-    }
-}
-
-impl Task for DirectCall {
-    fn head(&self) -> &TaskHead {
-        &self.head
-    }
-
-    fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
-        // The call runs in a host, so it is never in a queue of tasks.
-    }
-
-    fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
-
-    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
-        false
-    }
-
-    fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let EncodedCall { task, to, method, args } = &self.call;
-        let header = DirectHeader { generation: self.generation, method, to: to.address.as_bytes() };
+    /// The message for the task with this head.
+    pub(super) fn export(
+        &self,
+        (head, trace): (&TaskHead, Option<Box<TraceParent>>),
+        (to, method): (&Address, &str),
+        exporter: &dyn TaskEncoder,
+    ) -> Result<Box<RunTask>, TaskError> {
+        let (header, args) = (DirectHeader { generation: self.generation, method, to: to.as_bytes() }, &self.args);
         let (payload, args) = match args.buffers.is_empty() && args.refs.is_empty() {
-            true => (header.encode(&args.meta), Ok(Vec::new())),
-            false => {
-                let value = exporter.value(WireForm::Inline(args.clone().into()));
-                (header.encode(&[]), value.map(|value| vec![WireArg::Value(value)]))
-            }
+            true => (header.encode(&args.meta), Vec::new()),
+            false => (header.encode(&[]), vec![WireArg::Value(exporter.value(WireForm::Inline(args.clone().into()))?)]),
         };
-        let run = |args| RunTask {
-            id: self.head.id,
-            parent: self.head.parent,
+        Ok(Box::new(RunTask {
+            id: head.id,
+            parent: head.parent,
             caller: None,
             attempt: 0,
             function: function(),
@@ -161,37 +135,12 @@ impl Task for DirectCall {
             args,
             gpus: Vec::new(),
             has_cpu: true,
-            is_additional: task.head().is_essential(),
+            is_additional: head.is_essential(),
             name: None,
             inputs: Vec::new(),
-            trace: self.trace.clone(),
+            trace,
             payload,
-        };
-        Some(args.map(|args| Box::new(run(args))))
-    }
-
-    fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
-        match outcomes.first() {
-            Some(Err(error)) if is_rejection(error) => self.fail(error.clone()),
-            _ if self.head.finish() => {
-                self.call.to.client.on_direct_answer(self.call.to.partition);
-                self.call.task.clone().settle(node, outcomes);
-            }
-            _ => {}
-        }
-    }
-
-    fn fail(&self, error: TaskError) {
-        if self.head.finish() {
-            self.call.to.client.on_direct_failure(self, error);
-        }
-    }
-
-    fn nudge(self: Arc<Self>) {
-        // A call that is not sent yet fails when its turn comes.
-        self.head.request_cancel();
-        let core = context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten();
-        core.into_iter().for_each(|core| core.cancel(&self.head));
+        }))
     }
 }
 

@@ -107,6 +107,8 @@ impl Keeper {
         if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
             return Ok(());
         }
+        // A later host must not wait for peers: one of them may leave meanwhile.
+        let peers = if hosts.is_empty() { staying.len() } else { 1 };
         hosts.retain(|id, _| staying.iter().chain(&draining).any(|node| node.spec.id == *id));
         for id in staying.iter().map(|node| node.spec.id) {
             let backoff = match hosts.get(&id) {
@@ -114,7 +116,7 @@ impl Keeper {
                 Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),
                 _ => TICK,
             };
-            hosts.insert(id, Started { host: self.start_host(node, id, staying.len()), at: Instant::now(), backoff });
+            hosts.insert(id, Started { host: self.start_host(node, id, peers), at: Instant::now(), backoff });
         }
         node.config.cluster.iter().for_each(|cluster| cluster.flush());
         if !draining.is_empty() && !staying.is_empty() {

@@ -129,7 +129,7 @@ pub(crate) struct EntityHost {
 
 #[remote]
 impl EntityHost {
-    /// `peers` is the number of hosts that the job starts.
+    /// `peers` is the number of hosts that the job starts together, including this one.
     fn new(url: StorageUrl, peers: usize) -> Result<Self> {
         let node = context::with_thread(|thread| thread.node.clone())?;
         let (Some(TaskKind::Creation(actor)), Access::Cluster(client), Some(cluster)) =

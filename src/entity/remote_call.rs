@@ -7,21 +7,23 @@ use std::{
     marker::PhantomData,
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc, Weak,
+        Arc,
     },
 };
 
 use actinic_actors::{
-    core_worker::actor_timers,
+    core_worker::{actor_timers, CoreWorker},
     data::codec::{self, Encoded},
     error::TaskError,
     panics,
+    protocol::RunTask,
     runtime::{
         context::{self, ThreadState},
         counters::Count,
         engine::{Engine, INLINE_BYTES_MAX},
         services::refused_by_drain,
-        task::{RunMark, Task, TaskKind, TaskState},
+        task::{RunMark, Task, TaskEncoder, TaskKind, TaskState},
+        WireForm,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -31,7 +33,7 @@ use super::{
     activation::Activation,
     address::{Address, EntityRef},
     client::Client,
-    direct::{has_no_params, opaque_args, DirectCall},
+    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectCall},
     wire::{Delivery, Message, Outcome},
 };
 use crate::{
@@ -103,7 +105,6 @@ impl Target {
 }
 
 /// A call with encoded arguments.
-#[derive(Clone)]
 pub(super) struct EncodedCall {
     /// Gets the results.
     pub(super) task: Arc<dyn Task>,
@@ -134,9 +135,17 @@ struct ToHost<M: Method> {
     to: Arc<Target>,
     caller: TaskId,
     is_claimed: AtomicBool,
-    /// The number of the call, and its direct attempt. It is taken by the last cancel.
-    sent: Mutex<Option<(u64, Weak<DirectCall>)>>,
+    sent: Mutex<Sent>,
     method: PhantomData<fn() -> M>,
+}
+
+#[derive(Default)]
+struct Sent {
+    /// The number of the call within its partition.
+    number: u64,
+    /// Whether the client has the number, and must learn of a cancel.
+    takes_cancel: bool,
+    direct: Option<DirectCall>,
 }
 
 pub(super) fn call<M: Method>(
@@ -189,6 +198,12 @@ impl<M: Method> ToHost<M> {
         (self.caller, self.to.id)
     }
 
+    /// The direct call has an outcome. Returns it with its number, once.
+    fn take_direct(&self) -> Option<(u64, DirectCall)> {
+        let mut sent = self.sent.lock();
+        Some((sent.number, sent.direct.take()?))
+    }
+
     /// Sends the calls at the front of this call's queue that are ready, on a worker thread.
     fn send_ready(&self) {
         let (client, key) = (self.to.client.clone(), self.queue());
@@ -233,6 +248,10 @@ impl<M: Method> TaskCell<ToHost<M>> {
         }))
     }
 
+    fn encoded(self: &Arc<Self>, args: Encoded) -> EncodedCall {
+        EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args }
+    }
+
     /// As [`StalledCall::send`]. `task` is this cell.
     fn send_as(self: &Arc<Self>, task: Arc<dyn Task>, node: &Arc<Engine>) {
         let args = match self.head.claim().then(|| self.encode_args()).flatten() {
@@ -241,14 +260,17 @@ impl<M: Method> TaskCell<ToHost<M>> {
             None => return,
         };
         self.head.set_run_mark(RunMark::Elsewhere);
-        let Target { client, is_durable, .. } = &*self.kind.to;
+        let Target { client, is_durable, partition, .. } = &*self.kind.to;
         let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
-        let call = EncodedCall { task, to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args };
-        let sent = if may_be_direct { client.submit_direct(call, self.trace_parent()) } else { Err(call) };
-        *self.kind.sent.lock() = Some(sent.unwrap_or_else(|call| {
-            let (message, delivery) = call.into_request(node.clone());
-            (client.submit(message, delivery, *is_durable), Weak::new())
-        }));
+        if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
+            let direct = Some(DirectCall { host: host.id(), generation, args });
+            *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct };
+            // After an earlier cancel, the call is not sent.
+            return host.forward(task, self.head.parent);
+        }
+        let (message, delivery) = self.encoded(args).into_request(node.clone());
+        let number = client.submit(message, delivery, *is_durable);
+        *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct: None };
         // The lock orders this after a cancel that has found nothing.
         if self.head.is_cancelled() {
             ToHost::on_cancel(self);
@@ -280,14 +302,53 @@ impl<M: Method> Invoke for ToHost<M> {
         }
     }
 
+    fn export(cell: &TaskCell<Self>, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        let (of, to) = ((&cell.head, cell.trace_parent()), (&cell.kind.to.address, const { own_name(M::INFO) }));
+        let sent = cell.kind.sent.lock();
+        let direct = sent.direct.as_ref()?;
+        if direct.args.refs.is_empty() && direct.args.buffers.is_empty() {
+            return Some(direct.export(of, to, exporter));
+        }
+        // The export of references can wait.
+        let direct = direct.clone();
+        drop(sent);
+        Some(direct.export(of, to, exporter))
+    }
+
+    fn on_answer(cell: &Arc<TaskCell<Self>>, outcomes: &[Result<WireForm, TaskError>]) -> Option<Encoded> {
+        let Some((number, direct)) = cell.kind.take_direct() else { return Some(Encoded::default()) };
+        let Target { client, partition, .. } = &*cell.kind.to;
+        if matches!(outcomes.first(), Some(Err(error)) if is_rejection(error)) {
+            client.on_direct_failure(number, cell.encoded(direct.args), rejection());
+            return None;
+        }
+        client.on_direct_answer(*partition);
+        Some(direct.args)
+    }
+
+    fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
+        if let Some((number, direct)) = cell.kind.take_direct() {
+            cell.kind.to.client.on_direct_failure(number, cell.encoded(direct.args), error);
+        }
+    }
+
+    fn forwarded_to(cell: &TaskCell<Self>) -> Option<ActorId> {
+        cell.kind.sent.lock().direct.as_ref().map(|direct| direct.host)
+    }
+
     fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
+        let mut sent = cell.kind.sent.lock();
+        let (number, host) = (sent.takes_cancel.then_some(sent.number), sent.direct.as_ref().map(|direct| direct.host));
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
-        let sent = match cell.head.state() {
-            TaskState::Done => cell.kind.sent.lock().take(),
-            _ => cell.kind.sent.lock().clone(),
-        };
-        if let Some((number, direct)) = sent {
-            direct.upgrade().into_iter().for_each(Task::nudge);
+        sent.takes_cancel &= cell.head.state() != TaskState::Done;
+        drop(sent);
+        if let Some(number) = number {
+            match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), host) {
+                (Some(core), Some(host)) => core.cancel_forwarded(&cell.head, host),
+                // The results of a direct call are visible before its state is `Done`.
+                (Some(core), None) => core.cancel_children_of(cell.head.id),
+                (None, _) => {}
+            }
             cell.kind.to.client.cancel(cell.kind.to.partition, number);
         }
         // The core worker cancels the children of a direct call that has ended.

@@ -261,6 +261,17 @@ both! {
         assert_eq!(rt.get(Device::of(1).add(1)).unwrap(), [1]);
     }
 
+    fn a_shutdown_starts_no_queued_call_of_an_entity(rt: Runtime) {
+        let logs = tempfile::tempdir().unwrap();
+        let log = logs.path().join("log");
+        let session = Session::of(&log);
+        rt.get(session.touch()).unwrap();
+        let calls: Vec<_> = (0..1_000).map(|_| session.slow_tick()).collect();
+        rt.get(&calls[0]).unwrap();
+        rt.shutdown();
+        assert!(calls[999].get().unwrap_err().is_safe_to_retry());
+    }
+
     fn an_idle_entity_is_passivated_and_a_busy_one_is_not(rt: Runtime) {
         let (logs, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (idle, busy) = (logs.path().join("idle"), logs.path().join("busy"));

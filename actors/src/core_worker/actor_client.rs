@@ -61,6 +61,8 @@ pub struct PendingCall {
     caller: TaskId,
     /// Keeps the actor alive until the call is answered.
     actor: Arc<RemoteActor>,
+    /// Whether its sender has claimed the task.
+    is_claimed: bool,
 }
 
 impl PendingCall {
@@ -79,15 +81,15 @@ impl QueuedCall for PendingCall {
     }
 
     fn ready(&self) {
-        self.task.head().mark_queued();
+        let _ = self.is_claimed || self.task.head().mark_queued();
     }
 
     fn claim(&self) -> bool {
-        self.task.head().claim()
+        self.is_claimed || self.task.head().claim()
     }
 
     fn is_over(&self) -> bool {
-        self.task.head().state() == TaskState::Done
+        !self.is_claimed && self.task.head().state() == TaskState::Done
     }
 
     fn lacks_arguments(&self) -> bool {
@@ -292,12 +294,20 @@ impl RemoteActor {
 
     /// Submits a call that the task `caller` made. `ready` tells whether its arguments are available.
     pub fn call(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId, ready: bool) {
-        if self.core.upgrade().is_none_or(|core| core.is_gone()) {
-            return task.fail(super::disconnected());
-        }
         actor_timers::on_call(self.id(), caller, &task);
-        let may_wait = !task.head().is_essential();
-        let mut call = Some(PendingCall { task, caller, actor: self.clone() });
+        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: false }, ready);
+    }
+
+    /// Submits a task that this thread has claimed. Exactly one call of [`Task::settle`] or [`Task::on_unanswered`] follows.
+    pub fn forward(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId) {
+        self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: true }, true);
+    }
+
+    fn submit(self: &Arc<Self>, call: PendingCall, ready: bool) {
+        if self.core.upgrade().is_none_or(|core| core.is_gone()) {
+            return call.task.on_unanswered(super::disconnected());
+        }
+        let (caller, may_wait, mut call) = (call.caller, !call.is_essential(), Some(call));
         // Dropped without a lock, since a destructor is user code.
         let mut cancelled = Vec::new();
         // With `waits`, the call is kept while there is no room. Returns whether it was passed on.
@@ -325,7 +335,7 @@ impl RemoteActor {
             // Answers may have arrived that this process has not read yet.
             self.wait_for_room(longest.min(UNREAD_MAX), || offer(true));
             if let Some(call) = call {
-                call.task.fail(TaskErrorKind::Deadlock { cycle }.into());
+                call.task.on_unanswered(TaskErrorKind::Deadlock { cycle }.into());
             }
             return;
         }
@@ -572,12 +582,10 @@ impl RemoteActor {
         self: &Arc<Self>,
         event: impl FnOnce(&mut ActorCallCore<PendingCall>, &mut Vec<ActorCallEffect<PendingCall>>),
     ) {
-        let mut effects = Vec::new();
         let mut inner = self.inner.lock();
-        let is_crowded = self.is_crowded(&inner.core);
-        inner.core.set_crowded(is_crowded);
-        event(&mut inner.core, &mut effects);
-        if !inner.effects.push(effects) {
+        let Inner { core, effects } = &mut *inner;
+        core.set_crowded(self.is_crowded(core));
+        if !effects.push_with(|effects| event(core, effects)) {
             return;
         }
         let elsewhere = if is_node_reader() { self.core.upgrade() } else { None };
@@ -605,7 +613,7 @@ impl RemoteActor {
             drop(inner);
             let (next, caller) = match effect {
                 ActorCallEffect::Send { process, call, at_once, .. } => {
-                    let PendingCall { task, caller, actor } = call;
+                    let PendingCall { task, caller, actor, .. } = call;
                     let send = move || self.send(process, &task, at_once);
                     (next_work::run_before(NextWork::Send(actor, Some(caller)), send), Some(caller))
                 }
@@ -657,7 +665,7 @@ impl RemoteActor {
             Ok(_) => {}
             Err(error) => {
                 drop(self.on_answer(task.head().id));
-                task.fail(error);
+                task.clone().on_unanswered(error);
             }
         }
     }
@@ -682,15 +690,16 @@ impl RemoteActor {
                     0 => TaskErrorKind::ActorDied { actor: actor(), method, reason },
                     _ => TaskErrorKind::ActorUnavailable { actor: actor(), method, reason },
                 };
-                call.task.fail(error.into());
+                call.task.on_unanswered(error.into());
             }
             ActorCallEffect::Unavailable(call, reason) => {
                 let method = call.task.head().name().to_owned();
-                call.task.fail(TaskErrorKind::ActorUnavailable { actor: actor(), method, reason }.into());
+                call.task.on_unanswered(TaskErrorKind::ActorUnavailable { actor: actor(), method, reason }.into());
             }
             ActorCallEffect::Full(call) => {
                 let (head, limit) = (call.task.head(), self.wire.max_pending_calls);
-                call.task.fail(no_room(actor(), head.name().to_owned(), limit, head.attempts()).into());
+                let error = no_room(actor(), head.name().to_owned(), limit, head.attempts());
+                call.task.on_unanswered(error.into());
             }
             ActorCallEffect::AwaitAnswers => {
                 let Some(core) = self.core.upgrade() else { return };

@@ -94,7 +94,8 @@ impl CoreWorker {
                 _ => None,
             };
             if let Some(task) = task {
-                task.fail(not_sent(task.head().name(), SendError::Full));
+                let error = not_sent(task.head().name(), SendError::Full);
+                task.on_unanswered(error);
             }
         });
     }

@@ -33,7 +33,7 @@ impl CoreWorker {
             if let (TaskKind::Method(actor), TaskState::Running, false) =
                 (task.head().kind, task.head().state(), task.is_awaited())
             {
-                sent.entry(actor).or_default().push(task.head().id);
+                sent.entry(task.forwarded_to().unwrap_or(actor)).or_default().push(task.head().id);
             }
         }
         for (actor, calls) in sent {

@@ -667,6 +667,16 @@ pub trait Task: Send + Sync {
     /// Ends the task with `error` as the value of all its results.
     fn fail(&self, error: TaskError);
 
+    /// A call to another process gets no answer. It fails, unless it has another way to its actor.
+    fn on_unanswered(self: Arc<Self>, error: TaskError) {
+        self.fail(error);
+    }
+
+    /// The actor to which a call is sent in place of its own.
+    fn forwarded_to(&self) -> Option<ActorId> {
+        None
+    }
+
     /// Passes a received call to its actor.
     fn pass_to_actor(self: Arc<Self>) {}
 

@@ -13,7 +13,7 @@ use super::pairing::ValueOutline;
 use crate::{
     data::codec::AnyRef,
     error::TaskError,
-    protocol::{Fingerprint, WireArg, WireValue},
+    protocol::{Fingerprint, RunTask, WireArg, WireValue},
     runtime::{
         references::BorrowedRef,
         task::{Object, Task, TaskEncoder, TaskState},
@@ -48,9 +48,12 @@ fn short(hash: u64) -> u32 {
     ((hash >> 32) as u32 ^ hash as u32).max(1)
 }
 
-/// The hash of the encoded arguments of a task.
-pub(in crate::core_worker) fn of_arguments(args: &[WireArg]) -> u32 {
-    short(hash_values(args.iter().flat_map(WireArg::values)))
+/// The hash of the encoded arguments of a task. Zero for one with a payload: another attempt may send the same call in another form.
+pub(in crate::core_worker) fn of_arguments(run: &RunTask) -> u32 {
+    match run.payload.is_empty() {
+        true => short(hash_values(run.args.iter().flat_map(WireArg::values))),
+        false => 0,
+    }
 }
 
 /// Zero if the task still waits for an argument, or has run in this process.
@@ -58,7 +61,7 @@ fn of_task(task: &dyn Task) -> u32 {
     let head = task.head();
     if head.arguments_hash() == 0 && head.state() != TaskState::Waiting {
         if let Some(Ok(run)) = task.export(&HashEncoder) {
-            return of_arguments(&run.args);
+            return of_arguments(&run);
         }
     }
     head.arguments_hash()
