@@ -3,6 +3,7 @@
 use std::{
     future::{self, poll_fn, Future, Ready},
     pin::Pin,
+    rc::Rc,
     sync::{
         atomic::{AtomicUsize, Ordering},
         Arc,
@@ -76,7 +77,7 @@ where
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.node).accepted.requests.lock().push(open.clone());
-        future::ready(Ok(RequestsService { service, settings: self.clone(), open }))
+        future::ready(Ok(RequestsService { service, settings: self.clone(), open: Rc::new(open) }))
     }
 }
 
@@ -103,14 +104,17 @@ async fn start_in_rounds() {
 pub struct RequestsService<S> {
     service: S,
     settings: Requests,
-    /// The number of its requests that are being handled.
-    open: Arc<AtomicUsize>,
+    open: OpenRequests,
 }
+
+/// The number of requests that one thread of a server handles. Only that thread changes it.
+#[allow(clippy::redundant_allocation)] // Each request has a clone, which then needs no atomic operation.
+type OpenRequests = Rc<Arc<AtomicUsize>>;
 
 /// An accepted request.
 struct Accepted {
     /// `None` after its end.
-    open: Option<Arc<AtomicUsize>>,
+    open: Option<OpenRequests>,
     /// `None` while it is on the stack of the thread.
     frame: Option<Frame>,
 }
@@ -129,7 +133,7 @@ impl Accepted {
     }
 
     fn end(&mut self) {
-        self.open.take().map(|open| open.fetch_sub(1, Ordering::SeqCst));
+        self.open.take().iter().for_each(|open| open.store(open.load(Ordering::Relaxed) - 1, Ordering::Release));
     }
 }
 
