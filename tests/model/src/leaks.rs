@@ -115,7 +115,8 @@ pub(crate) fn of_runtime(rt: &Runtime, machine: Machine) -> Result<(), String> {
     })
     .map_err(|left| left + &demands_and_leases(rt) + &unfinished_tasks(rt))?;
     if let Machine::Cluster(_) = machine {
-        nothing(|| living_actors(rt))?;
+        // A thread of an actor's `Drop` that takes the actor's name waits ten seconds for that `Drop`.
+        nothing_within(3 * patience(), || living_actors(rt))?;
         nothing(|| stored_bytes(rt))?;
     }
     if let Machine::Embedded(cpus) = machine {
