@@ -3,6 +3,7 @@
 //! Arguments: `--quick` for tiny sizes, `serve` or `data` for one section, and `--peers FOLDER` with the result of `peers/install.sh`. Without
 //! peers, the data are synthetic.
 
+mod arrivals;
 mod data;
 mod serve;
 

@@ -10,14 +10,16 @@ use std::{
 use actinic::{cluster::Cluster, prelude::*, web::Requests};
 use actinic_serve::{Api, Autoscaling, Deployment, Version};
 use actix_web::{
-    web::{post, scope, Json},
+    web::{post, Json},
     App, HttpServer,
 };
 use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
 
-use crate::{script, Options, Outcome};
+use crate::{arrivals, script, Options, Outcome};
 
 const CONNECTIONS: u32 = 64;
+/// On a shared machine, one run of `wrk` can differ from the next by a third.
+const ROUNDS: usize = 9;
 
 #[remote]
 struct Doubler;
@@ -67,23 +69,53 @@ fn wrk(url: &str, connections: u32, delay_ms: u32, seconds: u32) -> Outcome<(f64
     }
 }
 
-/// Prints the median of the full rates, and the latency at about half of it.
-fn over_http(row: &str, url: &str, options: &Options) -> Outcome {
-    let seconds = if options.is_quick { 1 } else { 2 };
-    let mut rates =
-        (0..2 * seconds - 1).map(|_| Ok(wrk(url, CONNECTIONS, 0, seconds)?.0)).collect::<Outcome<Vec<_>>>()?;
-    rates.sort_by(f64::total_cmp);
-    let full = rates[rates.len() / 2];
+fn median(mut figures: Vec<f64>) -> f64 {
+    figures.sort_by(f64::total_cmp);
+    figures[figures.len() / 2]
+}
+
+/// The rate of a route at full load. Then the 99th percentile at half of that: with random arrivals, and with the bursts of `wrk`.
+fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
+    let full = wrk(url, CONNECTIONS, 0, seconds)?.0;
+    let random_ms = arrivals::p99_ms(url, full / 2.0, CONNECTIONS, Duration::from_secs(seconds.into()))?;
+    // `wrk` cannot keep a rate, so a first run finds the connections that give about this one.
+    let delay_ms = (2e3 * f64::from(CONNECTIONS) / full).ceil() as u32;
+    let connections = f64::from(CONNECTIONS) * full / 2.0 / wrk(url, CONNECTIONS, delay_ms, seconds)?.0;
+    Ok([full, random_ms, wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, seconds)?.1])
+}
+
+/// Measures the URLs of the rows in turn, and prints the medians. Each run takes `seconds`.
+fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options: &Options) -> Outcome {
     if options.is_quick {
-        println!("{row:<44} {full:>9.0}/s");
+        for (row, url) in rows {
+            arrivals::p99_ms(url, 200.0, 4, Duration::from_millis(200))?;
+            println!("{row:<44} {:>9.0}/s", wrk(url, CONNECTIONS, 0, 1)?.0);
+        }
         return Ok(());
     }
-    // `wrk` cannot keep a rate, so a first run finds the connections that give it.
-    let delay_ms = (2e3 * f64::from(CONNECTIONS) / full).ceil() as u32;
-    let connections = f64::from(CONNECTIONS) * full / 2.0 / wrk(url, CONNECTIONS, delay_ms, 1)?.0;
-    let (half, p99_ms) = wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, 3)?;
-    println!("{row:<44} {full:>9.0}/s   at {half:.0}/s: p99 {p99_ms:.2} ms");
+    let round = |_| rows.iter().map(|(_, url)| rate_and_latencies(url, seconds)).collect::<Outcome<Vec<_>>>();
+    let rounds = (0..rounds).map(round).collect::<Outcome<Vec<_>>>()?;
+    for (at, (row, _)) in rows.iter().enumerate() {
+        let [full, random_ms, bursts_ms] =
+            [0, 1, 2].map(|part| median(rounds.iter().map(|round| round[at][part]).collect()));
+        let worst_ms = rounds.iter().map(|round| round[at][1]).fold(0.0, f64::max);
+        let latency = format!("p99 {random_ms:.2} ms ({worst_ms:.2} in the worst round), {bursts_ms:.2} ms in bursts");
+        println!("{row:<44} {full:>9.0}/s   at half: {latency}");
+    }
     Ok(())
+}
+
+/// Starts a server with one worker, and returns its URL and its handle.
+macro_rules! serve {
+    ($app:expr) => {{
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let url = format!("http://{}/double", listener.local_addr()?);
+        let server = HttpServer::new(move || $app).workers(1).tcp_nodelay(true).disable_signals();
+        let server = server.listen(listener)?.run();
+        let handle = server.handle();
+        std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
+        Outcome::Ok((url, handle))
+    }};
 }
 
 fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Options) -> Outcome {
@@ -106,24 +138,19 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         println!("HTTP is skipped: wrk is not installed");
         return Ok(());
     }
-    let (api, requests) =
-        (Api::new("bench", "1").post("/single", &single_calls).post("/batched", &batches), Requests::new(rt));
-    let app = move || {
-        let floor = App::new().route("/floor", post().to(|Json(number): Json<u64>| async move { Json(2 * number) }));
-        floor.service(scope("").wrap(requests.clone()).configure(|config| api.configure(config)))
+    // Each row has its own server, since a later route costs more than the first.
+    let with_api = |deployment: &Deployment<u64, u64>| {
+        let (api, requests) = (Api::new("bench", "1").post("/double", deployment), Requests::new(rt));
+        serve!(App::new().wrap(requests.clone()).configure(|config| api.configure(config)))
     };
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr()?;
-    let server = HttpServer::new(app).workers(1).tcp_nodelay(true).disable_signals().listen(listener)?.run();
-    let (service, url) = (server.handle(), |path: &str| format!("http://{address}/{path}"));
-    std::thread::spawn(|| actix_web::rt::System::new().block_on(server));
-    if place == "embedded" {
-        over_http("Actix-web alone", &url("floor"), options)?;
-    }
-    over_http(&format!("{place}, HTTP"), &url("single"), options)?;
-    over_http(&format!("{place}, HTTP, in batches"), &url("batched"), options)?;
+    let double = |Json(number): Json<u64>| async move { Json(2 * number) };
+    let servers =
+        [serve!(App::new().route("/double", post().to(double)))?, with_api(&single_calls)?, with_api(&batches)?];
+    let rows = ["Actix-web alone".to_owned(), format!("{place}, HTTP"), format!("{place}, HTTP, in batches")];
+    let rows: Vec<_> = rows.into_iter().zip(servers.iter().map(|(url, _)| url.clone())).collect();
+    over_http(&rows[usize::from(place != "embedded")..], (ROUNDS, 1), options)?;
     std::thread::scope(|scope| {
-        let load = scope.spawn(|| wrk(&url("batched"), CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
+        let load = scope.spawn(|| wrk(&servers[2].0, CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
         let mut updates = 0;
         while !load.is_finished() {
             batches.scale(Autoscaling::fixed(1 + updates % 3))?;
@@ -134,7 +161,7 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         println!("{:<44} {rate:>9.0}/s   none has failed", format!("  during {updates} updates and scalings"));
         Outcome::Ok(())
     })?;
-    block_on(service.stop(false));
+    servers.iter().for_each(|(_, server)| block_on(server.stop(false)));
     Ok(())
 }
 
@@ -156,8 +183,8 @@ pub(crate) fn run(options: &Options) -> Outcome {
         .take_while(|line| line != "READY")
         .filter(|line| line.starts_with("Ray Serve"))
         .for_each(|line| println!("{line}"));
-    over_http("Ray Serve, HTTP", &format!("http://{address}/single"), options)?;
-    over_http("Ray Serve, HTTP, in batches", &format!("http://{address}/batched"), options)?;
+    let rows = [("Ray Serve, HTTP", "single"), ("Ray Serve, HTTP, in batches", "batched")];
+    over_http(&rows.map(|(row, path)| (row.to_owned(), format!("http://{address}/{path}"))), (3, 3), options)?;
     // It ends when its input closes.
     ray.wait()?;
     Ok(())

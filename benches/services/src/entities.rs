@@ -79,13 +79,16 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
         let (device, counter, count) = (Device::of(1), Counter::remote(), scale.of(count));
         actinic::get([device.add(), counter.add()])?;
         for window in [1, 1_000] {
-            let [kept, by_key, floor, with_args, floor_with_args] = scale.in_turns([
-                &mut || rate(count, window, || device.add()),
-                &mut || rate(count, window, || Device::of(1).add()),
-                &mut || rate(count, window, || counter.add()),
-                &mut || rate(count, window, || device.record("temperature", 21_u64)),
-                &mut || rate(count, window, || counter.record("temperature", 21_u64)),
-            ])?;
+            let [kept, by_key, floor, with_args, floor_with_args] = scale.in_rounds(
+                21,
+                [
+                    &mut || rate(count, window, || device.add()),
+                    &mut || rate(count, window, || Device::of(1).add()),
+                    &mut || rate(count, window, || counter.add()),
+                    &mut || rate(count, window, || device.record("temperature", 21_u64)),
+                    &mut || rate(count, window, || counter.record("temperature", 21_u64)),
+                ],
+            )?;
             compare(&format!("call an entity, {place}, {window} at a time"), kept, "an actor", floor);
             compare("  with `of(key)` for each call", by_key, "an actor", floor);
             compare("  with two arguments", with_args, "an actor", floor_with_args);

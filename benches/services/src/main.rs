@@ -27,10 +27,6 @@ impl Scale {
     }
 
     /// Measures each in turn, several times. Returns their medians.
-    fn in_turns<const N: usize>(self, measures: [&mut dyn FnMut() -> Outcome<f64>; N]) -> Outcome<[f64; N]> {
-        self.in_rounds(5, measures)
-    }
-
     fn in_rounds<const N: usize>(
         self,
         rounds: usize,

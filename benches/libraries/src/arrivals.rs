@@ -1,0 +1,84 @@
+//! An open-loop load for an HTTP route: requests arrive at random times, at a given mean rate (a Poisson process).
+//!
+//! A latency counts from the planned time of its request. So a stall of the server, or of this thread, delays each request that it
+//! affects (no *coordinated omission*). `wrk` cannot keep a rate: its pauses are whole milliseconds, so it sends bursts.
+
+use std::{
+    collections::VecDeque,
+    io::{ErrorKind, Read, Write},
+    net::TcpStream,
+    time::{Duration, Instant},
+};
+
+use crate::Outcome;
+
+/// The sleep between two looks at the connections. The operating system adds 50 µs or more, which count as latency.
+const PAUSE: Duration = Duration::from_micros(10);
+/// The longest wait for an answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The end of a response: with a length, and in chunks.
+const ENDINGS: [&[u8]; 2] = [b"\r\n\r\n42", b"\r\n42\r\n0\r\n\r\n"];
+
+struct Connection {
+    stream: TcpStream,
+    response: Vec<u8>,
+}
+
+impl Connection {
+    fn open(address: &str) -> Outcome<Self> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        Ok(Self { stream, response: Vec::new() })
+    }
+
+    /// Whether the response is complete, and is the double of 21.
+    fn is_answered(&mut self) -> Outcome<bool> {
+        let mut bytes = [0; 512];
+        match self.stream.read(&mut bytes) {
+            Ok(0) => return Err("the server has closed a connection".into()),
+            Ok(count) => self.response.extend(&bytes[..count]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        if self.response.len() >= 12 && !self.response.starts_with(b"HTTP/1.1 200") {
+            return Err(format!("a request has failed: {}", String::from_utf8_lossy(&self.response)).into());
+        }
+        let is_complete = ENDINGS.iter().any(|ending| self.response.ends_with(ending));
+        self.response.retain(|_| !is_complete);
+        Ok(is_complete)
+    }
+}
+
+/// Posts 21 to `url` about `rate` times a second. Returns the 99th percentile of the latency, in milliseconds.
+pub(crate) fn p99_ms(url: &str, rate: f64, connections: u32, duration: Duration) -> Outcome<f64> {
+    let (address, path) = url.trim_start_matches("http://").split_once('/').ok_or("the URL has no path")?;
+    let request = format!(
+        "POST /{path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n21"
+    );
+    let mut idle = (0..connections).map(|_| Connection::open(address)).collect::<Outcome<Vec<_>>>()?;
+    let (mut busy, mut latencies) = (VecDeque::new(), Vec::new());
+    let (began, mut next) = (Instant::now(), Duration::ZERO);
+    while next < duration || !busy.is_empty() {
+        while next < duration && next <= began.elapsed() {
+            let Some(mut connection) = idle.pop() else { break };
+            connection.stream.write_all(request.as_bytes())?;
+            busy.push_back((connection, next));
+            next += Duration::from_secs_f64(-(1.0 - fastrand::f64()).ln() / rate);
+        }
+        std::thread::sleep(PAUSE);
+        for _ in 0..busy.len() {
+            let Some((mut connection, planned)) = busy.pop_front() else { break };
+            if connection.is_answered()? {
+                latencies.push(began.elapsed() - planned);
+                idle.push(connection);
+            } else if began.elapsed() > planned + PATIENCE {
+                return Err(format!("{url} does not answer").into());
+            } else {
+                busy.push_back((connection, planned));
+            }
+        }
+    }
+    latencies.sort_unstable();
+    Ok(latencies.get(latencies.len() * 99 / 100).ok_or("no request was sent")?.as_secs_f64() * 1e3)
+}
