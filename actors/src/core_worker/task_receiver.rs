@@ -60,7 +60,7 @@ impl TaskReceiver {
         (inbound.insert(execution), inbound.len() == 1)
     }
 
-    /// The results of a task are ready. Returns `None` if they are not sent. `now` is `None` if it may have run beside others.
+    /// The results of a task are ready. Returns `None` if they are not sent. `now` is `None` for a call, and for a task that ran beside others.
     pub(super) fn on_done(&self, key: ExecutionKey, now: Option<Instant>) -> Option<Finished> {
         let mut inbound = self.inbound.lock();
         if !inbound.remove(key) {

@@ -4,7 +4,7 @@
 //! When the last of them is dropped, so is that future, which cancels the call. The controller also polls each call that takes long, so a caller
 //! that stops polling keeps no place at a replica.
 //!
-//! A request that need not wait for a replica begins as a cheaper [lone call](request).
+//! A request that need not wait for a replica usually begins as a cheaper [lone call](request).
 
 mod attended;
 mod request;
@@ -102,7 +102,7 @@ pub(crate) struct Router<Q, R> {
     pub(crate) began: Instant,
     /// Each open request and stream has a clone, since it needs the controller.
     pub(crate) open: Arc<()>,
-    /// An entry for each ongoing call. It is empty once the controller has taken the call.
+    /// An entry for each shared call. It is empty once the controller has taken the call.
     pub(crate) calls: Mutex<Slab<Option<WeakCall<R>>>>,
     pub(crate) requests: request::Entries<Q, R>,
     /// Requests that were lost twice take turns. So one that ends each replica does not use up the retries of the others.

@@ -56,7 +56,7 @@ pub(in crate::core_worker) fn of_arguments(run: &RunTask) -> u32 {
     }
 }
 
-/// Zero if the task still waits for an argument, or has run in this process.
+/// Zero if the task still waits for an argument, has a payload, or has run in this process.
 fn of_task(task: &dyn Task) -> u32 {
     let head = task.head();
     if head.arguments_hash() == 0 && head.state() != TaskState::Waiting {

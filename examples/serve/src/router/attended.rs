@@ -1,6 +1,6 @@
 //! `Attended`: a future that the controller polls if its caller does not.
 //!
-//! So a request times out, is sent again, and releases its deployment while its caller is busy with something else.
+//! So a request times out, is sent again, and stops delaying a shutdown, also while its caller does not poll it.
 
 use std::{
     sync::{
@@ -13,10 +13,10 @@ use std::{
 use futures::{future::BoxFuture, task::AtomicWaker, FutureExt};
 use parking_lot::Mutex;
 
-/// The waker of the future. It does not own the future, so the drop by the caller cancels that.
+/// The waker of the future. It does not own the future, so a caller that leaves cancels the request.
 struct Signal {
     caller: AtomicWaker,
-    /// Zero after a poll, and one after a wake-up. The next tick of the controller sets it to two.
+    /// Zero after a poll. One at first, and after a wake-up. The next tick of the controller sets it to two.
     ticks: AtomicU8,
 }
 
@@ -58,7 +58,7 @@ impl<T> Attended<T> {
         self.signal.ticks.fetch_update(Ordering::AcqRel, Ordering::Acquire, count) == Ok(2)
     }
 
-    /// A poll by the controller. Runs user code.
+    /// A poll for the controller, on a thread that may block. Runs user code.
     pub(crate) fn poll_for_caller(&self) {
         if let Some(mut state) = self.state.try_lock() {
             self.advance(&mut state);

@@ -1,7 +1,8 @@
 //! A request of a deployment, from its admission to its answer.
 //!
 //! A request that need not wait for a replica begins as a *lone call*: it awaits the result itself, without a shared future or a timer.
-//! Every other request is [`Attended`]. So is a lone call once it fails or takes long.
+//! That needs a timeout of a second or more, and a deployment without a canary or models. Every other request is [`Attended`]. So is a
+//! lone call once it fails or takes long.
 //!
 //! Invariants:
 //! - Each open request has an entry, and only that request removes it. The entry of a lone call holds its place at the replica.
@@ -27,14 +28,14 @@ use crate::core::ReplicaId;
 /// A request with a shorter timeout needs its timer from the start.
 const LONE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// A tick of the controller ends the first stage of the lone calls that are older.
+/// A lone call of this age becomes attended at the next tick of the controller.
 const LONE_AGE_MAX: Duration = Duration::from_millis(10);
 
 pub(crate) type Entries<Q, R> = Mutex<Slab<Entry<Q, R>>>;
 type AttendedRequest<R> = Attended<Result<R, TaskError>>;
 type LoneAnswers<R> = BoxFuture<'static, Result<Vec<R>, TaskError>>;
 
-/// It has exactly one of the two.
+/// An open request. Exactly one of the fields is set.
 pub(crate) struct Entry<Q, R> {
     lone: Option<LoneCall<Q, R>>,
     attended: Option<Arc<AttendedRequest<R>>>,
@@ -94,7 +95,10 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 Err(kept) => registered = kept,
             }
         }
-        let attended = self.attend_entry(&mut self.requests.lock()[registered.1]);
+        let (_waker, attended) = {
+            let entry = &mut self.requests.lock()[registered.1];
+            (self.attend_entry(entry), entry.attended.clone().expect("invariant: the entry is no lone call"))
+        };
         poll_fn(|cx| attended.poll(cx)).await
     }
 
@@ -134,13 +138,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let (mut answers, mut is_first) = (answers?, true);
         poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| answers.poll_unpin(cx))) {
             Ok(Poll::Pending) if std::mem::take(&mut is_first) => Poll::Pending,
-            Ok(Poll::Pending) => match &mut self.requests.lock()[key].lone {
-                Some(call) => {
-                    call.waker.clone_from(cx.waker());
-                    Poll::Pending
-                }
-                None => Poll::Ready(None),
-            },
+            Ok(Poll::Pending) => {
+                // The former waker is dropped without the lock, since it may own other requests.
+                let replace = |call: &mut LoneCall<Q, R>| std::mem::replace(&mut call.waker, cx.waker().clone());
+                let former = self.requests.lock()[key].lone.as_mut().map(replace);
+                former.map_or(Poll::Ready(None), |_| Poll::Pending)
+            }
             Ok(Poll::Ready(Ok(mut answers))) if answers.len() == 1 => Poll::Ready(answers.pop()),
             _ => Poll::Ready(None),
         })
@@ -156,11 +159,11 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.share(id, 1, |ongoing| self.clone().complete(id, replica, Unanswered(Some((answer, ongoing)))))
     }
 
-    fn attend_entry(self: &Arc<Self>, entry: &mut Entry<Q, R>) -> Arc<AttendedRequest<R>> {
-        if let Some(LoneCall { request, replica, submitted, .. }) = entry.lone.take() {
-            entry.attended = Some(self.attend(request, Some(self.share_lone(replica, submitted))));
-        }
-        entry.attended.clone().expect("invariant: a request is a lone call, or attended")
+    /// Makes a lone call attended. Returns its waker, which must be dropped without the lock.
+    fn attend_entry(self: &Arc<Self>, entry: &mut Entry<Q, R>) -> Option<Waker> {
+        let LoneCall { request, replica, submitted, waker } = entry.lone.take()?;
+        entry.attended = Some(self.attend(request, Some(self.share_lone(replica, submitted))));
+        Some(waker)
     }
 
     /// The future of a request, which may have its `first` call.
@@ -189,10 +192,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let (mut entries, now) = (self.requests.lock(), self.began.elapsed());
         let (mut wakers, mut neglected) = (Vec::new(), Vec::new());
         for (_, entry) in entries.iter_mut() {
-            let is_old = |call: &&LoneCall<Q, R>| call.request.since.is_some_and(|since| now > since + LONE_AGE_MAX);
-            if let Some(call) = entry.lone.as_ref().filter(is_old) {
-                wakers.push(call.waker.clone());
-                self.attend_entry(entry);
+            if entry.lone.as_ref().and_then(|call| call.request.since).is_some_and(|since| now > since + LONE_AGE_MAX) {
+                wakers.extend(self.attend_entry(entry));
             }
             neglected.extend(entry.attended.iter().filter(|request| request.is_neglected()).map(Arc::downgrade));
         }
