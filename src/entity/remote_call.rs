@@ -143,7 +143,7 @@ struct ToHost<M: Method> {
 struct Sent {
     /// The number of the call within its partition.
     number: u64,
-    /// Whether the client has the number, and must learn of a cancel.
+    /// Whether a cancel must be passed to the client.
     takes_cancel: bool,
     direct: Option<DirectCall>,
 }

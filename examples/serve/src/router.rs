@@ -250,7 +250,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         Ok((replica, answer.map_err(|error| self.failure(id, count, error, false))?))
     }
 
-    /// The call must still have its place.
+    /// Records a failed call. It must precede the end of that call in the core.
     fn failure(self: &Arc<Self>, id: ReplicaId, requests: usize, error: TaskError, is_moving: bool) -> Failure {
         let core = &mut self.state.lock().core;
         core.on_call_failed();
@@ -381,7 +381,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.within(SUSPECT_WAIT_MAX, retries.is_suspect().then(|| self.suspects.lock().boxed())?).await
     }
 
-    /// Answers a request, which may have its `first` seat. It is sent again up to `retries` times if it may have run at a lost replica.
+    /// Answers a request. `first` is its seat if its call has begun. It is sent again up to `retries` times if it may have run at a lost replica.
     pub(crate) async fn request(
         self: &Arc<Self>,
         admission: &mut Admission,

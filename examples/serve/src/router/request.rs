@@ -166,7 +166,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         Some(waker)
     }
 
-    /// The future of a request, which may have its `first` call.
+    /// The future of a request. `first` is its call, if that has begun.
     fn attend(self: &Arc<Self>, request: Request<Q>, first: Option<SharedCall<R>>) -> Arc<AttendedRequest<R>> {
         let router = self.clone();
         let answer = async move {

@@ -32,7 +32,7 @@ impl<T: QueuedCall> EffectQueue<T> {
         !self.effects.is_empty() && !std::mem::replace(&mut self.busy, true)
     }
 
-    /// As [`EffectQueue::push`], for the effects that `decide` adds. An empty queue lends its memory.
+    /// As [`EffectQueue::push`], for the effects that `decide` adds. It reuses the allocation of an empty queue.
     pub fn push_with(&mut self, decide: impl FnOnce(&mut Vec<ActorCallEffect<T>>)) -> bool {
         let mut effects = if self.effects.is_empty() { std::mem::take(&mut self.effects).into() } else { Vec::new() };
         decide(&mut effects);
