@@ -304,3 +304,14 @@ fn an_encrypted_listener_withstands_the_same_attacks() {
     drop(silent);
     victim.is_quiet();
 }
+
+#[test]
+fn a_failure_of_tls_is_logged_while_its_caller_stays() {
+    // Shorter than the time for which the listener lets the caller read the alert.
+    let limits = NetLimits { handshake_max: SHORT * 4, ..NetLimits::default() };
+    let victim = Victim::new(limits, Tls::of_identity(Identity::make().unwrap()).unwrap());
+    let mut stream = victim.open();
+    stream.write_all(&[0x16; 600]).unwrap();
+    victim.logs("TLS with it failed");
+    is_closed(stream);
+}

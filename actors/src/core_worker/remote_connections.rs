@@ -373,6 +373,7 @@ async fn greet(
     let me = core.me();
     let judged = match received {
         FirstMessage::Foreign | FirstMessage::Encrypted => return Ok(None),
+        FirstMessage::TlsFailed(error) => return caller.linger().await.and(Err(error)),
         FirstMessage::Refuse(refusal) => Err(refusal),
         FirstMessage::Hello(hello) => membership.admit(&hello).and_then(|()| match hello.purpose {
             Purpose::Process { from: (node, worker), to, call, closed_connections } if to == (me.node, me.worker) => {

@@ -102,6 +102,8 @@ pub(crate) enum FirstMessage {
     Foreign,
     /// The caller uses TLS, and this listener does not.
     Encrypted,
+    /// The handshake of TLS has failed. [`Caller::linger`] lets the caller read the alert.
+    TlsFailed(io::Error),
 }
 
 /// The first byte of a TLS connection.
@@ -141,8 +143,10 @@ pub(crate) async fn receive(socket: TcpStream, membership: &Membership) -> io::R
             };
             return Ok((caller, received));
         }
-        // A failure here is logged, unlike a connection that the caller closes.
-        _ => membership.tls.answer(socket).await.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
+        _ => match membership.tls.answer(socket).await {
+            Ok(stream) => stream,
+            Err((error, stream)) => return Ok((Caller::new(stream), FirstMessage::TlsFailed(error))),
+        },
     };
     let mut caller = Caller::new(stream);
     let received = caller.read_request(membership).await?;
@@ -209,10 +213,15 @@ impl Caller {
         Ok(self.stream)
     }
 
-    /// Sends the reason for a refusal, and waits a moment until the caller has read it. If the socket were closed with unread
-    /// input, the system could discard the reply.
+    /// Sends the reason for a refusal, and waits a moment until the caller has read it.
     pub(crate) async fn refuse(mut self, refusal: Refusal) -> io::Result<()> {
         self.answer(&HandshakeReply::Refused(refusal)).await?;
+        self.linger().await
+    }
+
+    /// Closes the connection once the caller has done so, or after [`LINGER`]. With unread input, the system could discard the reason
+    /// that was sent.
+    pub(crate) async fn linger(mut self) -> io::Result<()> {
         self.stream.shutdown().await?;
         let mut rest = [0; 1_024];
         let drained = async {

@@ -73,7 +73,11 @@ impl Socket {
 
 impl Stream {
     pub(super) fn plain(stream: TcpStream) -> Self {
-        Self { line: Transport::Plain(Socket::Here(stream)), place: None }
+        Self::unencrypted(Socket::Here(stream))
+    }
+
+    pub(super) fn unencrypted(socket: Socket) -> Self {
+        Self { line: Transport::Plain(socket), place: None }
     }
 
     pub(super) fn encrypted(stream: TlsStream<Socket>) -> Self {

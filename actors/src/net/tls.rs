@@ -18,7 +18,7 @@ mod identity;
 mod join_token;
 mod pinned_verifier;
 
-use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use rustls::{
     client::{Resumption, WebPkiServerVerifier},
@@ -29,7 +29,7 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
 };
 use serde::{Deserialize, Serialize};
-use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 pub(crate) use self::error::plainly;
@@ -38,13 +38,7 @@ pub use self::{
     identity::{Fingerprint, Identity},
     join_token::{JoinToken, TokenError},
 };
-use super::{
-    frame::HELLO_BYTES_MAX,
-    stream::{Socket, Stream},
-};
-
-/// How long the other end of a failed connection has to read the reason.
-const LINGER: Duration = Duration::from_secs(1);
+use super::stream::{Socket, Stream};
 
 /// Certificates of the operator's own PKI, as PEM files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,17 +196,17 @@ impl Tls {
     }
 
     /// Starts TLS as a listener.
-    pub(super) async fn answer(&self, socket: TcpStream) -> io::Result<Stream> {
+    ///
+    /// # Errors
+    /// The reason, and the connection without TLS. The alert for the caller is sent.
+    pub(super) async fn answer(&self, socket: TcpStream) -> Result<Stream, (io::Error, Stream)> {
         let Some(inside) = &self.0 else { return Ok(Stream::plain(socket)) };
-        let acceptor = inside.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let Some(acceptor) = &inside.acceptor else {
+            return Err((io::ErrorKind::Unsupported.into(), Stream::plain(socket)));
+        };
         match acceptor.accept(Socket::Here(socket)).into_fallible().await {
             Ok(stream) => Ok(Stream::encrypted(TlsStream::Server(stream))),
-            Err((error, socket)) => {
-                // If the socket were closed with unread input, the system could discard the alert that was sent.
-                let mut rest = socket.take(HELLO_BYTES_MAX as u64);
-                let _ = timeout(LINGER, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
-                Err(error)
-            }
+            Err((error, socket)) => Err((error, Stream::unencrypted(socket))),
         }
     }
 }

@@ -156,6 +156,10 @@ impl Admission {
         let refusal = match received {
             FirstMessage::Foreign => return self.note(address, "it does not speak the control store's protocol"),
             FirstMessage::Encrypted => return self.note(address, "it uses TLS, and this cluster is not encrypted"),
+            FirstMessage::TlsFailed(error) => {
+                self.note(address, &format!("TLS with it failed: {error}"));
+                return drop(caller.linger().await);
+            }
             FirstMessage::Refuse(refusal) => refusal,
             FirstMessage::Hello(hello) => match self.destination(&hello) {
                 Ok((destination, place)) => {
