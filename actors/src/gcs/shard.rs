@@ -25,6 +25,7 @@ use actinic_gcs::{
         ReplicaId, ReplicaStatus,
     },
     shard::{ClientId, Effect, RequestError, ShardLimits},
+    Millis,
 };
 use actix::prelude::*;
 use futures::channel::oneshot;
@@ -42,6 +43,8 @@ use super::client::messages::{
 pub const TICK: Duration = Duration::from_millis(10);
 /// The tick interval of a single replica.
 const TICK_ALONE: Duration = Duration::from_millis(500);
+/// The limit of the log of a single replica in memory. No follower and no recovery reads its applied entries.
+const LOG_BYTES_ALONE: usize = 256 << 10;
 /// Pause before a replica is opened again after a disk failure.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
@@ -87,7 +90,7 @@ impl ShardSetup {
         let id = ReplicaId(1);
         Self {
             index,
-            replica: ReplicaConfig::new(id, 0),
+            replica: ReplicaConfig { log_bytes_max: LOG_BYTES_ALONE, ..ReplicaConfig::new(id, 0) },
             bootstrap: Bootstrap::Found([(id, String::new())].into()),
             store: ShardStore::Memory,
             links: None,
@@ -200,11 +203,10 @@ impl GcsShard {
         ctx.run_later(REOPEN_AFTER, |this, ctx| this.open(ctx));
     }
 
-    fn on_frame(&mut self, client: ClientId, frame: Frame, out: &mut Outbox) {
+    fn on_frame(&mut self, now: Millis, client: ClientId, frame: Frame, out: &mut Outbox) {
         let Some(core) = &mut self.core else {
             return out.entry(client).or_default().push(AnswerFrame::NotLeader { leader: None });
         };
-        let now = self.clock.now();
         match frame {
             Frame::Request { request, what } => {
                 let what = std::sync::Arc::unwrap_or_clone(what);
@@ -404,8 +406,9 @@ impl Handler<Ask> for GcsShard {
         let Ask { client, answers, frames } = ask;
         self.clients.insert(client, answers);
         let mut out = Outbox::new();
+        let now = self.clock.now();
         for frame in frames {
-            self.on_frame(client, frame, &mut out);
+            self.on_frame(now, client, frame, &mut out);
         }
         self.work_into(&mut out, ctx);
         for (client, frames) in out {

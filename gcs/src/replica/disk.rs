@@ -193,8 +193,9 @@ impl<S: Store> DiskCore<S> {
                 done.push(DiskDone::Applied(self.position.index));
             }
             DiskJob::Read { client, request, read } => {
-                let now = crate::Millis(0);
-                self.machine()?.on_request(now, request, client, &read.into(), &mut effects)?;
+                // Consecutive reads share one list.
+                let effects = if let Some(DiskDone::Effects(last)) = done.last_mut() { last } else { &mut effects };
+                self.machine()?.on_read(request, client, &read, effects)?;
             }
             DiskJob::Subscribe { client, subscription, filter, from } => {
                 self.machine()?.on_subscribe(client, subscription, filter, from, &mut effects)?;

@@ -154,15 +154,26 @@ impl<S: Store> ShardCore<S> {
         what: &Request,
         effects: &mut Vec<Effect>,
     ) -> Result<(), ShardFailed> {
-        self.guarded(|core| match what {
+        match what {
             Request::Write(write) => {
-                core.writes(vec![(now, vec![(client, request, write.clone())])], Batch::new(), effects)
+                self.on_writes(vec![(now, vec![(client, request, write.clone())])], Batch::new(), effects)
             }
-            Request::Read(read) => {
-                let outcome = core.read(read)?.map_err(RequestError::Refused);
-                effects.push(Effect::Reply { client, request, outcome, order: core.order() });
-                Ok(())
-            }
+            Request::Read(read) => self.on_read(request, client, read, effects),
+        }
+    }
+
+    /// As [`ShardCore::on_request`], for a read.
+    pub(crate) fn on_read(
+        &mut self,
+        request: RequestId,
+        client: ClientId,
+        read: &Read,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), ShardFailed> {
+        self.guarded(|core| {
+            let outcome = core.read(read)?.map_err(RequestError::Refused);
+            effects.push(Effect::Reply { client, request, outcome, order: core.order() });
+            Ok(())
         })
     }
 

@@ -195,7 +195,8 @@ impl GcsClient {
     }
 
     fn settle(&mut self) {
-        for effect in std::mem::take(&mut self.effects) {
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
             match effect {
                 ClientEffect::Done { waiter, outcome } => self.on_done(waiter, outcome),
                 ClientEffect::Changed { subscription, change } => {
@@ -209,6 +210,7 @@ impl GcsClient {
                 }
             }
         }
+        self.effects = effects;
     }
 
     fn on_done(&mut self, waiter: Waiter, outcome: Result<Reply, GcsError>) {
@@ -287,7 +289,7 @@ impl Handler<Doorbell> for GcsClient {
     fn handle(&mut self, _: Doorbell, ctx: &mut Context<Self>) {
         let node = self.node.clone();
         if node.port().is_closed() {
-            // Dropping the old core closes the channels of all waiting threads, which then get an error.
+            // The drop of the old core gives all waiting threads an error.
             self.core = ClientCore::new(self.shards.len());
             return ctx.stop();
         }

@@ -10,7 +10,7 @@ use std::{
     fmt,
     sync::{
         atomic::{fence, AtomicBool, AtomicU64, Ordering},
-        mpsc, Arc, OnceLock,
+        Arc, OnceLock,
     },
     thread::{self, ThreadId},
 };
@@ -54,21 +54,35 @@ impl Unanswered {
     }
 }
 
+/// The place of one outcome. It is much smaller than a channel.
+#[derive(Debug, Default)]
+struct OutcomeSlot {
+    outcome: Mutex<Option<Result<Reply, GcsError>>>,
+    is_filled: Condvar,
+}
+
 /// The way to a thread that waits for an answer. If it is dropped, the thread gets [`GcsError::Closed`].
 pub(super) struct Answer {
-    thread: mpsc::SyncSender<Result<Reply, GcsError>>,
+    /// `None` once it is filled.
+    slot: Option<Arc<OutcomeSlot>>,
     unanswered: Arc<Unanswered>,
 }
 
 impl Answer {
-    pub(super) fn send(self, outcome: Result<Reply, GcsError>) {
-        // The channel is closed if the thread no longer waits.
-        let _ = self.thread.send(outcome);
+    pub(super) fn send(mut self, outcome: Result<Reply, GcsError>) {
+        self.fill(outcome);
+    }
+
+    fn fill(&mut self, outcome: Result<Reply, GcsError>) {
+        let Some(slot) = self.slot.take() else { return };
+        *slot.outcome.lock() = Some(outcome);
+        slot.is_filled.notify_one();
     }
 }
 
 impl Drop for Answer {
     fn drop(&mut self) {
+        self.fill(Err(GcsError::Closed));
         self.unanswered.remove_one();
     }
 }
@@ -76,7 +90,7 @@ impl Drop for Answer {
 /// An answer that has not arrived.
 #[derive(Debug)]
 #[must_use = "a refusal is lost if the answer is not awaited"]
-pub struct Pending(Result<mpsc::Receiver<Result<Reply, GcsError>>, GcsError>);
+pub struct Pending(Result<Arc<OutcomeSlot>, GcsError>);
 
 impl Pending {
     /// Waits for the answer.
@@ -84,7 +98,10 @@ impl Pending {
     /// # Errors
     /// [`GcsError`].
     pub fn wait(self) -> Result<Reply, GcsError> {
-        self.0?.recv().unwrap_or(Err(GcsError::Closed))
+        let slot = self.0?;
+        let mut outcome = slot.outcome.lock();
+        slot.is_filled.wait_while(&mut outcome, |outcome| outcome.is_none());
+        outcome.take().expect("invariant: the wait ends with an outcome")
     }
 }
 
@@ -205,9 +222,9 @@ impl GcsPort {
             return Pending(Err(GcsError::Callback));
         }
         self.unanswered.add_one();
-        let (thread, answered) = mpsc::sync_channel(1);
-        self.push(event(Answer { thread, unanswered: self.unanswered.clone() }));
-        Pending(Ok(answered))
+        let slot = Arc::<OutcomeSlot>::default();
+        self.push(event(Answer { slot: Some(slot.clone()), unanswered: self.unanswered.clone() }));
+        Pending(Ok(slot))
     }
 
     pub(super) fn connect(&self, client: Recipient<Doorbell>) {

@@ -6,7 +6,7 @@
 use std::env;
 
 use actinic_gcs::{
-    replica::ReplicaFailed,
+    replica::{ReplicaConfig, ReplicaFailed},
     shard::ClientId,
     store::{Durability, RocksOptions, RocksStore, StoreIdentity},
     NodeId,
@@ -92,6 +92,8 @@ pub(super) fn control_store(
         // The folder is new.
         Folder::Temporary(_) => drop(opened),
     }
+    // On disk each compaction writes the tables, so the log has the default limit.
+    setup.replica = ReplicaConfig::new(setup.replica.id, setup.replica.seed);
     setup.store = ShardStore::Rocks { path, identity, options };
     Ok((config, setup, Some(folder)))
 }
