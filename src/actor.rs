@@ -41,6 +41,7 @@ use actinic_actors::{
     supervision::Exit,
 };
 use actinic_gcs::{spec, ActorId};
+use once_cell::race::OnceBox;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
 use self::{create::typed, timers::LatestCall};
@@ -190,6 +191,12 @@ pub(crate) enum Place<A: Send + Sync + 'static> {
 
 struct Shared<A: Send + Sync + 'static> {
     place: Result<Place<A>, TaskError>,
+    /// Boxed, since few handles have them.
+    rare: OnceBox<RareHandleFields>,
+}
+
+#[derive(Default)]
+struct RareHandleFields {
     /// The result of the first [`ActorHandle::watch`].
     watched: OnceLock<ObjectRef<Exit>>,
     /// For a hosted actor's handle to itself: a reference that the actor's owner counts.
@@ -268,7 +275,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         if let Ok(Place::There(remote)) = &place {
             remote.add_handle();
         }
-        Self { shared: Arc::new(Shared { place, watched: OnceLock::new(), counted: OnceLock::new() }) }
+        Self { shared: Arc::new(Shared { place, rare: OnceBox::new() }) }
     }
 
     /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
@@ -278,7 +285,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     fn current() -> Option<Self> {
-        let kind = context::current_task()?.head().kind;
+        let kind = context::current_task()?.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
         let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
@@ -289,7 +296,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
         let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
         if let Some(Ok(counted)) = core.and_then(|core| core.share_hosted(actor)) {
-            let _ = handle.shared.counted.set(counted);
+            let _ = handle.shared.rare.get_or_init(Box::default).counted.set(counted);
         }
         Some(handle)
     }
@@ -473,7 +480,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// of a handle return the same object. With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
     #[must_use]
     pub fn watch(&self) -> ObjectRef<Exit> {
-        if let Some(watched) = self.shared.watched.get() {
+        if let Some(watched) = self.shared.rare.get().and_then(|rare| rare.watched.get()) {
             return watched.clone();
         }
         let watched = || {
@@ -495,7 +502,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(ObjectRef::of(object))
         };
         match watched() {
-            Ok(watched) => self.shared.watched.get_or_init(|| watched).clone(),
+            Ok(watched) => self.shared.rare.get_or_init(Box::default).watched.get_or_init(|| watched).clone(),
             Err(error) => ObjectRef::failed(error),
         }
     }

@@ -11,6 +11,7 @@
 //!
 //! A reference as an argument is a data edge: the task starts when its value is ready. A reference within a structure is not.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use actinic_actors::{
@@ -258,6 +259,8 @@ impl IntoArg<String> for &str {
 pub trait ArgSet: Clone + Send + Sync + 'static {
     /// The values.
     type Params: Serialize + DeserializeOwned + Send + 'static;
+    /// The arguments of a call that keeps them while they are encoded, or for another attempt.
+    type Shared: SharedArgs<Self>;
     /// Reads the values.
     ///
     /// # Errors
@@ -290,10 +293,34 @@ pub trait ArgSet: Clone + Send + Sync + 'static {
     }
 }
 
+/// Arguments that are cloned without user code.
+pub trait SharedArgs<A>: From<A> + Borrow<A> + Clone + Send + Sync + 'static {
+    /// Runs the `Clone` of the arguments, unless this is the only holder.
+    fn into_owned(self) -> A;
+}
+
+impl<A: ArgSet> SharedArgs<A> for Arc<A> {
+    fn into_owned(self) -> A {
+        Self::unwrap_or_clone(self)
+    }
+}
+
+/// A call without arguments needs no pointer and no allocation for them.
+impl SharedArgs<()> for () {
+    fn into_owned(self) {}
+}
+
 macro_rules! arg_set {
-    ($($name:ident $at:tt),*) => {
+    () => {
+        arg_set!(@shared_as (););
+    };
+    ($($name:ident $at:tt),+) => {
+        arg_set!(@shared_as Arc<Self>; $($name $at),+);
+    };
+    (@shared_as $shared:ty; $($name:ident $at:tt),*) => {
         impl<$($name: Data),*> ArgSet for ($(Arg<$name>,)*) {
             type Params = ($($name,)*);
+            type Shared = $shared;
 
             fn resolve(self) -> Result<Self::Params, TaskError> {
                 Ok(($(self.$at.resolve()?,)*))

@@ -99,7 +99,7 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if let Some(inflight) = cell.future() {
             return inflight.poll_claimed();
         }
-        let may_lack_arguments = cell.head.dependencies.is_some() && node.config.cluster.is_some();
+        let may_lack_arguments = cell.head.dependencies().is_some() && node.config.cluster.is_some();
         if may_lack_arguments && !fetch_arguments(&*cell, node) {
             cell.release_args();
             return cell.end_without_retry(node, cell.head.cancelled_error());
@@ -195,7 +195,7 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
             }
             _ => None,
         };
-        let cell = TaskCell::<FunctionCall<F>>::new(thread, F::NAME, TaskKind::Function, args, options, |_| {
+        let cell = TaskCell::<FunctionCall<F>>::new(thread, &F::NAME, TaskKind::Function, args, options, |_| {
             FunctionCall(PhantomData)
         });
         let refs = F::Out::refs(&cell);
@@ -236,7 +236,7 @@ pub fn import<F: Function>(args: ReceivedArgs<'_>, mut run: RunTask) -> Result<R
         .then(|| Arc::new(TaskOptions { num_returns: Some(num_returns as usize), name, ..TaskOptions::default() }));
     let kind = TaskKind::Function;
     let cell =
-        TaskCell::<FunctionCall<F>>::imported(run, (F::NAME, kind), Some(args), options, || FunctionCall(PhantomData));
+        TaskCell::<FunctionCall<F>>::imported(run, (&F::NAME, kind), Some(args), options, || FunctionCall(PhantomData));
     if !gpus.is_empty() {
         cell.head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

@@ -192,7 +192,7 @@ pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
 /// Removes the groups of the current function, which the drop of its stream ends before it can remove them.
 #[cold]
 pub(crate) fn remove_of_interrupted(node: &Arc<Engine>) {
-    if let Some(task) = context::current_task().filter(|task| task.head().kind == TaskKind::Function) {
+    if let Some(task) = context::current_task().filter(|task| task.head().kind() == TaskKind::Function) {
         remove_of_failed(node, task.head().id);
     }
 }
@@ -204,7 +204,7 @@ fn enter(node: &Arc<Engine>, group: PlacementGroupId, ready: &Arc<ObjectCell<()>
     if groups.are_stale(creator, life) {
         remove_of_failed(node, creator);
     }
-    let actor = match task.head().kind {
+    let actor = match task.head().kind() {
         TaskKind::Method(actor) | TaskKind::Creation(actor) => Some(actor),
         _ => None,
     };
@@ -251,7 +251,7 @@ fn created(
 
 /// Removes the groups of a cancelled function that are not placed yet, so that it does not wait for them.
 pub(crate) fn cancel_unplaced(task: &TaskHead) {
-    if task.kind != TaskKind::Function || !task.is_cancelled() {
+    if task.kind() != TaskKind::Function || !task.is_cancelled() {
         return;
     }
     let Some(node) = context::engine_of(task) else { return };

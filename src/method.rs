@@ -17,6 +17,7 @@ use actinic_actors::{
         actor::{inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
         context::{self, ThreadState},
         counters::Count,
+        dependencies::MissingArgs,
         engine::Engine,
         services::refused_by_drain,
         slot::{Dependent, Waiter},
@@ -27,12 +28,7 @@ use actinic_gcs::{FunctionId, TaskId};
 use futures::future::BoxFuture;
 
 use crate::{
-    actor::{
-        remote::RegisteredMethod,
-        replay::replay_call,
-        stop::{self, Stop},
-        ActorHandle, Place,
-    },
+    actor::{remote::RegisteredMethod, replay::replay_call, stop, ActorHandle, Place},
     arg::ArgSet,
     entity::{self, class::EntityMethod, Sender},
     object_ref::ObjectRef,
@@ -130,7 +126,7 @@ impl<M: Method> Invoke for MethodCall<M> {
 
     fn pass_to_actor(cell: &Arc<TaskCell<Self>>) {
         // Large arguments may still be on their way to this node.
-        let plain = cell.head.dependencies.is_none();
+        let plain = cell.head.dependencies().is_none();
         cell.kind.actor.offer(cell.clone(), plain, None);
         if !plain {
             arm(cell);
@@ -145,7 +141,7 @@ impl<M: Method> Invoke for MethodCall<M> {
         if cell.head.is_cancelled() {
             cell.kind.actor.on_cancelled_call(cell);
         }
-        if cell.head.dependencies.is_some() && !cell.kind.actor.node().is_down() {
+        if cell.head.dependencies().is_some() && !cell.kind.actor.node().is_down() {
             Self::arguments_ready(cell);
         }
     }
@@ -233,26 +229,29 @@ impl<M: Method> Call<M::Actor> for TaskCell<MethodCall<M>> {
 }
 
 /// Waits for the arguments of a call.
-struct Edge<K: Invoke>(Arc<TaskCell<K>>);
+struct Edge<K: Invoke> {
+    cell: Arc<TaskCell<K>>,
+    missing: MissingArgs,
+}
 
 impl<K: Invoke> Dependent for Edge<K> {
     fn dependency_ready(self: Arc<Self>) {
-        if self.0.head.one_ready() {
-            K::arguments_ready(&self.0);
+        if self.missing.one_ready() {
+            K::arguments_ready(&self.cell);
         }
     }
 }
 
 /// Registers a call with each missing argument.
 pub(crate) fn arm<K: Invoke>(cell: &Arc<TaskCell<K>>) {
-    let edge: Arc<dyn Dependent> = Arc::new(Edge(cell.clone()));
+    let edge = Arc::new(Edge { cell: cell.clone(), missing: MissingArgs::default() });
     cell.each_dependency(&mut |object| {
-        cell.head.add_missing();
+        edge.missing.add_one();
         if object.register(Waiter::Dependent(edge.clone())).is_none() {
-            let _ = cell.head.one_ready();
+            let _ = edge.missing.one_ready();
         }
     });
-    if cell.head.one_ready() {
+    if edge.missing.one_ready() {
         K::arguments_ready(cell);
     }
 }
@@ -280,7 +279,7 @@ pub(crate) fn call_on<M: Method>(
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
     let kind = TaskKind::Method(actor.id());
-    let cell = TaskCell::<MethodCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| MethodCall {
+    let cell = TaskCell::<MethodCall<M>>::new(thread, &M::INFO.name, kind, args, None, |parent| MethodCall {
         actor: actor.clone(),
         holds_actor: AtomicBool::new(false),
         caller: thread.caller(parent),
@@ -303,7 +302,7 @@ where
     thread.counters.add(Count::ActorCalls, 1);
     if thread.is_refused_by(actor.node(), cell.head.parent) {
         cell.fail(refused_by_drain());
-    } else if cell.head.dependencies.is_some() {
+    } else if cell.head.dependencies().is_some() {
         // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
         // there.
         actor.offer(cell.clone(), false, Some(thread));
@@ -357,7 +356,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
         if let Some(actor) = cell.kind.actor.upgrade().filter(|_| cell.head.is_cancelled()) {
             actor.on_cancelled_call();
         }
-        if cell.head.dependencies.is_some() && context::with_thread(|_| ()).is_ok() {
+        if cell.head.dependencies().is_some() && context::with_thread(|_| ()).is_ok() {
             Self::arguments_ready(cell);
         }
     }
@@ -387,7 +386,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
 pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as Output>::Refs {
     let called = context::with_thread(|thread| {
         let kind = TaskKind::Method(actor.id());
-        let cell = TaskCell::<RemoteCall<M>>::new(thread, M::INFO.name, kind, args, None, |parent| RemoteCall {
+        let cell = TaskCell::<RemoteCall<M>>::new(thread, &M::INFO.name, kind, args, None, |parent| RemoteCall {
             actor: Arc::downgrade(actor),
             caller: thread.caller(parent),
             max_retries: actor.wire().max_task_retries,
@@ -405,7 +404,7 @@ pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> 
         }
         // The call gets its place in the order before its arguments are registered, so that an argument that becomes ready finds it
         // there.
-        let plain = cell.head.dependencies.is_none();
+        let plain = cell.head.dependencies().is_none();
         actor.call(task, cell.kind.caller, plain);
         if !plain {
             arm(&cell);
@@ -432,7 +431,7 @@ pub fn import_call<M: Method>(
     let args = M::Args::import(args)?;
     let several = || TaskOptions { num_returns: Some(num_returns as usize), ..TaskOptions::default() };
     let options = (num_returns != 1).then(|| Arc::new(several()));
-    let name_and_kind = (M::INFO.name, TaskKind::Method(actor.id()));
+    let name_and_kind = (&M::INFO.name, TaskKind::Method(actor.id()));
     let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, Some(args), options, || MethodCall {
         actor: actor.clone(),
         holds_actor: AtomicBool::new(false),

@@ -31,7 +31,8 @@ use actinic_actors::{
         references::{BorrowedRef, OwnedRef},
         remote_object::Fetching,
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
-        task::{Object, SharedChildren, Task},
+        task::{Object, Task},
+        task_registry::Children,
         RemoteObject, WireForm,
     },
 };
@@ -372,7 +373,7 @@ pub(crate) struct ObjectCell<T> {
 enum Producer {
     Unfinished(Arc<dyn Task>),
     /// The task refers to its objects, too. So they keep only its children.
-    Ended(Option<SharedChildren>),
+    Ended(Option<Arc<Children>>),
 }
 
 impl<T: Data> ObjectCell<T> {
@@ -393,7 +394,7 @@ impl<T: Data> ObjectCell<T> {
     pub(crate) fn fill(&self, outcome: Outcome<T>) {
         self.slot.fill(outcome);
         if let Some(task) = self.unfinished_producer() {
-            *self.producer.lock() = Some(Producer::Ended(task.head().shared_children()));
+            *self.producer.lock() = Some(Producer::Ended(task.head().final_children()));
         }
     }
 
@@ -436,7 +437,7 @@ impl<T: Data> Object for ObjectCell<T> {
 
     fn cancel_children(&self) {
         let Some(Producer::Ended(children)) = self.producer.lock().clone() else { return };
-        children.iter().for_each(|children| cancel::cancel_children_of_ended(children.as_ref(), self.id.task));
+        children.iter().for_each(|children| cancel::cancel_children_of_ended(children, self.id.task));
         let _ = context::with_thread(|thread| {
             CoreWorker::of(&thread.node).map(|core| core.cancel_children_of(self.id.task))
         });

@@ -134,7 +134,7 @@ impl Services {
     ) -> impl FnOnce(Exit) + Send {
         let services = Self::of(node);
         let number = services.next_stopper.fetch_add(1, Ordering::Relaxed);
-        let parent = context::current_task().and_then(|task| match task.head().kind {
+        let parent = context::current_task().and_then(|task| match task.head().kind() {
             TaskKind::Method(parent) | TaskKind::Creation(parent) => Some(parent),
             TaskKind::Function => None,
         });

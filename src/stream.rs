@@ -357,7 +357,7 @@ impl<T> Drop for ObjectRefStream<T> {
         // The task may run for long before its next value.
         drop(items);
         // A call of a method runs in any case, since it may change the state of its actor.
-        let is_unstarted = |task: &&Arc<dyn Task>| task.head().kind == TaskKind::Function && !task.head().has_begun();
+        let is_unstarted = |task: &&Arc<dyn Task>| task.head().kind() == TaskKind::Function && !task.head().has_begun();
         if let Some(task) = self.task.as_ref().filter(is_unstarted) {
             cancel::cancel(task);
         }

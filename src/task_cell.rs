@@ -4,10 +4,11 @@
 
 use std::{
     any::Any,
+    borrow::Borrow,
     future::{poll_fn, Future},
     pin::pin,
     sync::{
-        atomic::{fence, AtomicBool, Ordering},
+        atomic::{fence, Ordering},
         Arc,
     },
     task::Poll,
@@ -28,7 +29,9 @@ use actinic_actors::{
         observer::{self, Ending},
         run_queue::Turn,
         slot::{ResultSlot, Waiter, WaiterKey},
-        task::{CallsBefore, Object, RemoteStream, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState},
+        task::{
+            CallsBefore, FunctionName, Object, RemoteStream, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState,
+        },
         RemoteObject, WireForm,
     },
 };
@@ -37,7 +40,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::{
-    arg::ArgSet,
+    arg::{ArgSet, SharedArgs},
     data::Data,
     error::Error,
     group,
@@ -170,33 +173,26 @@ pub trait Invoke: Send + Sync + Sized + 'static {
 }
 
 /// The arguments of a call. Cloning, encoding and dropping them runs user code, so this happens without a lock.
-enum Args<A> {
+enum Args<A: ArgSet> {
     /// For a single attempt.
     Own(A),
     /// Kept for another attempt, or being sent.
-    Shared(Arc<A>),
+    Shared(A::Shared),
 }
 
 /// One remote call, with its arguments, state and results.
 pub struct TaskCell<K: Invoke> {
     pub(crate) head: TaskHead,
     args: Mutex<Option<Args<K::Args>>>,
-    /// Whether the arguments may remain after the start of the call.
-    has_shared_args: AtomicBool,
     out: K::Out,
-    /// The running future. There may be no waker that refers to it, so the cell keeps it until the call ends.
-    inflight: Mutex<Option<Arc<Inflight>>>,
     pub(crate) kind: K,
-    /// The span in which the call was made.
-    #[cfg(feature = "opentelemetry")]
-    pub(crate) trace: Option<Box<TraceParent>>,
 }
 
 impl<K: Invoke> TaskCell<K> {
     /// Creates a call of the current task.
     pub(crate) fn new(
         thread: &ThreadState,
-        name: &'static str,
+        name: FunctionName,
         task_kind: TaskKind,
         args: K::Args,
         options: Option<Arc<TaskOptions>>,
@@ -214,7 +210,7 @@ impl<K: Invoke> TaskCell<K> {
     #[inline(always)] // Built in place: the struct is large, and each call creates one.
     pub(crate) fn with(
         thread: &ThreadState,
-        name: &'static str,
+        name: FunctionName,
         task_kind: TaskKind,
         args: Option<K::Args>,
         options: Option<Arc<TaskOptions>>,
@@ -223,16 +219,10 @@ impl<K: Invoke> TaskCell<K> {
         let (parent, id) = context::next_child(&thread.node);
         let out = K::Out::new(id, options.as_deref());
         let (dependencies, kind) = (args.as_ref().and_then(ArgSet::dependencies), kind(parent));
-        let cell = Arc::new(Self {
-            head: TaskHead::new(id, parent, name, task_kind, dependencies, options),
-            args: Mutex::new(args.map(Args::Own)),
-            has_shared_args: AtomicBool::new(false),
-            out,
-            inflight: Mutex::default(),
-            kind,
-            #[cfg(feature = "opentelemetry")]
-            trace: crate::telemetry::current(),
-        });
+        let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
+        #[cfg(feature = "opentelemetry")]
+        let head = head.with_trace(crate::telemetry::current());
+        let cell = Arc::new(Self { head, args: Mutex::new(args.map(Args::Own)), out, kind });
         if matches!(task_kind, TaskKind::Method(_)) && thread.is_essential(parent) {
             cell.head.mark_essential();
         }
@@ -242,7 +232,7 @@ impl<K: Invoke> TaskCell<K> {
     /// Creates a call from another process, with its ids and the number of earlier attempts.
     pub(crate) fn imported(
         run: RunTask,
-        (name, task_kind): (&'static str, TaskKind),
+        (name, task_kind): (FunctionName, TaskKind),
         args: Option<K::Args>,
         options: Option<Arc<TaskOptions>>,
         kind: impl FnOnce() -> K,
@@ -252,20 +242,13 @@ impl<K: Invoke> TaskCell<K> {
         let dependencies =
             if inputs.is_empty() { args.as_ref().and_then(ArgSet::dependencies) } else { Some(inputs.into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
+        #[cfg(feature = "opentelemetry")]
+        let head = head.with_trace(run.trace);
         head.set_attempts(attempt);
         if is_additional && task_kind != TaskKind::Function {
             head.mark_essential();
         }
-        Arc::new(Self {
-            head,
-            args: Mutex::new(args.map(Args::Own)),
-            has_shared_args: AtomicBool::new(false),
-            out,
-            inflight: Mutex::default(),
-            kind: kind(),
-            #[cfg(feature = "opentelemetry")]
-            trace: run.trace,
-        })
+        Arc::new(Self { head, args: Mutex::new(args.map(Args::Own)), out, kind: kind() })
     }
 
     /// The core worker of this process, if it belongs to a cluster.
@@ -275,10 +258,7 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The span in which the call was made.
     pub(crate) fn trace_parent(&self) -> Option<Box<TraceParent>> {
-        #[cfg(feature = "opentelemetry")]
-        return self.trace.clone();
-        #[cfg(not(feature = "opentelemetry"))]
-        None
+        self.head.trace().cloned().map(Box::new)
     }
 
     pub(crate) fn output(&self) -> &K::Out {
@@ -286,11 +266,11 @@ impl<K: Invoke> TaskCell<K> {
     }
 
     /// The arguments, without holding the lock. The call keeps them until it ends.
-    fn shared_args(&self) -> Option<Arc<K::Args>> {
-        self.has_shared_args.store(true, Ordering::Relaxed);
+    fn shared_args(&self) -> Option<<K::Args as ArgSet>::Shared> {
+        self.head.share_args();
         let mut slot = self.args.lock();
         let args = match slot.take()? {
-            Args::Own(args) => Arc::new(args),
+            Args::Own(args) => args.into(),
             Args::Shared(args) => args,
         };
         *slot = Some(Args::Shared(args.clone()));
@@ -310,14 +290,14 @@ impl<K: Invoke> TaskCell<K> {
         };
         let args = match args {
             // The values are only moved, so no user code runs. Those of another process are decoded.
-            Args::Own(args) if self.head.dependencies.is_none() && !self.head.is_kept_here() => {
+            Args::Own(args) if self.head.dependencies().is_none() && !self.head.is_kept_here() => {
                 return Some(args.resolve());
             }
             other => other,
         };
         let resolved = panics::catch(|| match args {
             Args::Own(args) => args.resolve(),
-            Args::Shared(args) => Arc::try_unwrap(args).unwrap_or_else(|args| K::Args::clone(&args)).resolve(),
+            Args::Shared(args) => args.into_owned().resolve(),
         });
         Some(resolved.unwrap_or_else(|panic| Err(self.panicked(panic))))
     }
@@ -348,9 +328,9 @@ impl<K: Invoke> TaskCell<K> {
     #[inline(always)] // Nothing is left of it without these features.
     pub(crate) fn observed<V: Send + 'static>(&self, body: impl FnOnce() -> Body<V>) -> Body<V> {
         #[cfg(feature = "chaos")]
-        let body = || crate::chaos::inject::around_body(self.head.name, K::IS_ASYNC, body);
+        let body = || crate::chaos::inject::around_body(self.head.function(), K::IS_ASYNC, body);
         #[cfg(feature = "opentelemetry")]
-        let body = || crate::telemetry::around_body(&self.head, self.trace.as_deref(), body);
+        let body = || crate::telemetry::around_body(&self.head, self.head.trace(), body);
         body()
     }
 
@@ -360,9 +340,9 @@ impl<K: Invoke> TaskCell<K> {
         future: BoxFuture<'static, Given<V>>,
     ) -> BoxFuture<'static, Given<V>> {
         #[cfg(feature = "chaos")]
-        let future = crate::chaos::inject::around_future(self.head.name, future);
+        let future = crate::chaos::inject::around_future(self.head.function(), future);
         #[cfg(feature = "opentelemetry")]
-        let future = crate::telemetry::around_future(&self.head, self.trace.as_deref(), future);
+        let future = crate::telemetry::around_future(&self.head, self.head.trace(), future);
         future
     }
 
@@ -379,8 +359,9 @@ impl<K: Invoke> TaskCell<K> {
     }
 
     fn end_if_deferred_and_cancelled(&self) {
-        let is_deferred = self.head.state() == TaskState::Suspended && self.inflight.lock().is_none();
-        if is_deferred && matches!(self.head.kind, TaskKind::Method(_)) && self.head.is_cancelled() {
+        let is_deferred = self.head.state() == TaskState::Suspended
+            && self.head.future().is_none_or(|future| future.lock().is_none());
+        if is_deferred && matches!(self.head.kind(), TaskKind::Method(_)) && self.head.is_cancelled() {
             K::on_deferred(self, false);
             self.fail(self.head.cancelled_error());
         }
@@ -394,9 +375,9 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The error of a call after the drop of its reply.
     pub(crate) fn dropped_reply(&self) -> TaskError {
-        let actor = self.head.name.split('.').next().unwrap_or_default().to_owned();
+        let actor = self.head.function().split('.').next().unwrap_or_default().to_owned();
         let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
-        TaskErrorKind::ActorUnavailable { actor, method: self.head.name.to_owned(), reason }.into()
+        TaskErrorKind::ActorUnavailable { actor, method: self.head.function().to_string(), reason }.into()
     }
 
     /// Stores the result of user code.
@@ -445,7 +426,7 @@ impl<K: Invoke> TaskCell<K> {
     pub(crate) fn end(self: &Arc<Self>, node: &Arc<Engine>, result: Result<(), TaskError>) {
         self.let_go_of_future();
         if let Err(error) = result {
-            if self.head.kind == TaskKind::Function {
+            if self.head.kind() == TaskKind::Function {
                 group::remove_of_failed(node, self.head.id);
             }
             let error = match node.after_attempt(&self.head, || self.is_retried(&error)) {
@@ -490,7 +471,7 @@ impl<K: Invoke> TaskCell<K> {
     fn close(&self, node: &Engine) {
         self.out.on_closed();
         self.head.finish();
-        if self.has_shared_args.load(Ordering::Relaxed) && !self.head.keeps_args() {
+        if self.head.shares_args() && !self.head.keeps_args() {
             // They may contain references. Their objects would otherwise live as long as the result.
             self.drop_args();
         }
@@ -542,18 +523,18 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The running future, if there is one.
     pub(crate) fn future(&self) -> Option<Arc<Inflight>> {
-        self.head.is_inflight().then(|| self.inflight.lock().clone()).flatten()
+        self.head.is_inflight().then(|| self.head.future()?.lock().clone()).flatten()
     }
 
     /// Keeps the future until the call ends.
     pub(crate) fn keep_future(&self, inflight: Arc<Inflight>) {
-        let former = self.inflight.lock().replace(inflight);
+        let former = self.head.future_or_default().lock().replace(inflight);
         drop(former);
     }
 
     pub(crate) fn let_go_of_future(&self) {
         if self.head.is_inflight() {
-            let inflight = self.inflight.lock().take();
+            let inflight = self.head.future().and_then(|future| future.lock().take());
             drop(inflight);
         }
     }
@@ -573,7 +554,7 @@ fn unwrapped(error: Box<dyn std::error::Error + Send + Sync>) -> Box<dyn std::er
 
 /// Replaces an error that is safe to retry, if an earlier attempt of the function may have had effects.
 fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
-    if head.kind != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
+    if head.kind() != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
         return error;
     }
     let node = context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
@@ -611,7 +592,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         self.out.fail(error);
         self.head.finish();
         // Also that of an earlier attempt, if the call was to run again.
-        let inflight = self.inflight.lock().take();
+        let inflight = self.head.future().and_then(|future| future.lock().take());
         if let Some(inflight) = inflight {
             inflight.discard_after_shutdown();
         }
@@ -640,7 +621,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         let mut all = Vec::new();
         match &*self.args.lock() {
             Some(Args::Own(args)) => args.each(&mut |object| all.push(object)),
-            Some(Args::Shared(args)) => args.each(&mut |object| all.push(object)),
+            Some(Args::Shared(args)) => K::Args::each(args.borrow(), &mut |object| all.push(object)),
             None => {}
         }
         all.into_iter().for_each(visit);
@@ -655,7 +636,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn is_abandoned(&self) -> bool {
-        K::is_actor_ended(self) || (self.head().kind == TaskKind::Function && self.out.is_over())
+        K::is_actor_ended(self) || (self.head().kind() == TaskKind::Function && self.out.is_over())
     }
 
     fn is_actor_dead(&self) -> bool {
@@ -704,13 +685,13 @@ impl<K: Invoke> Task for TaskCell<K> {
             name: self.head.options.as_ref().and_then(|options| options.name.clone()),
             inputs: self
                 .head
-                .dependencies
-                .as_ref()
+                .dependencies()
                 .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
             trace: self.trace_parent(),
             payload: Box::default(),
         };
-        let exported = panics::catch(|| args.export(exporter)).unwrap_or_else(|panic| Err(self.panicked(panic)));
+        let exported = panics::catch(|| K::Args::export(args.borrow(), exporter))
+            .unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);
         Some(exported.map(|args| Box::new(run(args))))
     }
@@ -739,7 +720,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         }
         group::cancel_unplaced(&self.head);
         // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
-        let inflight = self.inflight.lock().clone();
+        let inflight = self.head.future_or_default().lock().clone();
         if let Some(inflight) = inflight {
             std::task::Wake::wake(inflight);
         } else {

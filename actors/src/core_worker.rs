@@ -415,7 +415,7 @@ impl CoreWorker {
     /// Why a task has not started.
     #[must_use]
     pub fn explain(&self, task: &dyn Task) -> Option<String> {
-        if let TaskKind::Method(actor) = task.head().kind {
+        if let TaskKind::Method(actor) = task.head().kind() {
             return self.explain_call(actor);
         }
         self.submitter.explain(task)
@@ -425,7 +425,7 @@ impl CoreWorker {
     pub fn cancel(self: &Arc<Self>, head: &TaskHead) {
         self.cancel_children_of(head.id);
         let is_done = head.state() == TaskState::Done;
-        match head.kind {
+        match head.kind() {
             TaskKind::Method(_) if is_done => {}
             TaskKind::Method(actor) => self.cancel_call(head, actor),
             _ if is_done => self.carry_out(self.submitter.on_cancelled()),

@@ -23,7 +23,7 @@ mod event_queue;
 mod run_queue;
 #[path = "runtime/slot.rs"]
 mod slot;
-#[path = "runtime/task.rs"]
+#[path = "runtime/task_head.rs"]
 mod task;
 
 /// Preemptions per run in `cargo test`. Most known faults of this kind need two (Musuvathi and Qadeer, PLDI 2007).

@@ -1,6 +1,6 @@
 //! Atomics, locks, threads and queues of the concurrent data structures that are model-checked.
 //!
-//! `event_queue.rs` and `run_queue.rs`, `slot.rs` and `task.rs` of `runtime/` import these names from `super::sync`, never
+//! `event_queue.rs` and `run_queue.rs`, `slot.rs` and `task_head.rs` of `runtime/` import these names from `super::sync`, never
 //! from the libraries. The tests in `interleavings.rs` compile the same files below a `sync` made of `loom`.
 
 pub(crate) use std::{

@@ -96,6 +96,25 @@ wide_id! {
     FunctionId
 }
 
+/// An [`ActorId`] without its alignment of 16 bytes, for tables with an entry for each actor.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PackedActorId([u64; 2]);
+
+impl From<ActorId> for PackedActorId {
+    #[inline]
+    fn from(id: ActorId) -> Self {
+        Self([id.0 as u64, (id.0 >> 64) as u64])
+    }
+}
+
+impl From<PackedActorId> for ActorId {
+    #[inline]
+    fn from(PackedActorId([low, high]): PackedActorId) -> Self {
+        Self(u128::from(high) << 64 | u128::from(low))
+    }
+}
+
 impl NodeId {
     /// The first eight digits, which name the node in logs and errors.
     #[must_use]

@@ -48,6 +48,6 @@ pub mod tables;
 mod testing;
 mod time;
 
-pub use ids::{ActorId, FunctionId, JobId, NodeId, ObjectId, PlacementGroupId, TaskId, WorkerId};
+pub use ids::{ActorId, FunctionId, JobId, NodeId, ObjectId, PackedActorId, PlacementGroupId, TaskId, WorkerId};
 pub use resources::{Quantity, ResourceSet};
 pub use time::Millis;

@@ -152,7 +152,7 @@ fn on_created<A: ActorClass>(
     stops_in_order: bool,
     is_supervised: bool,
 ) {
-    let kind = context::current_task().map(|task| task.head().kind);
+    let kind = context::current_task().map(|task| task.head().kind());
     if let Some(TaskKind::Method(parent) | TaskKind::Creation(parent)) = kind {
         if let Some(on_child_death) = node.actors.get(parent).and_then(AnyActor::child_watcher) {
             handle.on_death(move |exit| on_child_death(id, exit));
@@ -205,7 +205,7 @@ fn create_here<A: ActorClass>(
     args.each(&mut |object| dependencies.push(object));
     let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
     let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
-    let head = TaskHead::new(task, parent, A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
+    let head = TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
     let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());
@@ -219,8 +219,7 @@ fn create_here<A: ActorClass>(
     }
     let factory = factory::<A>(args, is_built_once(&options));
     let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, None));
-    let parts =
-        ActorParts { id, class: A::NAME, head, options, factory, dependencies, checkpoints, has_async_readers, extras };
+    let parts = ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras };
     let cell = ActorCell::new(node, parts);
     let handle = ActorHandle::at(Ok(Place::Here(cell.clone())));
     if let Some(name) = &name {

@@ -401,7 +401,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     let mut dependencies = Vec::new();
     args.each(&mut |object| dependencies.push(object));
     let kind = TaskKind::Creation(spec.id);
-    let head = TaskHead::new(spec.creation_task, parent, A::NAME, kind, args.dependencies(), None);
+    let head = TaskHead::new(spec.creation_task, parent, &A::NAME, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
     if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
@@ -414,8 +414,6 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
         factory = continuing(moved, factory);
     }
     let parts = ActorParts {
-        id: spec.id,
-        class: A::NAME,
         head,
         options,
         factory,

@@ -139,7 +139,7 @@ impl Activation {
     /// The activation of which a method runs on this thread, with the id of the call.
     pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
         let task = context::current_task()?;
-        let TaskKind::Method(actor) = task.head().kind else { return None };
+        let TaskKind::Method(actor) = task.head().kind() else { return None };
         Some((Self::of_actor(actor)?, task.head().id))
     }
 

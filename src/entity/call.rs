@@ -136,7 +136,7 @@ pub(super) fn deliver_direct<M: Method>(
     args: EncodedArg,
     run: RunTask,
 ) -> ReceivedTask {
-    let (caller, name_and_kind) = (run.parent, (M::INFO.name, TaskKind::Method(activation.cell.id())));
+    let (caller, name_and_kind) = (run.parent, (&M::INFO.name, TaskKind::Method(activation.cell.id())));
     let cell = TaskCell::imported(run, name_and_kind, None, None, || EntityCall::<M> {
         activation: activation.clone(),
         caller,
@@ -174,7 +174,7 @@ impl<M: Method> EntityCall<M> {
         args: Option<M::Args>,
         received: Option<Box<Received>>,
     ) -> Arc<TaskCell<Self>> {
-        TaskCell::with(thread, M::INFO.name, TaskKind::Method(activation.cell.id()), args, None, |parent| Self {
+        TaskCell::with(thread, &M::INFO.name, TaskKind::Method(activation.cell.id()), args, None, |parent| Self {
             activation: activation.clone(),
             caller: thread.caller(parent),
             received,
@@ -220,7 +220,7 @@ impl<M: Method> Invoke for EntityCall<M> {
         if cell.head.is_cancelled() {
             cell.kind.actor().on_cancelled_call(cell);
         }
-        if cell.head.dependencies.is_some() && !cell.kind.actor().node().is_down() {
+        if cell.head.dependencies().is_some() && !cell.kind.actor().node().is_down() {
             Self::arguments_ready(cell);
         }
     }

@@ -345,9 +345,7 @@ fn create_cell<A: EntityClass>(
         Ok(*owner.upgrade().ok_or_else(ended)?.build()?.downcast::<A>().expect(OWN_STATE))
     });
     let parts = ActorParts {
-        id,
-        class: A::NAME,
-        head: TaskHead::new(task, parent, A::NAME, TaskKind::Creation(id), edges, None),
+        head: TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, None),
         options: A::entity_type().settings().options.clone(),
         factory,
         dependencies,

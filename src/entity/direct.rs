@@ -183,7 +183,7 @@ pub(super) fn park<M: Method>(
     to: Address,
     run: RunTask,
 ) -> (ReceivedTask, Arc<Delivery>) {
-    let (partition, name_and_kind) = (to.partition(), (M::INFO.name, TaskKind::Method(member.actor)));
+    let (partition, name_and_kind) = (to.partition(), (&M::INFO.name, TaskKind::Method(member.actor)));
     let kind = || Parked::<M> { member: member.clone(), partition, method: PhantomData };
     let cell = TaskCell::imported(run, name_and_kind, None, None, kind);
     cell.head.keep_here();

@@ -133,7 +133,7 @@ impl EntityHost {
     fn new(url: StorageUrl, peers: usize) -> Result<Self> {
         let node = context::with_thread(|thread| thread.node.clone())?;
         let (Some(TaskKind::Creation(actor)), Access::Cluster(client), Some(cluster)) =
-            (context::current_task().map(|task| task.head().kind), system::access(&node)?, &node.config.cluster)
+            (context::current_task().map(|task| task.head().kind()), system::access(&node)?, &node.config.cluster)
         else {
             return Err(Error::Unsupported("a host of entities needs a cluster".to_owned()));
         };
@@ -194,7 +194,7 @@ impl Drop for EntityHost {
         const REASON: &str = "its host has ended";
         // The calls have not failed: their job ends, or their senders repeat them.
         if let Some(node) = self.member.host.engine() {
-            let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind {
+            let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind() {
                 TaskKind::Method(actor) => node.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
                 _ => false,
             };

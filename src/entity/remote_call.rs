@@ -122,7 +122,7 @@ impl EncodedCall {
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
-                outcome => outcome.into_results(&to.address, task.head().name),
+                outcome => outcome.into_results(&to.address, task.head().function()),
             };
             task.settle(&node, results);
         };
@@ -155,14 +155,14 @@ pub(super) fn call<M: Method>(
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
     // With the id of its own actor, a method that waits for a call to itself gets the error `Deadlock`.
-    let own = match context::current_task().map(|task| task.head().kind) {
+    let own = match context::current_task().map(|task| task.head().kind()) {
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
         _ => None,
     };
     let to = Target::of(entity, client);
     let id = to.id;
     let kind = TaskKind::Method(own.filter(|own| own.address == entity.address).map_or(id, |own| own.cell.id()));
-    let cell = TaskCell::<ToHost<M>>::with(thread, M::INFO.name, kind, Some(args), None, |parent| ToHost {
+    let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
         to,
         caller: thread.caller(parent),
         is_claimed: AtomicBool::new(false),
@@ -178,7 +178,7 @@ pub(super) fn call<M: Method>(
         cell.fail(refused_by_drain());
         return refs;
     }
-    let is_plain = cell.head.dependencies.is_none() && cell.head.mark_queued();
+    let is_plain = cell.head.dependencies().is_none() && cell.head.mark_queued();
     let mut stalled = client.stalled.lock();
     if is_plain && (stalled.is_empty() || !stalled.contains_key(&cell.kind.queue())) {
         drop(stalled);
@@ -297,7 +297,7 @@ impl<M: Method> Invoke for ToHost<M> {
     }
 
     fn failed(cell: &TaskCell<Self>) {
-        if cell.head.dependencies.is_some() {
+        if cell.head.dependencies().is_some() {
             cell.kind.send_ready();
         }
     }

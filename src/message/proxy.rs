@@ -207,7 +207,7 @@ pub struct ActixActor {
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
         let node = context::with_thread(|thread| thread.node.clone())?;
-        let kind = context::current_task().map(|task| task.head().kind);
+        let kind = context::current_task().map(|task| task.head().kind());
         let cell = if let Some(TaskKind::Creation(id)) = kind { node.actors.get(id) } else { None };
         let (lives, own) = match source {
             Source::Here(lives) => (lives.into_arc(), None),

@@ -291,7 +291,7 @@ fn wait_unless_cancelled<T: Data>(
         Cancel::cancel(&call);
     }
     let can_be_abandoned = |task: &dyn Task| {
-        task.stream().is_some() || matches!(task.head().kind, TaskKind::Method(_) | TaskKind::Creation(_))
+        task.stream().is_some() || matches!(task.head().kind(), TaskKind::Method(_) | TaskKind::Creation(_))
     };
     if let Some(task) = context::current_task().filter(|task| can_be_abandoned(&**task)) {
         wait_unless_abandoned(&*task, &call);

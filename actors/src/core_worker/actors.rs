@@ -711,7 +711,7 @@ impl CoreWorker {
     fn answer_running_calls(&self, actor: ActorId, reason: &str) {
         let Some(core) = self.engine().and_then(|node| Self::of(&node)) else { return };
         for (owner, call) in self.receiver.take_calls(actor) {
-            let method = call.head().name.to_owned();
+            let method = call.head().function().to_string();
             let class = method.split_once('.').map_or_else(|| actor.to_string(), |(class, _)| class.to_owned());
             let error = TaskErrorKind::ActorUnavailable { actor: class, method, reason: reason.to_owned() };
             let answer = WorkerToWorker::Answer { actor, task: call.head().id, outcomes: vec![Err(error.into())] };

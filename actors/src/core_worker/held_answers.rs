@@ -70,7 +70,7 @@ impl CoreWorker {
     /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running it again.
     fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
         let task = self.receiver.task(call, ReplyTo::Call(actor))?;
-        let method = (task.head().state() == TaskState::Suspended).then(|| task.head().name)?;
+        let method = (task.head().state() == TaskState::Suspended).then(|| *task.head().function())?;
         let error = TaskErrorKind::ActorUnavailable {
             actor: method.split('.').next().unwrap_or_default().to_owned(),
             method: method.to_owned(),

@@ -138,7 +138,7 @@ impl Lineage {
     /// Enters the large results of a task.
     fn enter(self: &Arc<Self>, task: &dyn Task, results: &[&Arc<RemoteObject>]) {
         let mut state = self.state.lock();
-        results.iter().for_each(|result| state.count(self, result, task.head().name));
+        results.iter().for_each(|result| state.count(self, result, task.head().function()));
     }
 
     /// A result was freed.
@@ -268,7 +268,7 @@ impl CoreWorker {
             return false;
         }
         let max_retries = head.options.as_ref().and_then(|options| options.max_retries);
-        let refused = match (head.kind, max_retries) {
+        let refused = match (head.kind(), max_retries) {
             (TaskKind::Function, Some(0)) => "its task has `max_retries(0)`",
             (TaskKind::Function, _) if head.is_cancelled() => CANCELLED,
             (TaskKind::Function, _) => {
@@ -464,7 +464,9 @@ impl CoreWorker {
                     }
                     (Some(former), _) => replaced.push((None, former)),
                     // It is needed for another result only.
-                    (None, WireForm::Remote(remote)) => state.count(&self.objects.lineage, remote, task.head().name),
+                    (None, WireForm::Remote(remote)) => {
+                        state.count(&self.objects.lineage, remote, task.head().function())
+                    }
                     (None, WireForm::Inline(_)) => {}
                 }
             }

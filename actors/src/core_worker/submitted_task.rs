@@ -44,7 +44,7 @@ impl QueuedTask for SubmittedTask {
 
     fn function(&self) -> u64 {
         // The address of the function's name identifies the function: it is unique and static.
-        self.0.head().name.as_ptr() as u64
+        self.0.head().function().as_ptr() as u64
     }
 
     fn inputs(&self) -> InputBytes {

@@ -260,7 +260,7 @@ mod tests {
     /// Receives a task with this number.
     fn receive(receiver: &TaskReceiver, number: u64, to: ReplyTo) -> (Arc<dyn Task>, ExecutionKey) {
         let driver = TaskId::driver(JobId(1));
-        let head = TaskHead::new(driver.child(number), driver, "job", TaskKind::Function, None, None);
+        let head = TaskHead::new(driver.child(number), driver, &"job", TaskKind::Function, None, None);
         let task: Arc<dyn Task> = Arc::new(Job(head));
         let (key, _) = receiver.on_started(&task, OWNER, to);
         (task, key)

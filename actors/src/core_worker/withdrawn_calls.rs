@@ -31,7 +31,7 @@ impl CoreWorker {
         for task in task_registry::snapshot(engine.tag) {
             // A running task may wait for the result.
             if let (TaskKind::Method(actor), TaskState::Running, false) =
-                (task.head().kind, task.head().state(), task.is_awaited())
+                (task.head().kind(), task.head().state(), task.is_awaited())
             {
                 sent.entry(task.forwarded_to().unwrap_or(actor)).or_default().push(task.head().id);
             }

@@ -119,11 +119,6 @@ impl<T> OnceLock<T> {
         self.value.set(value)
     }
 
-    pub(crate) fn get_or_init(&self, make: impl FnOnce() -> T) -> &T {
-        self.is_set.store(true, Ordering::Release);
-        self.value.get_or_init(make)
-    }
-
     pub(crate) fn take(&mut self) -> Option<T> {
         self.value.take()
     }

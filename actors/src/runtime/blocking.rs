@@ -302,11 +302,11 @@ fn cycle_through_own_actor(
 ) -> Option<Vec<String>> {
     node.config.cluster.as_ref()?;
     let call = object.clone().producer()?;
-    let TaskKind::Method(actor) = call.head().kind else { return None };
+    let TaskKind::Method(actor) = call.head().kind() else { return None };
     let own = node.actors.get(actor)?.runs_alone_in(frames)?;
     // An earlier call may have run.
     frames[own..].iter().find(|(id, _)| *id == call.head().parent)?;
-    let tasks = frames[own..].iter().map(|(_, name)| *name).chain([call.head().name, frames[own].1]);
+    let tasks = frames[own..].iter().map(|(_, name)| *name).chain([call.head().function(), frames[own].1]);
     Some(tasks.map(str::to_owned).collect())
 }
 

@@ -40,7 +40,7 @@ pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
 /// Adds the cancelled children to `cancelled`. `may_wait`: the parent may wait for one of its calls.
 fn cancel_children(children: &Children, parent: TaskId, may_wait: bool, cancelled: &mut Vec<Arc<dyn Task>>) {
     for child in children.of(parent) {
-        if child.head().kind != TaskKind::Function {
+        if child.head().kind() != TaskKind::Function {
             child.head().abandon();
             // Checked afterwards: a thread that starts to wait now sees the mark.
             if !(may_wait && child.is_awaited()) {
@@ -80,7 +80,7 @@ fn cancel_one(task: &Arc<dyn Task>) -> bool {
 fn leave_queue(head: &TaskHead) {
     let needs_grant = head.options.as_ref().is_some_and(|options| !options.is_plain());
     // Without a runtime there are no queues.
-    let _ = context::with_thread(|thread| match head.kind {
+    let _ = context::with_thread(|thread| match head.kind() {
         TaskKind::Function if needs_grant => thread.node.scheduler.cancelled(),
         TaskKind::Function => thread.count_helped(),
         TaskKind::Creation(_) | TaskKind::Method(_) => {}

@@ -63,7 +63,7 @@ impl Frame {
     #[inline(always)] // Built in place: the struct is large, and each task creates one.
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
-        let (id, name, seed) = (head.id, head.name, head.seed());
+        let (id, name, seed) = (head.id, head.function(), head.seed());
         Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0 }
     }
 }
@@ -484,7 +484,8 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
 pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
         let parent = stack.last().and_then(|frame| frame.task.as_ref());
-        if let Some(parent) = parent.filter(|parent| child.kind == TaskKind::Function || !parent.head().is_cancelled())
+        if let Some(parent) =
+            parent.filter(|parent| child.kind() == TaskKind::Function || !parent.head().is_cancelled())
         {
             parent.head().children_or_default().add(child.live());
         }
@@ -531,7 +532,7 @@ mod tests {
     fn attempts_of_the_owner_and_of_the_actor_s_process_have_different_ids() {
         let head = |received: Option<u32>, local: u32| {
             let driver = TaskId::driver(JobId(1));
-            let head = TaskHead::new(driver.child(1), driver, "f", TaskKind::Function, None, None);
+            let head = TaskHead::new(driver.child(1), driver, &"f", TaskKind::Function, None, None);
             received.iter().for_each(|attempts| head.set_attempts(*attempts));
             (0..local).for_each(|_| head.mark_requeued());
             head.seed()

@@ -3,7 +3,10 @@
 //! Each missing argument holds one count of the task. The submission holds another one, so that the task cannot start while it is
 //! still being registered.
 
-use std::sync::Arc;
+use std::sync::{
+    atomic::{AtomicU32, Ordering},
+    Arc,
+};
 
 use crate::runtime::{
     engine::Engine,
@@ -11,14 +14,36 @@ use crate::runtime::{
     task::Task,
 };
 
+/// The number of missing arguments of a task, and one for its submission.
+pub struct MissingArgs(AtomicU32);
+
+impl Default for MissingArgs {
+    fn default() -> Self {
+        Self(AtomicU32::new(1))
+    }
+}
+
+impl MissingArgs {
+    pub fn add_one(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// An argument is ready, or the submission is complete. Returns `true` for the last of these.
+    #[must_use]
+    pub fn one_ready(&self) -> bool {
+        self.0.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+}
+
 struct Edge {
+    missing: MissingArgs,
     task: Arc<dyn Task>,
     node: Arc<Engine>,
 }
 
 impl Dependent for Edge {
     fn dependency_ready(self: Arc<Self>) {
-        if self.task.head().one_ready() {
+        if self.missing.one_ready() {
             let task = self.task.clone();
             let node = self.node.clone();
             // The LIFO slot of this thread keeps a chain of tasks on one worker thread.
@@ -40,19 +65,18 @@ impl Dependent for Edge {
 /// Registers `task` with each missing argument. Returns `true` if none is missing.
 #[must_use]
 pub fn arm(node: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
-    let head = task.head();
-    if head.dependencies.is_none() {
+    if task.head().dependencies().is_none() {
         return true;
     }
-    let edge: Arc<dyn Dependent> = Arc::new(Edge { task: task.clone(), node: node.clone() });
+    let edge = Arc::new(Edge { missing: MissingArgs::default(), task: task.clone(), node: node.clone() });
     task.each_dependency(&mut |object| {
         if object.is_ready() {
             return;
         }
-        head.add_missing();
+        edge.missing.add_one();
         if object.register(Waiter::Dependent(edge.clone())).is_none() {
-            let _ = head.one_ready();
+            let _ = edge.missing.one_ready();
         }
     });
-    head.one_ready()
+    edge.missing.one_ready()
 }

@@ -199,7 +199,7 @@ impl Engine {
             return task.fail(services::refused_by_drain());
         }
         // Most tasks of an embedded runtime need none of the checks below.
-        if head.dependencies.is_none() && head.options.is_none() && self.config.cluster.is_none() {
+        if head.dependencies().is_none() && head.options.is_none() && self.config.cluster.is_none() {
             if head.mark_queued() {
                 self.run_queue.submit(Work::Task(task), &thread.lifo_slot);
             }
@@ -257,9 +257,9 @@ impl Engine {
         }
         match (&task.head().options, thread) {
             // An actor without demands and constraints waits for no resources. Its constructor runs in a turn.
-            (None, _) if matches!(task.head().kind, TaskKind::Creation(_)) => task.execute(self),
+            (None, _) if matches!(task.head().kind(), TaskKind::Creation(_)) => task.execute(self),
             // An actor keeps its CPU for its life.
-            (Some(options), _) if !options.is_plain() || matches!(task.head().kind, TaskKind::Creation(_)) => {
+            (Some(options), _) if !options.is_plain() || matches!(task.head().kind(), TaskKind::Creation(_)) => {
                 self.scheduler.submit(task);
             }
             (_, Some(thread)) => self.run_queue.submit(Work::Task(task), &thread.lifo_slot),

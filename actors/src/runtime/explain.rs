@@ -40,7 +40,7 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
     let name = head.name();
     match head.state() {
         TaskState::Done => format!("`{name}` has just ended"),
-        TaskState::Running if matches!((head.kind, head.run_mark()), (TaskKind::Method(_), RunMark::Elsewhere)) => {
+        TaskState::Running if matches!((head.kind(), head.run_mark()), (TaskKind::Method(_), RunMark::Elsewhere)) => {
             format!("`{name}` was sent to its actor in another process, and waits or runs there; `actinic list tasks` tells which")
         }
         TaskState::Running | TaskState::Notified => {
@@ -77,7 +77,7 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
 fn queued(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     let head = task.head();
     let name = head.name();
-    let here = match head.kind {
+    let here = match head.kind() {
         TaskKind::Method(actor) => node.actors.get(actor).is_some(),
         _ => head.is_kept_here(),
     };
@@ -85,7 +85,7 @@ fn queued(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
     if let Some(why) = node.config.cluster.as_ref().filter(|_| !here).and_then(|core| core.explain(&**task)) {
         return format!("`{name}` has its arguments; {why}");
     }
-    match head.kind {
+    match head.kind() {
         TaskKind::Method(actor) => match node.actors.get(actor) {
             Some(actor) => format!("`{name}` waits in the mailbox of {}", mailbox(node, actor, depth)),
             None => format!("`{name}` waits for an actor that has ended"),

@@ -195,7 +195,7 @@ pub(crate) fn begins(frame: &Frame) {
 
 #[inline(never)] // An embedded runtime has no label.
 fn push_label(current_label: &Mutex<CurrentLabel>, frame: &Frame) {
-    let kind = frame.task.as_ref().map(|task| task.head().kind);
+    let kind = frame.task.as_ref().map(|task| task.head().kind());
     let source = match kind {
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => LabelSource::Actor(actor, frame.name),
         _ => LabelSource::Function(frame.name),

@@ -176,7 +176,7 @@ impl Observer {
 
     /// A call runs again after a crash or the loss of its actor's process.
     pub fn on_call_retried(&self, head: &TaskHead) {
-        let (actor, method) = head.name.split_once('.').unwrap_or((head.name, head.name));
+        let (actor, method) = head.function().split_once('.').unwrap_or((head.function(), head.function()));
         let (actor, method) = (actor.to_owned(), method.to_owned());
         let reason = "it has crashed or was lost; the call runs again".to_owned();
         self.on_end_elsewhere(head, Ending::Retried(&TaskErrorKind::ActorUnavailable { actor, method, reason }.into()));
@@ -184,7 +184,7 @@ impl Observer {
 
     /// The constructor of an actor has run. Each life counts.
     pub(super) fn on_constructed(&self, head: &TaskHead, node: &str, failure: Option<&str>) {
-        let (task, node) = (head.name.to_owned(), node.to_owned());
+        let (task, node) = (head.function().to_string(), node.to_owned());
         let error =
             failure.map(|message| TaskErrorKind::Failed { task, node, message: message.into(), causes: vec![] });
         self.on_end_elsewhere(head, error.map(TaskError::from).as_ref().map_or(Ending::Finished, Ending::Failed));
@@ -192,11 +192,11 @@ impl Observer {
 
     #[inline]
     fn record(&self, counters: &FunctionCounters, head: &TaskHead, ending: Ending<'_>) {
-        let is_constructor = matches!(head.kind, TaskKind::Creation(_));
+        let is_constructor = matches!(head.kind(), TaskKind::Creation(_));
         if !matches!(ending, Ending::Retried(_)) && !is_constructor && !head.mark_counted() {
             return;
         }
-        let tallies = counters.of(head.name);
+        let tallies = counters.of(head.function());
         let (status, tally) = match ending {
             Ending::Finished => (TaskStatus::Finished, Some(Tally::Finished)),
             Ending::Failed(error) if error.is_cancelled() || self.is_of_shutdown(error) => {
@@ -390,7 +390,7 @@ impl Engine {
     }
 
     fn task_row(&self, head: &TaskHead, state: TaskStatus, now_us: u64) -> TaskRow {
-        let (kind, actor) = match head.kind {
+        let (kind, actor) = match head.kind() {
             TaskKind::Function => ("FUNCTION", None),
             TaskKind::Method(actor) => ("METHOD", Some(actor)),
             TaskKind::Creation(actor) => ("CONSTRUCTOR", Some(actor)),
@@ -405,13 +405,13 @@ impl Engine {
             id: head.id,
             // Bits 16 to 29 count the recoveries of a lost object. The first one continues the low bits.
             attempt: head.attempts() % (1 << 16) + (head.attempts() >> 16 & 0x3fff).saturating_sub(1),
-            name: given.map_or(Cow::Borrowed(head.name), |name| shortened(name, 200).into()),
+            name: given.map_or(Cow::Borrowed(head.function()), |name| shortened(name, 200).into()),
             kind: kind.into(),
             state,
             job: self.config.job.origin(),
             parent: Some(head.parent).filter(|parent| *parent != TaskId::driver(self.config.job)),
             actor,
-            inputs: head.dependencies.iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),
+            inputs: head.dependencies().into_iter().flatten().take(RunTask::INPUTS_MAX).copied().collect(),
             node: worker.node,
             worker,
             thread,

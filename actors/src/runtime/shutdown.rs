@@ -79,7 +79,7 @@ fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     if begun {
         let awaited = node.waits.lock().waits_for(head.id);
         awaited.into_iter().for_each(&mut need);
-    } else if head.dependencies.is_some() {
+    } else if head.dependencies().is_some() {
         task.each_dependency(&mut need);
     }
     Unfinished { id: head.id, parent: head.parent, begun, is_paused: task.is_paused(), needs }
@@ -93,7 +93,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
     wait_until(Some(until), || {
         let mut tasks = unfinished(node);
         // Actors end later, with their remaining calls.
-        tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind, TaskKind::Creation(_)));
+        tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
         let needless = needless(&views);
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
@@ -122,7 +122,7 @@ pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
 /// Whether this is the creation of an actor that waits for its resources.
 #[must_use]
 pub fn lacks_resources(head: &TaskHead) -> bool {
-    let is_queued = matches!(head.kind, TaskKind::Creation(_)) && head.state() == TaskState::Queued;
+    let is_queued = matches!(head.kind(), TaskKind::Creation(_)) && head.state() == TaskState::Queued;
     is_queued && head.options.is_some() && head.grant().is_none()
 }
 
@@ -192,7 +192,7 @@ pub(crate) fn not_run() -> TaskError {
 /// The error of a task that had started, and has no known result. `node` is its engine, if that still exists.
 pub(crate) fn interrupted(head: &TaskHead, node: Option<&Engine>, reason: &str) -> TaskError {
     let (name, reason) = (head.name().to_owned(), reason.to_owned());
-    match head.kind {
+    match head.kind() {
         TaskKind::Method(id) => {
             let actor = node.and_then(|node| node.actors.get(id));
             let actor = actor.map_or_else(|| id.to_string(), |actor| actor.label().to_owned());

@@ -72,31 +72,37 @@ impl Waiter {
 pub struct WaiterKey(usize);
 
 enum WaitList {
-    /// Most slots have at most one waiter, which needs no allocation.
-    Open {
-        first: Option<Waiter>,
-        others: Option<Box<Slab<Waiter>>>,
-    },
+    Empty,
+    /// Most slots have at most one waiter, which needs no allocation. It has the first key.
+    One(Waiter),
+    Many(Box<Slab<Waiter>>),
     Closed,
 }
 
 impl WaitList {
     fn insert(&mut self, waiter: Waiter) -> Option<WaiterKey> {
-        match self {
-            Self::Closed => None,
-            Self::Open { first: first @ None, .. } => {
-                *first = Some(waiter);
-                Some(WaiterKey(0))
+        let mut all = match std::mem::replace(self, Self::Closed) {
+            Self::Closed => return None,
+            Self::Empty => {
+                *self = Self::One(waiter);
+                return Some(WaiterKey(0));
             }
-            Self::Open { others, .. } => Some(WaiterKey(1 + others.get_or_insert_default().insert(waiter))),
-        }
+            Self::One(first) => Box::new(Slab::from_iter([(0, first)])),
+            Self::Many(all) => all,
+        };
+        let key = WaiterKey(all.insert(waiter));
+        *self = Self::Many(all);
+        Some(key)
     }
 
     fn remove(&mut self, key: WaiterKey) -> Option<Waiter> {
-        match (self, key.0.checked_sub(1)) {
-            (Self::Closed, _) => None,
-            (Self::Open { first, .. }, None) => first.take(),
-            (Self::Open { others, .. }, Some(key)) => others.as_mut()?.try_remove(key),
+        match self {
+            Self::Many(all) => all.try_remove(key.0),
+            Self::One(_) => match std::mem::replace(self, Self::Empty) {
+                Self::One(waiter) => Some(waiter),
+                _ => None,
+            },
+            Self::Empty | Self::Closed => None,
         }
     }
 }
@@ -108,7 +114,7 @@ pub struct ResultSlot<T> {
 
 impl<T> Default for ResultSlot<T> {
     fn default() -> Self {
-        Self { value: OnceLock::new(), waiters: Mutex::new(WaitList::Open { first: None, others: None }) }
+        Self { value: OnceLock::new(), waiters: Mutex::new(WaitList::Empty) }
     }
 }
 
@@ -131,9 +137,10 @@ impl<T> ResultSlot<T> {
             return false;
         }
         let waiters = std::mem::replace(&mut *self.waiters.lock(), WaitList::Closed);
-        if let WaitList::Open { first, others } = waiters {
-            first.into_iter().for_each(Waiter::wake);
-            others.into_iter().flat_map(|others| *others).for_each(|(_, waiter)| waiter.wake());
+        match waiters {
+            WaitList::One(waiter) => waiter.wake(),
+            WaitList::Many(all) => all.into_iter().for_each(|(_, waiter)| waiter.wake()),
+            WaitList::Empty | WaitList::Closed => {}
         }
         true
     }
@@ -150,10 +157,9 @@ impl<T> ResultSlot<T> {
             Waiter::Latch(_) | Waiter::Waker(_) => true,
         };
         match &*self.waiters.lock() {
-            WaitList::Open { first, others } => {
-                first.iter().chain(others.iter().flat_map(|others| others.iter().map(|(_, waiter)| waiter))).any(waits)
-            }
-            WaitList::Closed => false,
+            WaitList::One(waiter) => waits(waiter),
+            WaitList::Many(all) => all.iter().any(|(_, waiter)| waits(waiter)),
+            WaitList::Empty | WaitList::Closed => false,
         }
     }
 

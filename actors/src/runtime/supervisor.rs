@@ -220,7 +220,12 @@ impl SupervisorPort {
     pub fn dead_letter(&self, actor: ActorId, call: &TaskHead, reason: DeadLetterReason) {
         let mut letters = self.letters.lock();
         let letters = letters.get_or_insert_with(|| DeadLetters::new(DEAD_LETTERS_MAX));
-        letters.push(DeadLetter { actor, message: call.name.to_owned(), caller: call.parent.to_string(), reason });
+        letters.push(DeadLetter {
+            actor,
+            message: call.function().to_string(),
+            caller: call.parent.to_string(),
+            reason,
+        });
     }
 
     /// The latest dead letters, and the total number.

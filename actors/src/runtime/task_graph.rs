@@ -80,10 +80,10 @@ impl Recorder {
             record.left_out += 1;
             return;
         }
-        let takes = head.dependencies.clone().unwrap_or_default();
+        let takes = head.dependencies().unwrap_or_default().into();
         let given = head.options.as_ref().is_some_and(|options| options.name.is_some());
-        let name = if given { head.name().to_owned().into() } else { head.name.into() };
-        record.tasks.push(Recorded { id: head.id, parent: head.parent, name, kind: head.kind, takes });
+        let name = if given { head.name().to_owned().into() } else { (*head.function()).into() };
+        record.tasks.push(Recorded { id: head.id, parent: head.parent, name, kind: head.kind(), takes });
     }
 }
 
@@ -135,7 +135,7 @@ fn of_record(task: &Recorded, calls: &mut std::collections::BTreeMap<ActorId, u6
 }
 
 fn describe(head: &TaskHead) -> TaskNode {
-    let (actor, sequence) = match head.kind {
+    let (actor, sequence) = match head.kind() {
         TaskKind::Function => (None, None),
         TaskKind::Creation(actor) => (Some(actor), Some(0)),
         TaskKind::Method(actor) => (Some(actor), Some(head.sequence.load(std::sync::atomic::Ordering::Relaxed))),
@@ -148,7 +148,7 @@ fn describe(head: &TaskHead) -> TaskNode {
         id: head.id.to_string(),
         name: head.name().to_owned(),
         parent: head.parent.to_string(),
-        takes: head.dependencies.iter().flat_map(|all| all.iter()).map(ToString::to_string).collect(),
+        takes: head.dependencies().into_iter().flatten().map(ToString::to_string).collect(),
         actor: actor.map(|actor| actor.to_string()),
         sequence,
         state: format!("{state:?}"),

@@ -23,8 +23,8 @@ use std::{
 use actinic_gcs::TaskId;
 use crossbeam::utils::CachePadded;
 use parking_lot::Mutex;
-use slab::Slab;
 
+use super::paged_slab::PagedSlab;
 use crate::{
     recent::push_pruned,
     runtime::task::{Task, TaskState},
@@ -50,7 +50,7 @@ struct Entry {
 
 #[derive(Default)]
 struct Shard {
-    entries: Slab<Entry>,
+    entries: PagedSlab<Entry>,
     /// The memory of dropped tasks. Each new entry frees one. `None` if there was no new entry since [`release_spent`].
     spent: Option<Vec<Weak<dyn Task>>>,
 }
@@ -110,6 +110,12 @@ const LATEST_CHILDREN: usize = 64;
 /// The living children of a task: their keys in the registry.
 #[derive(Default)]
 pub struct Children(Mutex<Vec<u64>>);
+
+impl Clone for Children {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.0.lock().clone()))
+    }
+}
 
 impl Children {
     /// Adds a child that was just registered.
@@ -183,7 +189,9 @@ pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
 /// Frees the memory of all dropped tasks. An engine calls it when it becomes idle.
 pub(crate) fn release_spent() {
     for shard in LIVE.iter() {
-        let _spent = shard.lock().spent.take();
+        let mut shard = shard.lock();
+        shard.entries.shrink();
+        shard.spent = None;
     }
 }
 
@@ -194,9 +202,7 @@ pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
         let shard = shard.lock();
-        all.extend(
-            shard.entries.iter().filter(|(_, entry)| entry.node == node).filter_map(|(_, entry)| entry.task.upgrade()),
-        );
+        all.extend(shard.entries.values().filter(|entry| entry.node == node).filter_map(|entry| entry.task.upgrade()));
     }
     all
 }

@@ -177,15 +177,15 @@ impl WaitGraph {
             };
             search.tasks.push(task.clone());
             let head = task.head();
-            search.is_partial |= head.kind != TaskKind::Function || search.seen.len() >= VISITS_MAX;
+            search.is_partial |= head.kind() != TaskKind::Function || search.seen.len() >= VISITS_MAX;
             if ours.contains_key(&head.id) {
-                let last = search.add_step(head.name, from);
+                let last = search.add_step(head.function(), from);
                 return Some(search.names_to(last));
             }
             if search.seen.len() >= VISITS_MAX || !search.seen.insert(head.id) {
                 continue;
             }
-            let from = search.add_step(head.name, from);
+            let from = search.add_step(head.function(), from);
             match head.state() {
                 TaskState::Done => {}
                 TaskState::Waiting | TaskState::Queued => {
@@ -251,7 +251,7 @@ mod tests {
 
     fn job(number: u64, arguments: Vec<Arc<dyn Object>>) -> Arc<Job> {
         let driver = TaskId::driver(JobId(1));
-        let head = TaskHead::new(driver.child(number), driver, "job", TaskKind::Function, None, None);
+        let head = TaskHead::new(driver.child(number), driver, &"job", TaskKind::Function, None, None);
         Arc::new(Job { head, arguments, visits: AtomicUsize::new(0) })
     }
 

@@ -24,7 +24,7 @@ use super::{
     links::Pairs,
     policy::{ActorSpec, Exit, Role, SupervisorSpec},
     stop::Graveyard,
-    tree::{Child, Fate, Life, Phase, Tree, DEPTH_MAX},
+    tree::{Fate, Life, Phase, Tree, DEPTH_MAX},
 };
 
 /// The purpose of a timer.
@@ -90,18 +90,7 @@ impl SupervisionCore {
     /// All actors, depth first and in start order within each supervisor.
     #[must_use]
     pub fn start_order(&self) -> Vec<ActorId> {
-        let (mut order, mut open) = (Vec::new(), vec![Child::Supervisor(SupervisorId::ROOT)]);
-        while let Some(child) = open.pop() {
-            match child {
-                Child::Actor(actor) => order.push(actor),
-                Child::Supervisor(id) => {
-                    open.extend(
-                        self.tree.branches.get(&id).into_iter().flat_map(|branch| branch.children.values().rev()),
-                    );
-                }
-            }
-        }
-        order
+        self.tree.below(SupervisorId::ROOT, 0).0
     }
 
     /// The number of dead actors that are remembered. Older ones are unknown.
@@ -125,7 +114,7 @@ impl SupervisionCore {
     /// How often `actor` was restarted, alone or with a group. `None` if it is unknown.
     #[must_use]
     pub fn restarts(&self, actor: ActorId) -> Option<u32> {
-        let alive = self.tree.members.get(&actor).map(|member| member.restarts);
+        let alive = self.tree.members.get(&actor).map(|member| member.restarts());
         alive.or_else(|| self.graves.find(actor).map(|grave| grave.restarts))
     }
 
@@ -343,7 +332,7 @@ impl SupervisionCore {
     /// Stops `actor` because of `origin`, an actor of another process. It counts as failed.
     pub fn stop_for(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<Effect>) {
         if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
-            self.request_stop(actor, Fate::Linked(origin), effects);
+            self.request_stop(actor, Fate::Linked(origin.into()), effects);
         }
     }
 

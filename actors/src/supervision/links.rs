@@ -88,7 +88,7 @@ impl SupervisionCore {
                 continue;
             }
             match strike {
-                Strike::Down(actor) => self.request_stop(actor, Fate::Linked(origin), effects),
+                Strike::Down(actor) => self.request_stop(actor, Fate::Linked(origin.into()), effects),
                 Strike::Tell { actor, failed } => {
                     effects.push(Effect::LinkFailed { actor, failed, exit: exit.clone() });
                 }

@@ -57,6 +57,8 @@ impl RestartStreak {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
+    /// All restarts of an actor.
+    pub(super) restarts: u32,
     /// Restarts that count towards the limit for the whole life.
     counted: u32,
     pub(super) streak: RestartStreak,

@@ -200,8 +200,9 @@ impl SupervisionCore {
     pub(super) fn start(&mut self, actor: ActorId, at: Duration, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
         member.phase = Phase::Starting;
-        member.restarts = member.restarts.saturating_add(1);
-        member.record.get_or_insert_default().streak.started(at);
+        let record = member.record.get_or_insert_default();
+        record.restarts = record.restarts.saturating_add(1);
+        record.streak.started(at);
         effects.push(Effect::Restart { actor, at });
     }
 
@@ -220,6 +221,7 @@ impl SupervisionCore {
             }
             Fate::Restart => {}
             Fate::Linked(origin) => {
+                let origin = ActorId::from(origin);
                 let exit = Exit::Failed(format!("linked actor {origin} failed"));
                 self.fail(now, actor, exit, false, effects);
             }

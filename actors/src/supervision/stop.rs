@@ -88,7 +88,7 @@ impl SupervisionCore {
         let watchers = self.watches.seconds(actor);
         self.watches.forget(actor);
         self.links.forget(actor);
-        self.graves.insert(actor, exit.clone(), member.restarts);
+        self.graves.insert(actor, exit.clone(), member.restarts());
         effects.push(Effect::Dead { actor, cause, exit: exit.clone() });
         for watcher in watchers {
             effects.push(Effect::Notify { watcher, watched: actor, exit: exit.clone() });
@@ -132,12 +132,11 @@ impl SupervisionCore {
     fn reap(&mut self, supervisor: SupervisorId, effects: &mut Vec<Effect>) {
         let mut next = Some(supervisor);
         while let Some(supervisor) = next.take() {
-            let Some(branch) = self.tree.branches.get_mut(&supervisor) else {
-                return;
-            };
-            if branch.life != Life::Closing || !branch.children.is_empty() {
+            let is_closing = self.tree.branches.get(&supervisor).is_some_and(|branch| branch.life == Life::Closing);
+            if !is_closing || self.tree.has_children(supervisor) {
                 return;
             }
+            let branch = self.tree.branch_mut(supervisor);
             branch.life = Life::Closed;
             effects.push(Effect::SupervisorGone { supervisor });
             if let Some((parent, order)) = branch.parent {

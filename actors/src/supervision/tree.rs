@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::ActorId;
+use actinic_gcs::{ActorId, PackedActorId};
 
 use super::{
     effect::{Cause, SupervisorId},
@@ -52,7 +52,7 @@ pub(super) enum Fate {
     /// It restarts with its group.
     Restart,
     /// A linked actor failed. This one counts as failed, too.
-    Linked(ActorId),
+    Linked(PackedActorId),
     /// It was killed.
     Kill,
     /// It is no longer needed.
@@ -68,12 +68,16 @@ pub(super) struct Member {
     pub(super) order: u64,
     pub(super) spec: Arc<ActorSpec>,
     pub(super) phase: Phase,
-    pub(super) restarts: u32,
     /// `None` until the first failure, so that an idle actor stays small.
     pub(super) record: Option<Box<Record>>,
 }
 
 impl Member {
+    /// How often the actor was restarted, alone or with a group.
+    pub(super) fn restarts(&self) -> u32 {
+        self.record.as_ref().map_or(0, |record| record.restarts)
+    }
+
     /// Removes the failure after which the actor has not started again.
     pub(super) fn take_failure(&mut self) -> Option<Exit> {
         self.record.as_mut()?.failure.take()
@@ -83,7 +87,7 @@ impl Member {
 /// A child of a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Child {
-    Actor(ActorId),
+    Actor(PackedActorId),
     Supervisor(SupervisorId),
 }
 
@@ -115,6 +119,7 @@ pub(super) struct Branch {
     pub(super) parent: Option<(SupervisorId, u64)>,
     pub(super) depth: usize,
     pub(super) spec: SupervisorSpec,
+    /// By start order. The root can have millions of actors and never restarts them together, so it lists only its supervisors.
     pub(super) children: BTreeMap<u64, Child>,
     pub(super) record: Record,
     /// Its own failures, if its parent is the root.
@@ -150,9 +155,11 @@ impl Tree {
             self.latest_spec = spec;
         }
         let spec = self.latest_spec.clone();
-        let member = Member { supervisor, order, spec, phase, restarts: 0, record: None };
+        let member = Member { supervisor, order, spec, phase, record: None };
         self.members.insert(actor, member);
-        self.branch_mut(supervisor).children.insert(order, Child::Actor(actor));
+        if supervisor != SupervisorId::ROOT {
+            self.branch_mut(supervisor).children.insert(order, Child::Actor(actor.into()));
+        }
     }
 
     /// Adds a supervisor as the last child of `parent`, which must exist.
@@ -193,10 +200,27 @@ impl Tree {
         (actors, supervisors)
     }
 
+    /// The children of `supervisor` from start order `from` on, in that order. For the root, this visits all actors.
+    fn children(&self, supervisor: SupervisorId, from: u64) -> impl Iterator<Item = Child> {
+        let listed = self.branches[&supervisor].children.range(from..);
+        let mut all: Vec<(u64, Child)> = listed.map(|(order, child)| (*order, *child)).collect();
+        if supervisor == SupervisorId::ROOT {
+            let own = self.members.iter().filter(|(_, member)| member.supervisor == supervisor && member.order >= from);
+            all.extend(own.map(|(actor, member)| (member.order, Child::Actor((*actor).into()))));
+            all.sort_unstable_by_key(|(order, _)| *order);
+        }
+        all.into_iter().map(|(_, child)| child)
+    }
+
+    pub(super) fn has_children(&self, supervisor: SupervisorId) -> bool {
+        !self.branches[&supervisor].children.is_empty()
+            || (supervisor == SupervisorId::ROOT && !self.members.is_empty())
+    }
+
     fn collect(&self, at: SupervisorId, from: u64, actors: &mut Vec<ActorId>, supervisors: &mut Vec<SupervisorId>) {
-        for child in self.branches[&at].children.range(from..).map(|(_, child)| *child) {
+        for child in self.children(at, from) {
             match child {
-                Child::Actor(actor) => actors.push(actor),
+                Child::Actor(actor) => actors.push(actor.into()),
                 Child::Supervisor(supervisor) => {
                     supervisors.push(supervisor);
                     self.collect(supervisor, 0, actors, supervisors);
@@ -219,7 +243,8 @@ impl Tree {
         assert_eq!(supervisors.len() + 1, self.branches.len(), "every supervisor but the root is a child");
         for (actor, member) in &self.members {
             let child = self.branches[&member.supervisor].children.get(&member.order);
-            assert_eq!(child, Some(&Child::Actor(*actor)));
+            let listed = (member.supervisor != SupervisorId::ROOT).then(|| Child::Actor((*actor).into()));
+            assert_eq!(child.copied(), listed);
             let covered =
                 self.covering(member.supervisor, member.order).is_some() || member.spec.role == super::Role::Delegating;
             assert!(covered || member.phase != Phase::Stopped, "an actor that is down with its group is in a round");

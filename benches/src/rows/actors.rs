@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use actinic::prelude::*;
+use actinic_actors::runtime::context;
 
 use super::node::{get_all, runtime, PATIENCE};
 use super::remote::{Actor, ActorHandle, Small};
@@ -13,6 +14,7 @@ const CALLS: usize = 500_000;
 const CALLS_ONE_BY_ONE: usize = 100_000;
 const ACTORS: usize = 50_000;
 const ACTORS_ALIVE: usize = 1_000_000;
+const ACTORS_AT_ONCE: usize = 1_000;
 
 pub(super) fn rows() -> Vec<Row> {
     let one_way = Goal { text: "2 M/s, ahead of kameo and ractor", figure: Some(2e6), ratio: Some(1.0), of: None };
@@ -105,8 +107,16 @@ fn all_gone(runtime: &Runtime) -> Outcome<()> {
     Ok(())
 }
 
+/// Each actor has answered a call, and has its row in the control store. The next ones reuse the memory of these calls and writes.
 fn idle_bytes(ctx: &mut Ctx) -> Outcome<f64> {
     let count = ctx.size(ACTORS_ALIVE);
     let runtime = runtime(ctx)?;
-    resident_each(count, || created(runtime, count))
+    resident_each(count, || {
+        let mut actors = Vec::with_capacity(count);
+        while actors.len() < count {
+            actors.extend(created(runtime, ACTORS_AT_ONCE.min(count - actors.len()))?);
+            context::with_thread(|thread| thread.node.clone())?.gcs.flush()?;
+        }
+        Ok(actors)
+    })
 }

@@ -3,17 +3,21 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{refuse_log_rows, Batch, Column, Cursor, Op, Row, Store, StoreError, View};
+
+/// The rows of a column. Most keys are ids, which need no allocation.
+type Rows = BTreeMap<SmallVec<[u8; 16]>, Bytes>;
 
 /// A [`Store`] in memory: one ordered map for each column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryStore {
-    columns: Vec<BTreeMap<Bytes, Bytes>>,
-    staged: Vec<BTreeMap<Bytes, Bytes>>,
+    columns: Vec<Rows>,
+    staged: Vec<Rows>,
 }
 
-fn no_rows() -> Vec<BTreeMap<Bytes, Bytes>> {
+fn no_rows() -> Vec<Rows> {
     vec![BTreeMap::new(); Column::ALL.len()]
 }
 
@@ -47,7 +51,7 @@ impl Store for MemoryStore {
             .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
             .take_while(|(key, _)| key.starts_with(prefix))
             .take(limit)
-            .map(|(key, value)| (key.clone(), value.clone()))
+            .map(|(key, value)| (Bytes::copy_from_slice(key), value.clone()))
             .collect();
         Ok(rows)
     }
@@ -56,10 +60,10 @@ impl Store for MemoryStore {
         for op in batch.into_ops() {
             match op {
                 Op::Put { column, key, value } => {
-                    self.columns[column as usize].insert(key, value);
+                    self.columns[column as usize].insert(SmallVec::from_slice(&key), value);
                 }
                 Op::Delete { column, key } => {
-                    self.columns[column as usize].remove(&key);
+                    self.columns[column as usize].remove(&key[..]);
                 }
             }
         }
@@ -97,7 +101,7 @@ impl Store for MemoryStore {
             if !column.is_shared() {
                 return Err(StoreError::Corrupt { column: *column, detail: "it cannot be staged".to_owned() });
             }
-            self.staged[*column as usize].insert(key.clone(), value.clone());
+            self.staged[*column as usize].insert(SmallVec::from_slice(key), value.clone());
         }
         Ok(())
     }
@@ -112,7 +116,7 @@ impl Store for MemoryStore {
 }
 
 struct MemoryView {
-    columns: Vec<BTreeMap<Bytes, Bytes>>,
+    columns: Vec<Rows>,
 }
 
 impl View for MemoryView {
@@ -130,7 +134,7 @@ impl View for MemoryView {
                     return Ok(rows);
                 }
                 bytes += key.len() + value.len();
-                rows.push((column, key.clone(), value.clone()));
+                rows.push((column, Bytes::copy_from_slice(key), value.clone()));
             }
         }
         Ok(rows)

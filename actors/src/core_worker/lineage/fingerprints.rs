@@ -72,7 +72,7 @@ pub(in crate::core_worker) fn of_object(object: &Arc<dyn Object>) -> Fingerprint
     let (id, mut hasher) = (object.id(), FxHasher::default());
     let arguments = match object.clone().producer() {
         Some(task) => {
-            (task.head().name, id.index).hash(&mut hasher);
+            (task.head().function(), id.index).hash(&mut hasher);
             of_task(&*task)
         }
         None => {

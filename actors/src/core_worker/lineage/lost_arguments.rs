@@ -39,7 +39,7 @@ impl CoreWorker {
                 lost.extend(is_lost.then(|| locator.clone()));
             }
         };
-        if task.head().dependencies.is_some() {
+        if task.head().dependencies().is_some() {
             task.each_dependency(&mut |object| object.remote().iter().for_each(|remote| check(&remote.latest())));
         }
         task.recovered_inputs().iter().for_each(|(_, input)| check(input));

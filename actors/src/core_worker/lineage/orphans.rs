@@ -158,7 +158,7 @@ impl CoreWorker {
         outcomes: &[Result<WireForm, TaskError>],
         new: &NewRefs,
     ) -> bool {
-        if new.0.is_empty() || head.kind != TaskKind::Function {
+        if new.0.is_empty() || head.kind() != TaskKind::Function {
             return false;
         }
         let retries_max = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
@@ -169,7 +169,7 @@ impl CoreWorker {
         let _counted = CountedResult { lineage: lineage.clone(), object: ObjectId::of_return(head.id, 0) };
         lineage.orphans.insert(
             OriginSource::Task { task: head.id, retries_max, _counted },
-            (head.name, 1),
+            (head.function(), 1),
             &values,
             new,
         );

@@ -21,6 +21,7 @@ use crate::{
     protocol::{RunTask, WireArg, WireValue},
     runtime::{
         references::OwnedRef,
+        task::FunctionName,
         task::{Object, Task, TaskEncoder},
         RemoteObject, WireForm,
     },
@@ -95,7 +96,7 @@ pub(super) struct Recipe {
     values: Vec<Value>,
     /// The objects to which the kept values belong.
     _kept: Vec<Arc<dyn Object>>,
-    pub(super) name: &'static str,
+    pub(super) name: FunctionName,
     pub(super) options: Option<Arc<TaskOptions>>,
     recoveries: AtomicU32,
 }
@@ -133,7 +134,7 @@ impl Draft {
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
         let (values, head) = (encoder.values.take(), task.head());
-        let (name, options) = (head.name, head.options.clone());
+        let (name, options) = (head.function(), head.options.clone());
         let recipe = Recipe { run, values, _kept: Vec::new(), name, options, recoveries: AtomicU32::new(0) };
         Ok(Self { recipe, dependencies })
     }

@@ -7,7 +7,7 @@ use crate::{protocol::workload::InputBytes, runtime::task::Task};
 /// The size of the task's large arguments, and their locations as far as this process knows.
 #[must_use]
 pub fn inputs_of(task: &dyn Task) -> InputBytes {
-    if task.head().dependencies.is_none() {
+    if task.head().dependencies().is_none() {
         return InputBytes::default();
     }
     let (mut seen, mut total, mut on) = (BTreeSet::new(), 0_u64, Vec::new());

@@ -40,20 +40,28 @@ pub(super) enum ActorTransition {
 }
 
 struct Entry {
-    /// The actor's specification, until it is written.
-    spec: Option<Box<ActorSpec>>,
-    max_restarts: Limit,
+    /// `u32::MAX` if there is no limit.
+    restarts_max: u32,
     prompt: bool,
     state: ActorState,
+    /// The state in the tables.
+    written_state: ActorState,
+    due: bool,
+    /// `None` for a written actor without restarts and checkpoints, so that an idle one stays small.
+    details: Option<Box<Details>>,
+}
+
+#[derive(Default)]
+struct Details {
     incarnation: u32,
-    /// The state and incarnation in the tables.
-    written: (ActorState, u32),
-    // Boxed, since few entries have them.
+    /// The incarnation in the tables.
+    written_incarnation: u32,
+    /// The actor's specification, until it is written.
+    spec: Option<Box<ActorSpec>>,
     death: Option<Box<ActorDeath>>,
     checkpoint: Option<Box<Bytes>>,
     calls: u64,
     has_history: bool,
-    due: bool,
 }
 
 pub(super) struct PendingActorStates {
@@ -84,17 +92,12 @@ impl PendingActorStates {
 
     fn insert(&mut self, actor: ActorId, max_restarts: Limit, prompt: bool, spec: Option<Box<ActorSpec>>) {
         let entry = Entry {
-            spec,
-            max_restarts,
+            restarts_max: if let Limit::AtMost(max) = max_restarts { max } else { u32::MAX },
             prompt,
             state: ActorState::DependenciesUnready,
-            incarnation: 0,
-            written: (ActorState::DependenciesUnready, 0),
-            death: None,
-            checkpoint: None,
-            calls: 0,
-            has_history: false,
+            written_state: ActorState::DependenciesUnready,
             due: false,
+            details: spec.map(|spec| Box::new(Details { spec: Some(spec), ..Details::default() })),
         };
         // A repeated registration changes nothing.
         self.entries.entry(actor).or_insert(entry);
@@ -114,7 +117,11 @@ impl PendingActorStates {
             return;
         };
         let to = match &happening {
-            ActorTransition::Checkpoint(calls, _) if *calls < entry.calls => return,
+            ActorTransition::Checkpoint(calls, _)
+                if entry.details.as_ref().is_some_and(|known| *calls < known.calls) =>
+            {
+                return
+            }
             ActorTransition::Checkpoint(..) => entry.state,
             ActorTransition::Pending => ActorState::PendingCreation,
             ActorTransition::Alive => ActorState::Alive,
@@ -123,15 +130,21 @@ impl PendingActorStates {
         };
         match happening {
             ActorTransition::Checkpoint(calls, state) => {
-                (entry.calls, entry.checkpoint) = (calls, Some(Box::new(state)))
+                let details = entry.details.get_or_insert_default();
+                (details.calls, details.checkpoint) = (calls, Some(Box::new(state)));
             }
             ActorTransition::Pending if entry.state != ActorState::DependenciesUnready => return,
-            ActorTransition::Restarting if !entry.max_restarts.allows(entry.incarnation) => {
-                tracing::warn!(?actor, restarts = entry.incarnation, "a restart beyond `max_restarts` is not recorded");
-                return;
+            ActorTransition::Restarting => {
+                let restarts = &mut entry.details.get_or_insert_default().incarnation;
+                if *restarts >= entry.restarts_max {
+                    return tracing::warn!(?actor, restarts, "a restart beyond `max_restarts` is not recorded");
+                }
+                *restarts += 1;
             }
-            ActorTransition::Restarting => entry.incarnation += 1,
-            ActorTransition::Dead(cause) => (entry.death, entry.checkpoint) = (Some(Box::new(cause)), None),
+            ActorTransition::Dead(cause) => {
+                let details = entry.details.get_or_insert_default();
+                (details.death, details.checkpoint) = (Some(Box::new(cause)), None);
+            }
             ActorTransition::Pending | ActorTransition::Alive => {}
         }
         entry.state = to;
@@ -194,18 +207,19 @@ impl PendingActorStates {
         let node = self.node;
         let Some(entry) = self.entries.get_mut(&actor) else { return };
         entry.due = false;
-        if let Some(spec) = entry.spec.take() {
+        let mut details = entry.details.take().map(|details| *details).unwrap_or_default();
+        if let Some(spec) = details.spec.take() {
             out.push(ActorWrite::Register { spec, if_exists: IfExists::Fail }.into());
         }
         let mut step = |incarnation, step| out.push(ActorWrite::Step { actor, incarnation, step }.into());
-        let (mut written, mut incarnation) = entry.written;
+        let (mut written, mut incarnation) = (entry.written_state, details.written_incarnation);
         if written == ActorState::DependenciesUnready
             && !matches!(entry.state, ActorState::Dead | ActorState::DependenciesUnready)
         {
             step(0, ActorStep::PendingCreation);
             written = ActorState::PendingCreation;
         }
-        while incarnation < entry.incarnation {
+        while incarnation < details.incarnation {
             // An actor cannot be lost before it was pending.
             if written == ActorState::DependenciesUnready {
                 step(0, ActorStep::PendingCreation);
@@ -217,23 +231,24 @@ impl PendingActorStates {
         if entry.state == ActorState::Alive && written != ActorState::Alive {
             step(incarnation, ActorStep::Alive(ActorLocation { node, worker: WorkerId(0) }));
         }
-        if let (ActorState::Dead, Some(cause)) = (entry.state, entry.death.take().map(|cause| *cause)) {
+        if let (ActorState::Dead, Some(cause)) = (entry.state, details.death.take().map(|cause| *cause)) {
             step(incarnation, ActorStep::Dead(cause));
         }
-        entry.written = (entry.state, incarnation);
-        if let Some(state) = entry.checkpoint.take().map(|state| *state) {
+        (entry.written_state, details.written_incarnation) = (entry.state, incarnation);
+        if let Some(state) = details.checkpoint.take().map(|state| *state) {
             // Calls are not logged within a node, so the checkpoint precedes an empty log.
             let state = CheckpointState::Inline(state);
             out.push(HistoryWrite::Checkpoint { actor, incarnation, through: 0, state }.into());
-            entry.has_history = true;
+            details.has_history = true;
         }
+        entry.details = (details.has_history || incarnation > 0).then(|| Box::new(details));
     }
 
     /// Deletes a dead actor, also from the tables if they have it.
     fn forget(&mut self, actor: ActorId, out: &mut Vec<Write>) {
         let Some(entry) = self.entries.get(&actor) else { return };
         if !is_unseen(entry) {
-            let has_history = entry.has_history;
+            let has_history = entry.details.as_ref().is_some_and(|details| details.has_history);
             self.take_writes(actor, out);
             out.push(ActorWrite::Delete(actor).into());
             if has_history {
@@ -256,5 +271,5 @@ fn is_prompt(spec: &ActorSpec) -> bool {
 
 /// Whether an actor has died without ever being written.
 fn is_unseen(entry: &Entry) -> bool {
-    entry.state == ActorState::Dead && entry.spec.is_some()
+    entry.state == ActorState::Dead && entry.details.as_ref().is_some_and(|details| details.spec.is_some())
 }

@@ -32,7 +32,7 @@ struct Job(TaskHead);
 
 fn job() -> Arc<Job> {
     let driver = TaskId::driver(JobId(1));
-    Arc::new(Job(TaskHead::new(driver.child(0), driver, "f", TaskKind::Function, None, None)))
+    Arc::new(Job(TaskHead::new(driver.child(0), driver, &"f", TaskKind::Function, None, None)))
 }
 
 impl Task for Job {

@@ -19,7 +19,7 @@ use crate::interleavings::{
 
 fn head() -> Arc<TaskHead> {
     let driver = TaskId::driver(JobId(1));
-    Arc::new(TaskHead::new(driver.child(0), driver, "f", TaskKind::Function, None, None))
+    Arc::new(TaskHead::new(driver.child(0), driver, &"f", TaskKind::Function, None, None))
 }
 
 fn queued() -> Arc<TaskHead> {

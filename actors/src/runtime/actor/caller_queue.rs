@@ -8,14 +8,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use once_cell::race::OnceBox;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::core::{CallerQueueCore, Place};
 
 #[derive(Default)]
 pub struct CallerQueue {
     /// Boxed, since few actors ever have a full mailbox.
-    core: Mutex<Option<Box<CallerQueueCore<Thread>>>>,
+    core: OnceBox<Mutex<CallerQueueCore<Thread>>>,
     /// A copy of the core's decision, which each call to the actor reads.
     has_precedence: AtomicBool,
 }
@@ -29,14 +30,14 @@ impl CallerQueue {
 
     /// Lets this thread wait until `look` returns `true`, or until the deadline.
     pub fn wait(&self, deadline: Option<Instant>, mut look: impl FnMut() -> bool) {
-        let place = self.core.lock().get_or_insert_default().enter(thread::current());
+        let place = self.lock().enter(thread::current());
         let _waiting = Waiting { queue: self, place };
         loop {
             let left = deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             if left.is_zero() {
                 return;
             }
-            let interval = self.core.lock().get_or_insert_default().interval(place);
+            let interval = self.lock().interval(place);
             thread::park_timeout(interval.min(left));
             if look() {
                 return;
@@ -45,10 +46,13 @@ impl CallerQueue {
         }
     }
 
+    fn lock(&self) -> MutexGuard<'_, CallerQueueCore<Thread>> {
+        self.core.get_or_init(Box::default).lock()
+    }
+
     fn change<R>(&self, change: impl FnOnce(&mut CallerQueueCore<Thread>) -> R) -> R {
-        let mut core = self.core.lock();
-        let core = core.get_or_insert_default();
-        let result = change(core);
+        let mut core = self.lock();
+        let result = change(&mut core);
         self.has_precedence.store(core.has_precedence(), Ordering::Relaxed);
         result
     }

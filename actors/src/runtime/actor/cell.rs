@@ -7,6 +7,7 @@
 
 mod call_log;
 mod checkpoints;
+mod constructor;
 mod hooks;
 mod life;
 mod running;
@@ -14,16 +15,14 @@ mod turn;
 
 use std::{
     cell::Cell,
-    sync::{
-        atomic::{AtomicBool, Ordering},
-        Arc, Weak,
-    },
+    sync::{atomic::Ordering, Arc, Weak},
     time::Duration,
 };
 
 use actinic_gcs::{ActorId, FunctionId, TaskId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use once_cell::race::OnceBox;
 use parking_lot::{Mutex, RwLock};
 
 pub use self::{
@@ -33,6 +32,7 @@ pub use self::{
 };
 use self::{
     checkpoints::Checkpoints,
+    constructor::{Constructor, TimerSpan},
     running::{RunningCalls, TurnSignals},
 };
 use super::{
@@ -44,7 +44,7 @@ use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     options::{ActorOptions, OverflowPolicy},
-    panics::{self, Panic},
+    panics::Panic,
     protocol::WireArg,
     runtime::{
         blocking, context,
@@ -204,8 +204,6 @@ pub trait AnyActor: Timed {
 
 /// How the methods of an actor use its state, and in which order they run.
 struct MethodRules {
-    /// The names of the concurrency groups.
-    groups: Box<[String]>,
     /// Whether synchronous `&self` methods run one at a time.
     one_reader: bool,
     /// Whether those without a group run one at a time, beside other calls.
@@ -216,7 +214,6 @@ struct MethodRules {
 impl MethodRules {
     fn of(options: &ActorOptions, has_async_readers: bool) -> Self {
         Self {
-            groups: options.concurrency_groups.iter().map(|(name, _)| name.clone()).collect(),
             // Synchronous `&self` methods run concurrently only if the options set a limit explicitly.
             one_reader: options.max_concurrency.is_none_or(|limit| limit <= 1) && options.concurrency_groups.is_empty(),
             separates_synchronous: options.separates_synchronous(has_async_readers),
@@ -239,122 +236,78 @@ impl MethodRules {
             (false, _) => Access::Shared,
         }
     }
-
-    #[inline]
-    fn group_of(&self, method: &MethodInfo) -> usize {
-        method.group.and_then(|name| self.groups.iter().position(|group| group == name)).map_or(0, |at| at + 1)
-    }
-}
-
-/// Builds the state of an actor.
-struct Constructor<A> {
-    /// Contains the arguments. `None` once the actor is dead, since handles and results keep the actor.
-    factory: Mutex<Option<Arc<Factory<A>>>>,
-    /// The object references among its arguments, until all are available.
-    dependencies: Mutex<Vec<Arc<dyn Object>>>,
-    /// Whether a life of the actor has begun.
-    has_begun: AtomicBool,
-    /// The timers that a later start of the actor sets again.
-    timers: Mutex<Vec<(TimerHandle, TimerSpan)>>,
-}
-
-/// How long a timer lasts that was set during the start of an actor.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum TimerSpan {
-    /// Until the constructor runs again. A restart from a checkpoint does not run it.
-    Constructor,
-    /// Until the next life begins: the hook `started` and replayed calls run in each one.
-    Life,
-}
-
-impl<A> Constructor<A> {
-    /// Runs the constructor, which is user code.
-    fn run(&self) -> Result<A, TaskError> {
-        let factory = self.factory.lock().clone();
-        factory.expect("invariant: a dead actor builds no state")()
-    }
-
-    fn add_timer(&self, timer: TimerHandle, span: TimerSpan) {
-        let mut timers = self.timers.lock();
-        // A handle keeps the memory of an ended timer.
-        if timers.len() == timers.capacity() {
-            timers.retain(|(timer, _)| !timer.is_dropped());
-            let kept = timers.len();
-            timers.reserve(kept);
-        }
-        timers.push((timer, span));
-    }
-
-    fn end_timers(&self, span: TimerSpan) {
-        let ended: Vec<_> = self.timers.lock().extract_if(.., |(_, of)| *of == span).collect();
-        for (timer, _) in ended {
-            panics::contain("the drop of a timer's callback", || timer.cancel());
-        }
-    }
-
-    /// Removes the constructor of a dead actor, with its arguments.
-    fn take(&self) -> Option<impl Send> {
-        let factory = self.factory.lock().take()?;
-        Some((factory, std::mem::take(&mut *self.dependencies.lock())))
-    }
-
-    fn dependencies(&self) -> Vec<Arc<dyn Object>> {
-        self.dependencies.lock().clone()
-    }
-
-    /// All arguments are available.
-    fn on_ready(&self) {
-        self.dependencies.lock().clear();
-    }
 }
 
 struct Inner<A> {
     core: MailboxCore<Arc<dyn Call<A>>>,
+    /// `None` until the first failure or the end, so that an idle actor stays small.
+    life_end: Option<Box<LifeEnd>>,
+}
+
+#[derive(Default)]
+struct LifeEnd {
     died_of: Option<Box<str>>,
     /// How often the constructor has failed since the last success, and the last reason.
-    constructor_failures: Option<Box<(u32, String)>>,
+    constructor_failures: Option<(u32, String)>,
     /// Called when the state of the dead actor is dropped.
     on_gone: Option<OnGone>,
     /// As `on_gone`, but never called while a call runs.
-    #[allow(clippy::box_collection)] // Few actors have any.
-    after_drop: Option<Box<Vec<OnGone>>>,
+    after_drop: Vec<OnGone>,
 }
 
 impl<A> Inner<A> {
+    fn life_end(&mut self) -> &mut LifeEnd {
+        self.life_end.get_or_insert_default()
+    }
+
+    fn died_of(&self) -> Option<&str> {
+        self.life_end.as_ref()?.died_of.as_deref()
+    }
+
     fn on_constructed(&mut self, failure: Option<&str>) {
-        let before = self.constructor_failures.take().map_or(0, |failures| failures.0);
-        let kept =
-            |reason: &str| Box::new((before.saturating_add(1), reason.chars().take(FAILURE_CHARS_MAX).collect()));
-        self.constructor_failures = failure.map(kept);
+        let before = self
+            .life_end
+            .as_mut()
+            .and_then(|life_end| life_end.constructor_failures.take())
+            .map_or(0, |(times, _)| times);
+        if let Some(reason) = failure {
+            let reason = reason.chars().take(FAILURE_CHARS_MAX).collect();
+            self.life_end().constructor_failures = Some((before.saturating_add(1), reason));
+        }
     }
 }
 
 /// An actor of class `A`.
+///
+/// A process can have millions of idle actors. So the parts that few actors need are allocated on demand.
+///
+/// The order of the fields keeps those that callers only read out of the cache lines that a turn writes for each call.
+#[repr(C)]
 pub struct ActorCell<A> {
-    id: ActorId,
-    label: String,
+    /// The constructor, as a task.
     head: TaskHead,
-    options: Arc<ActorOptions>,
-    rules: MethodRules,
     node: Arc<Engine>,
-    inner: Mutex<Inner<A>>,
-    /// Separate from the mailbox, which has a contended lock.
-    running: RunningCalls,
-    signals: TurnSignals,
+    options: Arc<ActorOptions>,
     state: StateLock<A>,
-    constructor: Constructor<A>,
     /// `None` if the state is not saved.
     checkpoints: Option<Box<Checkpoints<A>>>,
-    timers: Arc<Timers>,
     extras: Option<Box<Extras<A>>>,
+    signals: TurnSignals,
+    rules: MethodRules,
+    /// `None` for an actor without a name, which has the label of its class.
+    #[allow(clippy::box_collection)] // Half the size of a `Box<str>`.
+    label: Option<Box<String>>,
+    /// Separate from the mailbox, which has a contended lock.
+    running: RunningCalls,
+    constructor: Constructor<A>,
     myself: Weak<Self>,
+    timers: OnceBox<Arc<Timers>>,
+    inner: Mutex<Inner<A>>,
 }
 
 /// The parts of a new actor.
 pub struct ActorParts<A> {
-    pub id: ActorId,
-    pub class: &'static str,
-    /// The constructor, as a task.
+    /// The constructor, as a task. It has the id and the class of the actor.
     pub head: TaskHead,
     pub options: ActorOptions,
     /// The constructor.
@@ -383,33 +336,23 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Creates an actor without starting it.
     #[must_use]
     pub fn new(node: &Arc<Engine>, parts: ActorParts<A>) -> Arc<Self> {
-        let ActorParts { id, class, head, options, factory, dependencies, checkpoints, has_async_readers, extras } =
-            parts;
+        let ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras } = parts;
         let limits = options.concurrency_limits(has_async_readers);
         Arc::new_cyclic(|myself| Self {
-            id,
-            label: options.name.as_ref().map_or_else(|| class.to_owned(), |name| format!("{class} '{name}'")),
+            label: options.name.as_ref().map(|name| Box::new(format!("{} '{name}'", head.function()))),
             head,
             rules: MethodRules::of(&options, has_async_readers),
             node: node.clone(),
             inner: Mutex::new(Inner {
                 core: MailboxCore::new(&limits, options.max_pending_calls, options.overflow),
-                died_of: None,
-                constructor_failures: None,
-                on_gone: None,
-                after_drop: None,
+                life_end: None,
             }),
             running: RunningCalls::default(),
             signals: TurnSignals::default(),
             state: Arc::default(),
-            constructor: Constructor {
-                factory: Mutex::new(Some(Arc::new(factory))),
-                dependencies: Mutex::new(dependencies),
-                has_begun: AtomicBool::new(false),
-                timers: Mutex::default(),
-            },
+            constructor: Constructor::new(factory, dependencies),
             checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
-            timers: Arc::default(),
+            timers: OnceBox::new(),
             extras,
             myself: myself.clone(),
             options: shared(options),
@@ -420,6 +363,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     #[must_use]
     pub fn node(&self) -> &Arc<Engine> {
         &self.node
+    }
+
+    /// The index of the concurrency group of a method.
+    #[inline]
+    fn group_of(&self, method: &MethodInfo) -> usize {
+        let position = |name| self.options.concurrency_groups.iter().position(|(group, _)| group == name);
+        method.group.and_then(position).map_or(0, |at| at + 1)
     }
 
     /// How often a call is retried after it crashed the actor.
@@ -446,14 +396,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
             is_idle.then(|| inner.core.next_sequence())
         };
-        if !self.timers.are_paused() {
+        if self.timers.get().is_some_and(|timers| !timers.are_paused()) {
             return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }
-        let timers = self.constructor.timers.lock().clone();
-        if timers.iter().any(|(timer, span)| *span == TimerSpan::Constructor && !timer.has_ended()) {
+        if self.constructor.timers(TimerSpan::Constructor).iter().any(|timer| !timer.has_ended()) {
             return Err("its constructor has set timers, which end with its process; set them in `started`".to_owned());
         }
-        if self.node.actors.open_watches.lock().contains_key(&self.id) {
+        if self.node.actors.open_watches.lock().contains_key(&self.id()) {
             return Err("it waits for `on_death` or `on_child_death`, which end with its process".to_owned());
         }
         let (before, state) = (idle_since().ok_or_else(busy)?, self.state.try_read().ok_or_else(busy)?);
@@ -486,7 +435,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
         let method = call.method();
         let caller = call.caller();
-        let (group, access) = (self.rules.group_of(method), self.rules.access_of(method));
+        let (group, access) = (self.group_of(method), self.rules.access_of(method));
         // Dropped after the lock, since a destructor is user code.
         let _cancelled;
         let mut inner = self.inner.lock();
@@ -513,7 +462,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
             Offer::Full(call) => return Some(call),
             Offer::Dead(call) => {
-                let reason = inner.died_of.as_deref().unwrap_or(STOPPED).to_owned();
+                let reason = inner.died_of().unwrap_or(STOPPED).to_owned();
                 drop(inner);
                 self.fail_dead(call.as_ref(), &reason);
             }
@@ -525,7 +474,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     fn on_full(self: &Arc<Self>, call: Arc<dyn Call<A>>, ready: bool) {
         let OverflowPolicy::Block(longest) = self.options.overflow else { return self.refuse(call.as_ref()) };
         if let Some(cycle) = self.cycle_through_mailbox() {
-            self.node.supervisor.dead_letter(self.id, call.head(), DeadLetterReason::MailboxFull);
+            self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
             return call.fail(TaskErrorKind::Deadlock { cycle }.into());
         }
         let caller = call.caller();
@@ -553,7 +502,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Calls that have started or were cancelled take no place in the mailbox. Returns the cancelled ones.
     fn make_room(&self, inner: &mut Inner<A>) -> Vec<Arc<dyn Call<A>>> {
-        inner.core.on_begun(self.signals.begun());
+        inner.core.on_begun(self.running.begun());
         if !inner.core.is_full() || !self.signals.take_cancelled() {
             return Vec::new();
         }
@@ -563,23 +512,23 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// A call of this actor was cancelled, perhaps before it started.
     pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call<A>) {
         self.signals.on_cancelled();
-        let (group, sequence) = (self.rules.group_of(call.method()), call.head().sequence.load(Ordering::Relaxed));
+        let (group, sequence) = (self.group_of(call.method()), call.head().sequence.load(Ordering::Relaxed));
         if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence, call.caller(), group) {
             self.queue_turn(None);
         }
     }
 
     fn refuse(&self, call: &dyn Call<A>) {
-        self.node.supervisor.dead_letter(self.id, call.head(), DeadLetterReason::MailboxFull);
+        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::MailboxFull);
         if call.head().attempts() > 0 {
             // A retried call has already run in part.
-            let (actor, method) = (self.label.clone(), call.method().name.to_owned());
+            let (actor, method) = (self.label().to_owned(), call.method().name.to_owned());
             let reason = "a newer call took its place in the full mailbox".to_owned();
             return call.fail(TaskErrorKind::ActorUnavailable { actor, method, reason }.into());
         }
         call.fail(
             TaskErrorKind::PendingCallsLimitExceeded {
-                actor: self.label.clone(),
+                actor: self.label().to_owned(),
                 method: call.method().name.to_owned(),
                 limit: self.options.max_pending_calls,
             }
@@ -588,8 +537,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     fn fail_dead(&self, call: &dyn Task, reason: &str) {
-        self.node.supervisor.dead_letter(self.id, call.head(), DeadLetterReason::ActorDead);
-        let (actor, method, reason) = (self.label.clone(), call.head().name.to_owned(), reason.to_owned());
+        self.node.supervisor.dead_letter(self.id(), call.head(), DeadLetterReason::ActorDead);
+        let (actor, method, reason) = (self.label().to_owned(), call.head().function().to_string(), reason.to_owned());
         // A retried call has already run in part.
         let error = match call.head().attempts() {
             0 => TaskErrorKind::ActorDied { actor, method, reason },

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::{ActorId, PlacementGroupId};
+use actinic_gcs::{ActorId, PackedActorId, PlacementGroupId};
 use actix::Addr;
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
@@ -27,7 +27,8 @@ struct Entry {
 
 #[derive(Default)]
 struct Tables {
-    by_id: FxHashMap<ActorId, Entry>,
+    /// Boxed, since a table can be less than half full.
+    by_id: FxHashMap<PackedActorId, Box<Entry>>,
     by_name: BTreeMap<(String, String), ActorId>,
     by_group: BTreeSet<(PlacementGroupId, ActorId)>,
     /// The number of dead actors that drop their state, by namespace and name.
@@ -54,7 +55,7 @@ impl Directory {
     pub fn insert(&self, cell: Arc<dyn AnyActor>, address: Addr<UserActor>) {
         let mut tables = self.tables.lock();
         tables.by_group.extend(cell.options().strategy.group().map(|group| (group, cell.id())));
-        tables.by_id.insert(cell.id(), Entry { cell, address });
+        tables.by_id.insert(cell.id().into(), Box::new(Entry { cell, address }));
         drop(tables);
         self.changed.notify_all();
     }
@@ -69,14 +70,14 @@ impl Directory {
     pub fn find(&self, namespace: &str, name: &str) -> Option<Arc<dyn AnyActor>> {
         let tables = self.tables.lock();
         let id = tables.by_name.get(&(namespace.to_owned(), name.to_owned()))?;
-        tables.by_id.get(id).map(|entry| entry.cell.clone())
+        tables.by_id.get(&(*id).into()).map(|entry| entry.cell.clone())
     }
 
     #[must_use]
     pub fn names(&self, namespace: &str) -> Vec<String> {
         let tables = self.tables.lock();
         let named = tables.by_name.iter().filter(|((of, _), _)| of == namespace);
-        let cell_of = |id| tables.by_id.get(id).map(|entry: &Entry| entry.cell.clone());
+        let cell_of = |id: &ActorId| tables.by_id.get(&(*id).into()).map(|entry| entry.cell.clone());
         let all: Vec<_> = named.map(|((_, name), id)| (name.clone(), cell_of(id))).collect();
         drop(tables);
         // An actor without a cell is being created.
@@ -87,19 +88,19 @@ impl Directory {
     /// The living actor with this id.
     #[must_use]
     pub fn get(&self, id: ActorId) -> Option<Arc<dyn AnyActor>> {
-        self.tables.lock().by_id.get(&id).map(|entry| entry.cell.clone())
+        self.tables.lock().by_id.get(&id.into()).map(|entry| entry.cell.clone())
     }
 
     /// The address of the `UserActor` of a living actor.
     #[must_use]
     pub fn address(&self, id: ActorId) -> Option<Addr<UserActor>> {
-        self.tables.lock().by_id.get(&id).map(|entry| entry.address.clone())
+        self.tables.lock().by_id.get(&id.into()).map(|entry| entry.address.clone())
     }
 
     /// Waits until the actor is in the directory or, if `added` is not set, until it is not. Returns `false` after `timeout`.
     #[must_use]
     pub fn wait_until(&self, id: ActorId, added: bool, timeout: Duration) -> bool {
-        let is_pending = |tables: &mut Tables| tables.by_id.contains_key(&id) != added;
+        let is_pending = |tables: &mut Tables| tables.by_id.contains_key(&id.into()) != added;
         !self.changed.wait_while_for(&mut self.tables.lock(), is_pending, timeout).timed_out()
     }
 
@@ -114,7 +115,7 @@ impl Directory {
     pub fn in_group(&self, group: PlacementGroupId) -> Vec<Arc<dyn AnyActor>> {
         let tables = self.tables.lock();
         let members = tables.by_group.range((group, ActorId(0))..=(group, ActorId(u128::MAX)));
-        members.filter_map(|(_, id)| Some(tables.by_id.get(id)?.cell.clone())).collect()
+        members.filter_map(|(_, id)| Some(tables.by_id.get(&(*id).into())?.cell.clone())).collect()
     }
 
     #[must_use]
@@ -165,7 +166,7 @@ impl Directory {
                     tables.by_name.remove(&key);
                 }
             }
-            let removed = tables.by_id.remove(&id);
+            let removed = tables.by_id.remove(&id.into());
             if let Some(group) = removed.as_ref().and_then(|entry| entry.cell.options().strategy.group()) {
                 tables.by_group.remove(&(group, id));
             }

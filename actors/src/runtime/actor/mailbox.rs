@@ -13,6 +13,7 @@
 //! - A dead actor starts no call.
 
 mod holders;
+mod queues;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,7 +22,10 @@ use std::{
 
 use actinic_gcs::TaskId;
 
-use self::holders::Holders;
+use self::{
+    holders::Holders,
+    queues::{ConcurrencyGroup, Overflow, Queued, Stalled},
+};
 use crate::options::OverflowPolicy;
 
 /// The phase of an actor's life.
@@ -117,45 +121,6 @@ pub struct Place {
     pub is_essential: bool,
 }
 
-struct Queued<C> {
-    call: C,
-    access: Access,
-    sequence: u64,
-    /// Whether no newer call takes its place.
-    is_essential: bool,
-}
-
-impl<C> Queued<C> {
-    fn at(call: C, Place { access, sequence, is_essential }: Place) -> Self {
-        Self { call, access, sequence, is_essential }
-    }
-}
-
-struct ConcurrencyGroup<C> {
-    limit: usize,
-    running: usize,
-    /// Whether one of the running calls is [`Access::Serial`].
-    runs_serial: bool,
-    /// In the order of their numbers.
-    queue: VecDeque<Queued<C>>,
-}
-
-impl<C> ConcurrencyGroup<C> {
-    fn insert(&mut self, call: Queued<C>) {
-        if self.queue.back().is_none_or(|last| last.sequence < call.sequence) {
-            return self.queue.push_back(call);
-        }
-        let place = self.queue.partition_point(|queued| queued.sequence < call.sequence);
-        self.queue.insert(place, call);
-    }
-}
-
-struct Stalled<C> {
-    queued: Queued<C>,
-    group: usize,
-    ready: bool,
-}
-
 /// At most one turn of an actor is queued, and at most one runs.
 #[derive(Default)]
 struct TurnState {
@@ -190,18 +155,23 @@ pub struct MailboxCore<C> {
     /// Whether to run the constructor again after the present run.
     create_again: bool,
     life: Life,
-    groups: Vec<ConcurrencyGroup<C>>,
-    shared: usize,
+    groups: Box<[ConcurrencyGroup<C>]>,
+    shared: u32,
     exclusive: bool,
     stalled: BTreeMap<TaskId, VecDeque<Stalled<C>>>,
-    pending: usize,
+    pending: u32,
     /// Calls of the current batch that have started, so they no longer count as waiting.
-    begun: usize,
-    limit: usize,
-    overflow: OverflowPolicy,
+    begun: u32,
+    limit: u32,
+    overflow: Overflow,
     sequence: u64,
     turn: TurnState,
     holders: Holders,
+}
+
+/// No process has the memory for more than `u32::MAX` calls.
+fn as_limit(calls: usize) -> u32 {
+    u32::try_from(calls).unwrap_or(u32::MAX).max(1)
 }
 
 impl<C> MailboxCore<C> {
@@ -212,7 +182,7 @@ impl<C> MailboxCore<C> {
         let groups = group_limits
             .iter()
             .map(|limit| ConcurrencyGroup {
-                limit: (*limit).max(1),
+                limit: as_limit(*limit),
                 running: 0,
                 runs_serial: false,
                 // Many actors never have more than one waiting call.
@@ -230,8 +200,8 @@ impl<C> MailboxCore<C> {
             stalled: BTreeMap::new(),
             pending: 0,
             begun: 0,
-            limit: limit.max(1),
-            overflow,
+            limit: as_limit(limit),
+            overflow: overflow.into(),
             sequence: 0,
             turn: TurnState::default(),
             holders: Holders { count: 1, ..Holders::default() },
@@ -251,7 +221,7 @@ impl<C> MailboxCore<C> {
 
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.pending
+        self.pending as usize
     }
 
     /// Whether the maximum number of waiting calls is reached.
@@ -264,14 +234,14 @@ impl<C> MailboxCore<C> {
     #[must_use]
     pub fn may_exceed_limit(&self, caller: TaskId, ready: bool) -> bool {
         let all_are_stalled =
-            || self.is_full() && self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending;
+            || self.is_full() && self.stalled.values().map(VecDeque::len).sum::<usize>() == self.pending();
         let can_run = ready && !self.stalled.contains_key(&caller);
-        matches!(self.overflow, OverflowPolicy::Block(_)) && can_run && all_are_stalled()
+        self.overflow == Overflow::Block && can_run && all_are_stalled()
     }
 
     #[must_use]
     pub fn running(&self) -> usize {
-        self.shared + usize::from(self.exclusive)
+        self.shared as usize + usize::from(self.exclusive)
     }
 
     /// Whether a call of `caller` with a number in `places` still waits. `is_callers` recognises its calls.
@@ -299,8 +269,8 @@ impl<C> MailboxCore<C> {
         let mut displaced = None;
         if self.is_full() && !self.may_exceed_limit(caller, ready) {
             displaced = match self.overflow {
-                OverflowPolicy::DropOldest => self.take_oldest(),
-                OverflowPolicy::Fail | OverflowPolicy::Block(_) => None,
+                Overflow::DropOldest => self.take_oldest(),
+                Overflow::Fail | Overflow::Block => None,
             };
             if displaced.is_none() {
                 return Offer::Full(call);
@@ -371,7 +341,7 @@ impl<C> MailboxCore<C> {
                 }
             }
         }
-        self.pending -= ended.len();
+        self.pending -= ended.len() as u32;
         ended
     }
 
@@ -503,7 +473,7 @@ impl<C> MailboxCore<C> {
         self.begun = 0;
         let others_wait = self.groups.iter().enumerate().any(|(at, other)| at != group && !other.queue.is_empty());
         // A call outside of the queue could not be dropped as the oldest.
-        let keeps_all = matches!(self.overflow, OverflowPolicy::DropOldest);
+        let keeps_all = self.overflow == Overflow::DropOldest;
         if others_wait || keeps_all || !self.exclusive || self.holders.killed || self.phase != ActorPhase::Alive {
             return;
         }
@@ -517,6 +487,7 @@ impl<C> MailboxCore<C> {
     /// Reports that `begun` calls from [`MailboxCore::start_more`] have started.
     pub fn on_begun(&mut self, begun: usize) {
         if self.phase != ActorPhase::Dead {
+            let begun = begun as u32;
             self.pending -= begun.saturating_sub(self.begun);
             // Each of them starts after the previous one has ended.
             self.life.has_served |= begun > self.begun;

@@ -127,7 +127,7 @@ impl Engine {
     /// Whether the constructor of an actor or a call of it has no result yet.
     fn has_unfinished_calls(&self, actor: ActorId) -> bool {
         let is_unfinished = |head: &TaskHead| {
-            matches!(head.kind, TaskKind::Method(of) | TaskKind::Creation(of) if of == actor)
+            matches!(head.kind(), TaskKind::Method(of) | TaskKind::Creation(of) if of == actor)
                 && head.state() != TaskState::Done
         };
         task_registry::snapshot(self.tag).iter().any(|task| is_unfinished(task.head()))

@@ -18,7 +18,7 @@ impl OpenWatch {
     #[must_use]
     pub fn of_current_actor() -> Option<Self> {
         let task = context::current_task().filter(|task| life_of(task.head()) == task.head().attempts())?;
-        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = task.head().kind else { return None };
+        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = task.head().kind() else { return None };
         let node = context::with_thread(|thread| thread.node.clone()).ok()?;
         node.managing_worker(actor)?;
         *node.actors.open_watches.lock().entry(actor).or_default() += 1;

@@ -190,7 +190,7 @@ impl Timers {
         let _ = timer.key.set(self.0.lock().insert(timer.clone()));
         let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
         let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
-        if let Some(TaskKind::Creation(creator)) = context::current_task().map(|task| task.head().kind) {
+        if let Some(TaskKind::Creation(creator)) = context::current_task().map(|task| task.head().kind()) {
             node.actors.get(creator).into_iter().for_each(|creator| creator.on_constructor_timer(handle.clone()));
         }
         handle

@@ -71,7 +71,7 @@ impl Engine {
     /// The owner of a task cancels it. A call to an entity has another id in its host than in its caller, so the host does.
     fn may_cancel(&self, head: &TaskHead) -> bool {
         let is_of_entity = |actor| self.actors.get(actor).is_some_and(|actor| actor.companion().is_some());
-        !head.is_kept_here() || matches!(head.kind, TaskKind::Method(actor) if is_of_entity(actor))
+        !head.is_kept_here() || matches!(head.kind(), TaskKind::Method(actor) if is_of_entity(actor))
     }
 
     /// The job ends: records its unfinished tasks.
@@ -87,7 +87,7 @@ impl Engine {
 
     /// `None` if the task has ended, or another process reports it.
     fn status_of(&self, head: &TaskHead) -> Option<TaskStatus> {
-        let is_here = || match head.kind {
+        let is_here = || match head.kind() {
             _ if self.config.cluster.is_none() || head.is_kept_here() => true,
             TaskKind::Method(actor) | TaskKind::Creation(actor) => self.actors.get(actor).is_some(),
             TaskKind::Function => false,
@@ -96,7 +96,7 @@ impl Engine {
             (TaskState::Done, _) | (_, RunMark::Elsewhere) => None,
             (_, RunMark::Untimed | RunMark::Timed { .. }) => Some(TaskStatus::Running),
             // Its actor was killed during an earlier call of the same batch. The caller has counted it as failed.
-            _ if matches!(head.kind, TaskKind::Method(actor) if head.is_kept_here() && self.actors.get(actor).is_none()) => {
+            _ if matches!(head.kind(), TaskKind::Method(actor) if head.is_kept_here() && self.actors.get(actor).is_none()) => {
                 None
             }
             (TaskState::Waiting, _) => Some(TaskStatus::Waiting),
@@ -180,11 +180,13 @@ impl Engine {
         let mut rows = BTreeMap::new();
         for head in tasks.iter().map(|task| task.head()) {
             let Some(status) = self.status_of(head) else {
-                let has_result = head.state() == TaskState::Done && !matches!(head.kind, TaskKind::Creation(_));
+                let has_result = head.state() == TaskState::Done && !matches!(head.kind(), TaskKind::Creation(_));
                 *held_results += u64::from(has_result && !head.is_kept_here());
                 continue;
             };
-            let row = rows.entry(head.name).or_insert_with(|| FunctionRow::empty(self.config.job.origin(), head.name));
+            let row = rows
+                .entry(head.function())
+                .or_insert_with(|| FunctionRow::empty(self.config.job.origin(), head.function()));
             *match status {
                 TaskStatus::Waiting => &mut row.waiting,
                 TaskStatus::Queued => &mut row.queued,

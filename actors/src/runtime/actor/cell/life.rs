@@ -58,7 +58,7 @@ fn fail_dead_batches(node: &Arc<Engine>) {
         return;
     }
     for call in task_registry::snapshot(node.tag) {
-        let TaskKind::Method(actor) = call.head().kind else { continue };
+        let TaskKind::Method(actor) = call.head().kind() else { continue };
         if let Some(fail) = running.get(&actor).filter(|_| call.head().end_unstarted()) {
             fail(&*call);
         }
@@ -76,7 +76,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             // The supervisor may have stopped the actor again.
             self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
         }
-        if self.constructor.has_begun.swap(true, Ordering::Relaxed) {
+        if self.signals.has_begun.swap(true, Ordering::Relaxed) {
             // What the constructor creates has other ids in each life.
             self.head.set_attempts(self.head.attempts() + 1);
             // The constructor runs again, so it has not ended.
@@ -95,7 +95,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             self.run_started().err()
         });
         let failure = failure.map(|reason| shortened(&reason, REASON_BYTES_MAX));
-        is_final |= self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
+        let has_companion = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
+        is_final |= has_companion;
+        if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
+            panics::contain_drop(self.constructor.take());
+        }
         self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
         self.head.finish();
         let counts = {
@@ -108,16 +112,16 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         match failure {
             _ if !counts => {}
             None => {
-                match self.node.managing_worker(self.id) {
-                    Some(cluster) => cluster.hosted_up(self.id),
-                    None => self.node.gcs.actor_alive(self.id),
+                match self.node.managing_worker(self.id()) {
+                    Some(cluster) => cluster.hosted_up(self.id()),
+                    None => self.node.gcs.actor_alive(self.id()),
                 }
-                self.node.supervisor.alive(self.id);
+                self.node.supervisor.alive(self.id());
             }
             Some(reason) => {
                 self.report_constructor_failure();
                 if is_final {
-                    self.node.supervisor.cannot_start(self.id, reason);
+                    self.node.supervisor.cannot_start(self.id(), reason);
                 } else {
                     self.report_exit(reason);
                 }
@@ -165,9 +169,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
         let has_lived_here = checkpoints.on_replayed();
         let is_duplicate = |timer: &TimerHandle| has_lived_here && !timer.is_named();
-        let mut timers = std::mem::take(&mut *self.constructor.timers.lock());
-        timers.retain(|(timer, span)| *span != TimerSpan::Life || is_duplicate(timer));
-        self.constructor.timers.lock().append(&mut timers);
+        for timer in self.constructor.take_timers(TimerSpan::Life).into_iter().filter(is_duplicate) {
+            self.constructor.add_timer(timer, TimerSpan::Life);
+        }
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
@@ -195,14 +199,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let Some(failure) = self.constructor_failure().filter(|_| !self.is_built_once()) else { return };
         let omitted = LINES.on_event(Instant::now());
         if let Some(omitted) = omitted {
-            tracing::warn!(actor = %self.label, failure, omitted, "an actor cannot start");
+            tracing::warn!(actor = %self.label(), failure, omitted, "an actor cannot start");
         }
-        if let Some(cluster) = self.node.managing_worker(self.id) {
+        if let Some(cluster) = self.node.managing_worker(self.id()) {
             if omitted.is_some() {
                 // The events of a worker have no subscriber, but its error output appears at the driver.
-                eprintln!("actinic: {} cannot start: {failure}", self.label);
+                eprintln!("actinic: {} cannot start: {failure}", self.label());
             }
-            cluster.hosted_constructor_failed(self.id, &failure);
+            cluster.hosted_constructor_failed(self.id(), &failure);
         }
     }
 
@@ -213,7 +217,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             if !inner.core.is_over() {
                 return;
             }
-            (inner.on_gone.take(), inner.after_drop.take())
+            inner
+                .life_end
+                .as_mut()
+                .map(|life_end| (life_end.on_gone.take(), std::mem::take(&mut life_end.after_drop)))
+                .unwrap_or_default()
         };
         self.node.task_done(&self.head);
         self.companion().into_iter().for_each(Companion::on_gone);
@@ -225,7 +233,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if let Some(constructor) = self.constructor.take().map(Contained::new) {
             self.node.call_back("the drop of a constructor", move |_| drop(constructor));
         }
-        for callback in on_gone.into_iter().chain(after_drop.into_iter().flat_map(|all| *all)) {
+        for callback in on_gone.into_iter().chain(after_drop) {
             callback();
         }
     }
@@ -239,16 +247,16 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let end = || {
             if let Some(stopping) = stopping {
                 if let Err(Panic { message, location }) = panics::catch(|| stopping(&mut state)) {
-                    tracing::error!(actor = %self.label, message, location, "the hook `stopping` panicked");
+                    tracing::error!(actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
-                        eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label);
+                        eprintln!("actinic: the hook `stopping` of {} panicked at {location}: {message}", self.label());
                     }
                 }
             }
             panics::contain_drop(state);
         };
-        self.with_resources(|| names::dropping(self.id, has_successor, end));
+        self.with_resources(|| names::dropping(self.id(), has_successor, end));
     }
 
     pub(super) fn discard(&self) {
@@ -340,7 +348,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             Some(Box::new(move |call: &dyn Task| cell.fail_dead(call, &reason)))
         });
         let mut batches = self.node.actors.dead_batches.lock();
-        batches.push((self.id, batch));
+        batches.push((self.id(), batch));
         if batches.len() > 1 {
             return;
         }
@@ -353,7 +361,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Reports the end of a life to the `UserActor`. A dead actor has none.
     fn report_exit(&self, reason: String) {
-        if let Some(address) = self.node.actors.address(self.id) {
+        if let Some(address) = self.node.actors.address(self.id()) {
             let has_served = self.inner.lock().core.has_served();
             address.do_send(Crashed { reason, has_served });
         }
@@ -361,7 +369,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// The reason why a new `async` call must end at once, if there is one.
     pub(super) fn abandons(&self) -> Option<String> {
-        self.signals.is_taken_down().then(|| self.inner.lock().died_of.as_deref().unwrap_or(RESTARTING).to_owned())
+        self.signals.is_taken_down().then(|| self.inner.lock().died_of().unwrap_or(RESTARTING).to_owned())
     }
 
     pub(super) fn end_if_drained(self: &Arc<Self>) {
@@ -372,7 +380,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let reason = if inner.core.refuses_calls() { STOPPED } else { "no handle to it was left" };
         if inner.core.end_if_drained() {
             drop(inner);
-            self.node.supervisor.end_unheld(self.id, reason);
+            self.node.supervisor.end_unheld(self.id(), reason);
         }
     }
 
@@ -398,10 +406,10 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
 
     fn execute(self: Arc<Self>, _node: &Arc<Engine>) {
         // In a worker, a large argument may be missing only there.
-        let is_own = self.node.managing_worker(self.id).is_none();
+        let is_own = self.node.managing_worker(self.id()).is_none();
         let failed = self.constructor.dependencies().iter().filter(|_| is_own).find_map(|object| object.error());
         if let Some(error) = failed {
-            return self.node.supervisor.cannot_start(self.id, format!("its constructor failed: {error}"));
+            return self.node.supervisor.cannot_start(self.id(), format!("its constructor failed: {error}"));
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
         self.constructor.on_ready();
@@ -413,7 +421,7 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
     fn fail(&self, error: TaskError) {
         if let Some(cell) = self.myself.upgrade() {
             // The supervisor notifies the actor's watchers and releases its name.
-            self.node.supervisor.kill(self.id, &error.to_string());
+            self.node.supervisor.kill(self.id(), &error.to_string());
             cell.die(&error.to_string());
         }
     }
@@ -437,11 +445,11 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
 
 impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn id(&self) -> ActorId {
-        self.id
+        self.head.actor()
     }
 
     fn label(&self) -> &str {
-        &self.label
+        self.label.as_deref().map_or(self.head.function(), String::as_str)
     }
 
     fn options(&self) -> &ActorOptions {
@@ -458,7 +466,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn load(&self) -> (usize, usize) {
         let mut inner = self.inner.lock();
-        inner.core.on_begun(self.signals.begun());
+        inner.core.on_begun(self.running.begun());
         (inner.core.pending(), inner.core.running())
     }
 
@@ -466,7 +474,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         let frames = context::frames();
         let own = self.runs_alone_in(&frames)?;
         let tasks = frames[own..].iter().map(|(_, name)| (*name).to_owned());
-        Some(tasks.chain([format!("the full mailbox of {}", self.label), frames[own].1.to_owned()]).collect())
+        Some(tasks.chain([format!("the full mailbox of {}", self.label()), frames[own].1.to_owned()]).collect())
     }
 
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize> {
@@ -484,8 +492,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn timers_of_life(&self) -> Vec<TimerHandle> {
-        let timers = self.constructor.timers.lock();
-        timers.iter().filter(|(_, span)| *span == TimerSpan::Life).map(|(timer, _)| timer.clone()).collect()
+        self.constructor.timers(TimerSpan::Life)
     }
 
     fn on_moved(&self) {
@@ -498,7 +505,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn constructor_failure(&self) -> Option<String> {
         let inner = self.inner.lock();
-        inner.constructor_failures.as_deref().map(|(times, reason)| format!("{reason} (failure {times} in a row)"))
+        let (times, reason) = inner.life_end.as_ref()?.constructor_failures.as_ref()?;
+        Some(format!("{reason} (failure {times} in a row)"))
     }
 
     fn rebuild(self: Arc<Self>) {
@@ -557,13 +565,11 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         let (pending, calls) = {
             let mut inner = self.inner.lock();
             self.signals.set_taken_down(true);
-            if inner.died_of.is_none() {
-                inner.died_of = Some(reason.into());
-            }
+            inner.life_end().died_of.get_or_insert_with(|| reason.into());
             (inner.core.pending(), inner.core.die())
         };
         // A worker answers all calls of a killed actor itself.
-        if pending > calls.len() && self.node.managing_worker(self.id).is_none() {
+        if pending > calls.len() && self.node.managing_worker(self.id()).is_none() {
             self.fail_batch_soon(reason.to_owned());
         }
         for call in calls {
@@ -581,13 +587,13 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn clear(self: Arc<Self>, here: bool) {
-        for timer in self.timers.end_all() {
+        for timer in self.timers.get().map(|timers| timers.end_all()).unwrap_or_default() {
             match here {
                 true => timer.run(&self.node),
                 false => self.node.run_queue.push_turn(timer),
             }
         }
-        if !here && !self.constructor.timers.lock().is_empty() {
+        if !here && self.constructor.has_timers() {
             let (cell, spans) = (self.clone(), [TimerSpan::Constructor, TimerSpan::Life]);
             self.node.call_back("timer", move |_| spans.into_iter().for_each(|span| cell.constructor.end_timers(span)));
         }
@@ -603,7 +609,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn when_gone(&self, on_gone: OnGone) {
         let mut inner = self.inner.lock();
         if !inner.core.is_over() && !inner.core.is_serving() {
-            inner.on_gone = Some(on_gone);
+            inner.life_end().on_gone = Some(on_gone);
             return;
         }
         drop(inner);
@@ -613,7 +619,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     fn after_drop(&self, after_drop: OnGone) {
         let mut inner = self.inner.lock();
         if !inner.core.is_over() {
-            return inner.after_drop.get_or_insert_default().push(after_drop);
+            return inner.life_end().after_drop.push(after_drop);
         }
         drop(inner);
         after_drop();
@@ -649,7 +655,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn kill(&self, reason: &str) {
         self.refuse_calls();
-        self.node.supervisor.kill(self.id, reason);
+        self.node.supervisor.kill(self.id(), reason);
     }
 
     fn handle_gone(self: Arc<Self>) {
@@ -662,7 +668,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn stop(self: Arc<Self>) {
-        self.node.managing_worker(self.id).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id));
+        self.node.managing_worker(self.id()).into_iter().for_each(|cluster| cluster.hosted_stopping(self.id()));
         {
             let mut inner = self.inner.lock();
             inner.core.close();
@@ -695,7 +701,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         if self.phase() == ActorPhase::Dead {
             return TimerHandle::ended();
         }
-        self.timers.start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
+        self.timers.get_or_init(Box::default).start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
     }
 }
 

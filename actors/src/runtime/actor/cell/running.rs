@@ -1,11 +1,12 @@
 //! The running calls of an actor, and what its turn and its mailbox exchange without the lock of the mailbox.
 
 use std::sync::{
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicU8, Ordering},
     Arc, Weak,
 };
 
 use actinic_gcs::TaskId;
+use once_cell::race::OnceBox;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
@@ -21,43 +22,55 @@ struct SharedCall {
 }
 
 #[derive(Default)]
-pub(super) struct RunningCalls {
-    /// The call that runs alone.
-    only: Mutex<Option<TaskId>>,
+struct ConcurrentCalls {
     /// Calls that run beside others. A call is entered and removed under the lock of the mailbox.
     shared: Mutex<FxHashMap<TaskId, SharedCall>>,
     /// The `async` calls among them.
     futures: Mutex<Vec<Weak<Inflight>>>,
 }
 
+#[derive(Default)]
+pub(super) struct RunningCalls {
+    /// The id of the call that runs alone. As bytes it needs no padding.
+    only: Mutex<Option<[u8; 16]>>,
+    /// The number of started calls of the current batch. The mailbox is informed only when necessary.
+    begun: AtomicU8,
+    concurrent: OnceBox<ConcurrentCalls>,
+}
+
 impl RunningCalls {
+    fn only(&self) -> Option<TaskId> {
+        self.only.lock().map(|bytes| TaskId(u128::from_ne_bytes(bytes)))
+    }
+
+    fn shared_where(&self, is_wanted: impl Fn(&SharedCall) -> bool) -> Vec<TaskId> {
+        let Some(calls) = self.concurrent.get() else { return Vec::new() };
+        calls.shared.lock().iter().filter(|(_, call)| is_wanted(call)).map(|(id, _)| *id).collect()
+    }
+
     pub(super) fn ids(&self) -> Vec<TaskId> {
-        let mut ids: Vec<TaskId> = self.shared.lock().keys().copied().collect();
-        ids.extend(*self.only.lock());
-        ids
+        self.shared_where(|_| true).into_iter().chain(self.only()).collect()
     }
 
     pub(super) fn of_group(&self, group: usize) -> Vec<TaskId> {
-        self.shared.lock().iter().filter(|(_, call)| call.group == group).map(|(id, _)| *id).collect()
+        self.shared_where(|call| call.group == group)
     }
 
     /// The running call with this access, [`Access::Reader`] or [`Access::Serial`].
     pub(super) fn only_with(&self, access: Access) -> Option<TaskId> {
-        self.shared.lock().iter().find(|(_, call)| call.access == access).map(|(id, _)| *id)
+        self.shared_where(|call| call.access == access).pop()
     }
 
     /// The calls that must end before another one starts.
     pub(super) fn alone(&self) -> Vec<TaskId> {
-        let shared = self.shared.lock();
-        let is_alone = |call: &SharedCall| !matches!(call.access, Access::Serial | Access::Shared);
-        let alone = shared.iter().filter(|(_, call)| is_alone(call)).map(|(id, _)| *id);
-        alone.chain(*self.only.lock()).collect()
+        let alone = self.shared_where(|call| !matches!(call.access, Access::Serial | Access::Shared));
+        alone.into_iter().chain(self.only()).collect()
     }
 
     /// A call that runs alone has started.
     #[inline]
     pub(super) fn set_only(&self, call: TaskId) {
-        *self.only.lock() = Some(call);
+        *self.only.lock() = Some(call.0.to_ne_bytes());
     }
 
     /// The call that ran alone has ended.
@@ -66,22 +79,35 @@ impl RunningCalls {
         *self.only.lock() = None;
     }
 
+    /// Sets the number of started calls of the current batch.
+    #[inline]
+    pub(super) fn set_begun(&self, calls: usize) {
+        const { assert!(super::TURN_BATCH <= u8::MAX as usize) };
+        self.begun.store(calls as u8, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn begun(&self) -> usize {
+        self.begun.load(Ordering::Relaxed).into()
+    }
+
     pub(super) fn add(&self, call: TaskId, access: Access, group: usize) {
-        self.shared.lock().insert(call, SharedCall { group, access });
+        self.concurrent.get_or_init(Box::default).shared.lock().insert(call, SharedCall { group, access });
     }
 
     pub(super) fn remove(&self, call: TaskId) {
-        self.shared.lock().remove(&call);
+        self.concurrent.get().and_then(|calls| calls.shared.lock().remove(&call));
     }
 
     pub(super) fn add_future(&self, future: &Arc<Inflight>) {
         let ended = |all: &mut Vec<Weak<Inflight>>| all.retain(|one| one.strong_count() > 0);
-        push_pruned(&mut self.futures.lock(), Arc::downgrade(future), ended);
+        push_pruned(&mut self.concurrent.get_or_init(Box::default).futures.lock(), Arc::downgrade(future), ended);
     }
 
     /// Ends all `async` calls. Their errors say that they may have run in part.
     pub(super) fn abandon(&self, reason: &str) {
-        let all = std::mem::take(&mut *self.futures.lock());
+        // The lock orders this and a new future, so it must exist.
+        let all = std::mem::take(&mut *self.concurrent.get_or_init(Box::default).futures.lock());
         for future in all.iter().filter_map(Weak::upgrade) {
             future.abandon(reason);
         }
@@ -92,8 +118,6 @@ impl RunningCalls {
 pub(super) struct TurnSignals {
     /// Whether the current life is over, so that the turn must stop after the current call. Written under the lock of the mailbox.
     taken_down: AtomicBool,
-    /// The number of started calls of the current batch. The mailbox is informed only when necessary.
-    begun: AtomicUsize,
     /// Whether no handle is left.
     unheld: AtomicBool,
     /// The callers that wait for room in the mailbox.
@@ -102,6 +126,8 @@ pub(super) struct TurnSignals {
     has_cancelled: AtomicBool,
     /// Whether the state has crashed or moved, so that its hook `stopping` must not run.
     pub(super) skips_stopping: AtomicBool,
+    /// Whether a life of the actor has begun.
+    pub(super) has_begun: AtomicBool,
 }
 
 impl TurnSignals {
@@ -114,17 +140,6 @@ impl TurnSignals {
     #[inline]
     pub(super) fn is_taken_down(&self) -> bool {
         self.taken_down.load(Ordering::Acquire)
-    }
-
-    /// Sets the number of started calls of the current batch.
-    #[inline]
-    pub(super) fn set_begun(&self, calls: usize) {
-        self.begun.store(calls, Ordering::Relaxed);
-    }
-
-    #[inline]
-    pub(super) fn begun(&self) -> usize {
-        self.begun.load(Ordering::Relaxed)
     }
 
     /// A call was cancelled, perhaps before it started.

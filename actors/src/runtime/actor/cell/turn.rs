@@ -13,7 +13,7 @@ use parking_lot::MutexGuard;
 use super::{
     call_log,
     checkpoints::{Checkpoints, Due},
-    ActorCell, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET,
+    ActorCell, AnyActor, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET,
 };
 use crate::{
     data::codec::Parts,
@@ -62,7 +62,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs. The method must not block.
     pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call<A>>, thread: &context::ThreadState) {
         let (head, method) = (call.head(), call.method());
-        let (group, access) = (self.rules.group_of(method), self.rules.access_of(method));
+        let (group, access) = (self.group_of(method), self.rules.access_of(method));
         let is_own_thread = Arc::ptr_eq(&thread.node, &self.node);
         let may_run = is_own_thread && context::depth() < 64 && !self.signals.callers.has_precedence();
         let mut inner = self.inner.lock();
@@ -111,7 +111,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// The running calls for which `call` waits.
     #[must_use]
     pub fn calls_before(&self, call: &dyn Call<A>) -> CallsBefore {
-        let (group, Place { access, sequence, .. }) = (self.rules.group_of(call.method()), self.place_of(call));
+        let (group, Place { access, sequence, .. }) = (self.group_of(call.method()), self.place_of(call));
         let inner = self.inner.lock();
         match inner.core.blocked_by(group, access, sequence) {
             BlockedBy::EachCall => CallsBefore::Each(self.running.ids()),
@@ -197,7 +197,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 self.end_call(&mut inner, &call, running, group);
                 let place = self.place_of(call.as_ref());
                 if let Err(call) = inner.core.put_back(call, group, place) {
-                    let reason = inner.died_of.clone().unwrap_or_default();
+                    let reason = inner.died_of().unwrap_or_default().to_owned();
                     drop(inner);
                     self.fail_dead(call.as_ref(), &reason);
                 }
@@ -223,8 +223,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if until.is_none_or(|until| until.id != first.head().id) {
             let mut inner = self.inner.lock();
             inner.core.start_more(group, TURN_BATCH, &mut calls);
-            self.signals.set_begun(0);
+            self.running.set_begun(0);
         }
+        // Another CPU has written these calls. Their loads overlap here, and would wait one after the other below.
+        calls.iter().for_each(|call| _ = std::hint::black_box(call.head().state()));
         let (mut next, mut begun, mut crash) = (Some(first), 0, None);
         while let Some(call) = next.take() {
             if let Ran::Crashed(panic) = self.run_one(&call) {
@@ -236,7 +238,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
             next = calls.pop_front();
             begun += usize::from(next.is_some());
-            self.signals.set_begun(begun);
+            self.running.set_begun(begun);
         }
         self.running.clear_only();
         let mut inner = self.inner.lock();
@@ -249,7 +251,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         } else {
             inner.core.done(Access::Exclusive, group);
         }
-        let reason = if calls.is_empty() { None } else { Some(inner.died_of.clone().unwrap_or_default()) };
+        let reason = if calls.is_empty() { None } else { Some(inner.died_of().unwrap_or_default().to_owned()) };
         let start = self.start_next(&mut inner);
         drop(inner);
         for call in calls {
@@ -394,7 +396,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             End::Abandoned(_) if call.head().is_cancelled() => call.fail(call.head().cancelled_error()),
             End::Abandoned(reason) => call.fail(
                 TaskErrorKind::ActorUnavailable {
-                    actor: self.label.clone(),
+                    actor: self.label().to_owned(),
                     method: call.method().name.to_owned(),
                     reason,
                 }
@@ -405,11 +407,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     fn no_checkpoint(&self, error: &str) {
-        tracing::error!(actor = %self.label, error, "a checkpoint could not be saved");
+        tracing::error!(actor = %self.label(), error, "a checkpoint could not be saved");
         // A restart would now lose calls, so a program without a subscriber must see it, too.
         static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
         if LINES.on_event(Instant::now()).is_some() {
-            eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label);
+            eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label());
         }
     }
 
@@ -431,13 +433,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             // It may have ended early, which a replay would not.
             checkpoints.on_start(call, || None);
         }
-        let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id));
+        let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id()));
         let state = state.filter(|_| matches!(due, Due::Checkpoint));
         if let Some(cluster) = cluster {
             let is_saved = state.is_some() || matches!(due, Due::Entry(_));
-            cluster.hosted_call_ended(self.id, call, is_saved.then_some(done));
+            cluster.hosted_call_ended(self.id(), call, is_saved.then_some(done));
             if let Due::Entry(entry) = due {
-                cluster.hosted_checkpoint(self.id, done, entry);
+                cluster.hosted_checkpoint(self.id(), done, entry);
             }
         }
         let Some(state) = state else { return };
@@ -448,24 +450,24 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         };
         self.no_checkpoint(&error);
         match (cluster, entry) {
-            (Some(cluster), Some(entry)) => cluster.hosted_checkpoint(self.id, done, entry),
-            (Some(cluster), None) => cluster.hosted_checkpoint_done(self.id, done),
+            (Some(cluster), Some(entry)) => cluster.hosted_checkpoint(self.id(), done, entry),
+            (Some(cluster), None) => cluster.hosted_checkpoint_done(self.id(), done),
             (None, _) => {}
         }
     }
 
     /// Keeps a state for restarts, and records it outside of the process. If that fails, a restart in this process still uses it.
     fn set_checkpoint(&self, checkpoints: &Checkpoints<A>, done: u64, state: Parts) -> Result<(), String> {
-        let cluster = self.node.managing_worker(self.id);
+        let cluster = self.node.managing_worker(self.id());
         let mut encoded = match cluster {
-            Some(cluster) => cluster.clone().export_checkpoint(self.id, &state).map(Some),
+            Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state).map(Some),
             None => Ok(Some(CheckpointHeader::default().encode(&state.meta, &state.buffers))),
         };
         let record = || {
             let Some(bytes) = encoded.as_mut().ok().and_then(Option::take) else { return false };
             match cluster {
-                Some(cluster) => cluster.hosted_checkpoint(self.id, done, StateUpdate::Checkpoint(bytes)),
-                None => self.node.gcs.checkpoint(self.id, done, &bytes),
+                Some(cluster) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
+                None => self.node.gcs.checkpoint(self.id(), done, &bytes),
             }
             true
         };

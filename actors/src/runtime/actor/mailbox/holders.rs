@@ -3,7 +3,7 @@
 /// The holders of an actor. It ends some time after the last one.
 #[derive(Default)]
 pub(super) struct Holders {
-    pub(super) count: usize,
+    pub(super) count: u32,
     /// The number of accepted messages that wait outside of the mailbox. Unlike holders, they also delay a stop.
     pub(super) backlog: u32,
     pub(super) is_backlog_abandoned: bool,
@@ -19,7 +19,7 @@ impl Holders {
     /// Adds a holder, unless the actor is ending. Without a present holder, `revived` must be set.
     pub(super) fn add(&mut self, revived: bool) -> bool {
         let can_be_held = !self.ending && (revived || self.count > 0);
-        self.count += usize::from(can_be_held);
+        self.count += u32::from(can_be_held);
         can_be_held
     }
 

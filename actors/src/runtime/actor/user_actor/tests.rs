@@ -38,9 +38,7 @@ fn start<A: Send + std::marker::Sync + 'static>(
     let id = ActorId::of_creation(task);
     let parts = ActorParts {
         extras: None,
-        id,
-        class: "Counter",
-        head: TaskHead::new(task, parent, "Counter", TaskKind::Creation(id), None, None),
+        head: TaskHead::new(task, parent, &"Counter", TaskKind::Creation(id), None, None),
         options: ActorOptions {
             restarts: RestartOptions { max: Some(1), ..RestartOptions::default() },
             ..ActorOptions::default()

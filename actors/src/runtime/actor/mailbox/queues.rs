@@ -1,0 +1,63 @@
+//! The queues in which the calls of a mailbox wait.
+
+use std::collections::VecDeque;
+
+use super::{Access, Place};
+use crate::options::OverflowPolicy;
+
+/// An [`OverflowPolicy`] without its time limit, which only the shell needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overflow {
+    Fail,
+    DropOldest,
+    Block,
+}
+
+impl From<OverflowPolicy> for Overflow {
+    fn from(policy: OverflowPolicy) -> Self {
+        match policy {
+            OverflowPolicy::Fail => Self::Fail,
+            OverflowPolicy::DropOldest => Self::DropOldest,
+            OverflowPolicy::Block(_) => Self::Block,
+        }
+    }
+}
+
+pub(super) struct Queued<C> {
+    pub(super) call: C,
+    pub(super) access: Access,
+    pub(super) sequence: u64,
+    /// Whether no newer call takes its place.
+    pub(super) is_essential: bool,
+}
+
+impl<C> Queued<C> {
+    pub(super) fn at(call: C, Place { access, sequence, is_essential }: Place) -> Self {
+        Self { call, access, sequence, is_essential }
+    }
+}
+
+pub(super) struct ConcurrencyGroup<C> {
+    pub(super) limit: u32,
+    pub(super) running: u32,
+    /// Whether one of the running calls is [`Access::Serial`].
+    pub(super) runs_serial: bool,
+    /// In the order of their numbers.
+    pub(super) queue: VecDeque<Queued<C>>,
+}
+
+impl<C> ConcurrencyGroup<C> {
+    pub(super) fn insert(&mut self, call: Queued<C>) {
+        if self.queue.back().is_none_or(|last| last.sequence < call.sequence) {
+            return self.queue.push_back(call);
+        }
+        let place = self.queue.partition_point(|queued| queued.sequence < call.sequence);
+        self.queue.insert(place, call);
+    }
+}
+
+pub(super) struct Stalled<C> {
+    pub(super) queued: Queued<C>,
+    pub(super) group: usize,
+    pub(super) ready: bool,
+}

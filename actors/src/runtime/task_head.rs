@@ -1,0 +1,652 @@
+//! [`TaskHead`]: identity, state and edges of a task of any type.
+//!
+//! A program can queue millions of tasks. So the head has 96 bytes, and the fields that an ordinary task lacks are allocated on
+//! demand.
+//!
+//! ```text
+//! Waiting ──last argument ready──▶ Queued ──claim──▶ Running ──▶ Done
+//!    │                                │  ▲               │ ▲
+//!    └────────── cancel ──────────────┘  └── wake ── Suspended      (an async task between polls)
+//!                  ▼                         Running ──wake──▶ Notified (woken during a poll)
+//!                Done
+//! ```
+//!
+//! Invariant: only the thread that changes the state from `Queued` to `Running` may execute a task. So a task runs once, even if it
+//! is still in a queue when its waiting caller runs it.
+
+use std::sync::Arc;
+
+use actinic_gcs::{ActorId, ObjectId, TaskId};
+use once_cell::race::OnceBox;
+
+use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
+use crate::{
+    error::{TaskError, TaskErrorKind},
+    options::TaskOptions,
+    protocol::TraceParent,
+    runtime::{
+        actor::inflight::Inflight,
+        task_registry::{Children, LiveKey},
+    },
+};
+
+/// The state of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum TaskState {
+    /// Arguments are missing.
+    Waiting = 0,
+    /// The task can run.
+    Queued = 1,
+    /// A thread executes the task.
+    Running = 2,
+    /// The task was woken while it was polled, and needs another poll.
+    Notified = 3,
+    /// An `async` task between polls.
+    Suspended = 4,
+    /// The task has its results, or will never run.
+    Done = 5,
+}
+
+impl TaskState {
+    #[inline]
+    fn of(raw: u8) -> Self {
+        match raw {
+            0 => Self::Waiting,
+            1 => Self::Queued,
+            2 => Self::Running,
+            3 => Self::Notified,
+            4 => Self::Suspended,
+            _ => Self::Done,
+        }
+    }
+}
+
+/// The kind of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskKind {
+    /// A remote function.
+    Function,
+    /// The constructor of an actor.
+    Creation(ActorId),
+    /// A method of an actor.
+    Method(ActorId),
+}
+
+/// Whether the current attempt of a task has started in this process, for the state API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunMark {
+    NotStarted,
+    /// It has started, and gets no event.
+    Untimed,
+    /// Another process reports it.
+    Elsewhere,
+    /// It has started at this Unix time. Twelve bits of the thread's number are kept.
+    Timed {
+        at_us: u64,
+        thread: u16,
+    },
+}
+
+/// A flag of a task.
+#[derive(Clone, Copy)]
+#[repr(u16)]
+enum Flag {
+    Creation = 1,
+    Method = 1 << 1,
+    /// It was requested to end.
+    Cancelled = 1 << 2,
+    /// The future of this attempt exists.
+    Inflight = 1 << 3,
+    /// It must run in this process.
+    KeptHere = 1 << 4,
+    /// It was at a worker that has ended, so it may be the cause.
+    Suspect = 1 << 5,
+    /// It is a call of a task that was cancelled.
+    Abandoned = 1 << 6,
+    /// Its arguments remain after its end.
+    KeepsArgs = 1 << 7,
+    /// Its arguments may remain after its start.
+    SharesArgs = 1 << 8,
+    Essential = 1 << 9,
+    /// [`TaskHead::set_attempts`] was called.
+    AttemptsSet = 1 << 10,
+    /// Its outcome was counted.
+    Counted = 1 << 11,
+}
+
+/// Identity, state and edges of a task.
+pub struct TaskHead {
+    pub id: TaskId,
+    /// The task that submitted this one: the control edge.
+    pub parent: TaskId,
+    /// Zero for a function.
+    actor: ActorId,
+    function: FunctionName,
+    /// The options, if they differ from the default.
+    pub options: Option<Arc<TaskOptions>>,
+    /// For a method: its number among the actor's calls, from 1. The stateful edge comes from the previous one.
+    pub sequence: AtomicU64,
+    state: AtomicU8,
+    /// The variant of the [`RunMark`].
+    run_mark: AtomicU8,
+    flags: AtomicU16,
+    attempts: AtomicU32,
+    live: LiveKey,
+    rare: OnceBox<RareTaskFields>,
+}
+
+/// The name of a function, method or class. It has half the size of a `&str`.
+pub type FunctionName = &'static &'static str;
+
+/// No transition of the state depends on these, so they are not model-checked.
+#[derive(Default)]
+struct RareTaskFields {
+    dependencies: Option<Box<[ObjectId]>>,
+    trace: Option<Box<TraceParent>>,
+    children: Children,
+    /// A copy for the results, which outlive the task.
+    final_children: OnceBox<Arc<Children>>,
+    /// A retry gets a new grant.
+    grant: parking_lot::Mutex<Option<Arc<Grant>>>,
+    inflight: parking_lot::Mutex<Option<Arc<Inflight>>>,
+    /// The fields of [`RunMark::Timed`].
+    timed: std::sync::atomic::AtomicU64,
+    /// The argument of the latest [`TaskHead::set_attempts`].
+    attempts_set: std::sync::atomic::AtomicU32,
+    arguments_hash: std::sync::atomic::AtomicU32,
+}
+
+/// The resources that were granted to a task.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub id: u64,
+    /// The indices of the assigned GPUs.
+    pub gpus: Arc<[u32]>,
+}
+
+impl Grant {
+    /// The number of a grant that the scheduler of another process has made.
+    pub const ELSEWHERE: u64 = u64::MAX;
+
+    /// The grant of a task that runs beside others of its worker and takes no CPU permit.
+    #[must_use]
+    pub fn beside_others() -> Arc<Self> {
+        Arc::new(Self { id: Self::ELSEWHERE, gpus: Arc::from([]) })
+    }
+}
+
+impl TaskHead {
+    /// The name for display: that of this call if it has one, otherwise that of the function.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.options.as_ref().and_then(|options| options.name.as_deref()).unwrap_or(self.function)
+    }
+
+    /// The name of the function, method or class.
+    #[must_use]
+    #[inline]
+    pub fn function(&self) -> FunctionName {
+        self.function
+    }
+
+    /// The head of a new task that waits for `dependencies`.
+    #[must_use]
+    #[inline(always)] // Returned in place: the struct is large, and each call creates one.
+    pub fn new(
+        id: TaskId,
+        parent: TaskId,
+        function: FunctionName,
+        kind: TaskKind,
+        dependencies: Option<Box<[ObjectId]>>,
+        options: Option<Arc<TaskOptions>>,
+    ) -> Self {
+        let (actor, flags) = match kind {
+            TaskKind::Function => (ActorId(0), 0),
+            TaskKind::Creation(actor) => (actor, Flag::Creation as u16),
+            TaskKind::Method(actor) => (actor, Flag::Method as u16),
+        };
+        Self {
+            id,
+            parent,
+            actor,
+            function,
+            options,
+            sequence: AtomicU64::new(0),
+            state: AtomicU8::new(TaskState::Waiting as u8),
+            run_mark: AtomicU8::new(0),
+            flags: AtomicU16::new(flags),
+            attempts: AtomicU32::new(0),
+            live: LiveKey::default(),
+            rare: match dependencies {
+                None => OnceBox::new(),
+                dependencies => {
+                    OnceBox::with_value(Box::new(RareTaskFields { dependencies, ..RareTaskFields::default() }))
+                }
+            },
+        }
+    }
+
+    /// Sets the span in which the call was made. Call it directly after [`TaskHead::new`].
+    #[must_use]
+    #[inline]
+    pub fn with_trace(mut self, trace: Option<Box<TraceParent>>) -> Self {
+        if trace.is_some() {
+            let dependencies = self.dependencies().map(Box::from);
+            self.rare =
+                OnceBox::with_value(Box::new(RareTaskFields { dependencies, trace, ..RareTaskFields::default() }));
+        }
+        self
+    }
+
+    /// The span in which the call was made.
+    #[must_use]
+    #[inline]
+    pub fn trace(&self) -> Option<&TraceParent> {
+        self.rare.get()?.trace.as_deref()
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn kind(&self) -> TaskKind {
+        match self.flags.load(Ordering::Relaxed) {
+            flags if flags & Flag::Method as u16 != 0 => TaskKind::Method(self.actor),
+            flags if flags & Flag::Creation as u16 != 0 => TaskKind::Creation(self.actor),
+            _ => TaskKind::Function,
+        }
+    }
+
+    /// The actor of a method or constructor.
+    #[must_use]
+    #[inline]
+    pub fn actor(&self) -> ActorId {
+        self.actor
+    }
+
+    /// The object references among the arguments: the data edges. `None` if there are none.
+    #[must_use]
+    #[inline]
+    pub fn dependencies(&self) -> Option<&[ObjectId]> {
+        self.rare.get()?.dependencies.as_deref()
+    }
+
+    fn rare_or_default(&self) -> &RareTaskFields {
+        self.rare.get_or_init(Box::default)
+    }
+
+    #[inline]
+    fn set(&self, flag: Flag) {
+        self.flags.fetch_or(flag as u16, Ordering::SeqCst);
+    }
+
+    #[inline]
+    fn has(&self, flag: Flag) -> bool {
+        self.flags.load(Ordering::SeqCst) & flag as u16 != 0
+    }
+
+    /// The place of the running future; `None` implies that there is none. A future may have no waker, so it stays here until the task ends.
+    #[must_use]
+    #[inline]
+    pub fn future(&self) -> Option<&parking_lot::Mutex<Option<Arc<Inflight>>>> {
+        self.rare.get().map(|rare| &rare.inflight)
+    }
+
+    /// As [`TaskHead::future`]. Its lock orders a cancel and a new future.
+    #[must_use]
+    pub fn future_or_default(&self) -> &parking_lot::Mutex<Option<Arc<Inflight>>> {
+        &self.rare_or_default().inflight
+    }
+
+    /// The grant of the scheduler, if there is one.
+    #[must_use]
+    #[inline]
+    pub fn grant(&self) -> Option<Arc<Grant>> {
+        self.rare.get()?.grant.lock().clone()
+    }
+
+    /// No effect if the task has a grant.
+    pub fn set_grant(&self, grant: Arc<Grant>) {
+        self.rare_or_default().grant.lock().get_or_insert(grant);
+    }
+
+    /// Removes the grant, if the scheduler of this process has made it.
+    pub(super) fn take_own_grant(&self) -> Option<Arc<Grant>> {
+        self.rare.get()?.grant.lock().take_if(|grant| grant.id != Grant::ELSEWHERE)
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn state(&self) -> TaskState {
+        TaskState::of(self.state.load(Ordering::Acquire))
+    }
+
+    #[inline]
+    fn exchange(&self, from: TaskState, to: TaskState) -> bool {
+        self.state.compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
+    /// Claims the task for execution. Returns `false` if another thread has it, or it is not ready.
+    #[must_use]
+    #[inline]
+    pub fn claim(&self) -> bool {
+        self.exchange(TaskState::Queued, TaskState::Running)
+    }
+
+    /// All arguments are ready.
+    #[inline]
+    pub fn mark_queued(&self) -> bool {
+        self.exchange(TaskState::Waiting, TaskState::Queued)
+    }
+
+    /// Returns the claim, because the task has not started.
+    pub fn unclaim(&self) {
+        self.state.store(TaskState::Queued as u8, Ordering::Release);
+    }
+
+    /// As [`TaskHead::unclaim`]. Returns `false` if the task was cancelled meanwhile; this call has ended it then.
+    #[must_use]
+    pub fn put_back(&self) -> bool {
+        self.return_to(TaskState::Queued)
+    }
+
+    /// As [`TaskHead::put_back`], for a task that has lost an argument. [`TaskHead::mark_queued`] must follow.
+    #[must_use]
+    pub fn wait_again(&self) -> bool {
+        self.return_to(TaskState::Waiting)
+    }
+
+    fn return_to(&self, state: TaskState) -> bool {
+        if !self.exchange(TaskState::Running, state) {
+            return false;
+        }
+        // Pairs with the fence in `request_cancel`: either this thread sees the request, or the cancelling thread sees the task in
+        // the queue.
+        fence(Ordering::SeqCst);
+        !(self.is_cancelled() && self.exchange(state, TaskState::Done))
+    }
+
+    /// The task was lost with its worker, together with others, and may run again. This does not count for `max_retries`, since
+    /// another one may have ended the worker. From now on the task runs alone at its worker.
+    pub fn mark_suspect(&self) {
+        self.set(Flag::Suspect);
+        self.mark_requeued();
+    }
+
+    /// Whether [`TaskHead::mark_suspect`] was called.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.has(Flag::Suspect)
+    }
+
+    /// The task that has made this call was cancelled. The call runs, but the task must not wait for it.
+    pub fn abandon(&self) {
+        self.set(Flag::Abandoned);
+    }
+
+    /// Whether [`TaskHead::abandon`] was called.
+    #[must_use]
+    pub fn is_abandoned(&self) -> bool {
+        self.has(Flag::Abandoned)
+    }
+
+    /// The arguments remain after the end of the task, until [`Task::release_args`](super::task::Task::release_args).
+    pub fn keep_args(&self) {
+        self.set(Flag::KeepsArgs);
+    }
+
+    /// Whether [`TaskHead::keep_args`] was called.
+    #[must_use]
+    #[inline]
+    pub fn keeps_args(&self) -> bool {
+        self.has(Flag::KeepsArgs)
+    }
+
+    /// The arguments may remain after the start of the task, for another attempt or because they are being sent.
+    pub fn share_args(&self) {
+        self.set(Flag::SharesArgs);
+    }
+
+    /// Whether [`TaskHead::share_args`] was called.
+    #[must_use]
+    #[inline]
+    pub fn shares_args(&self) -> bool {
+        self.has(Flag::SharesArgs)
+    }
+
+    /// Makes this an *essential* call: a full mailbox neither refuses nor drops it. No caller would notice its error.
+    pub fn mark_essential(&self) {
+        self.set(Flag::Essential);
+    }
+
+    /// Whether [`TaskHead::mark_essential`] was called.
+    #[must_use]
+    #[inline]
+    pub fn is_essential(&self) -> bool {
+        self.has(Flag::Essential)
+    }
+
+    /// The hash of the arguments, once a worker has sent the task to another process. Otherwise zero.
+    #[must_use]
+    pub fn arguments_hash(&self) -> u32 {
+        self.rare.get().map_or(0, |rare| rare.arguments_hash.load(Ordering::Acquire))
+    }
+
+    pub fn set_arguments_hash(&self, hash: u32) {
+        self.rare_or_default().arguments_hash.store(hash, Ordering::Release);
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn run_mark(&self) -> RunMark {
+        match self.run_mark.load(Ordering::Acquire) {
+            0 => RunMark::NotStarted,
+            1 => RunMark::Untimed,
+            2 => RunMark::Elsewhere,
+            _ => {
+                let packed = self.rare.get().map_or(0, |rare| rare.timed.load(Ordering::Relaxed));
+                RunMark::Timed { at_us: packed >> 12, thread: packed as u16 & 0xfff }
+            }
+        }
+    }
+
+    #[inline]
+    pub fn set_run_mark(&self, mark: RunMark) {
+        let variant = match mark {
+            RunMark::NotStarted => 0,
+            RunMark::Untimed => 1,
+            RunMark::Elsewhere => 2,
+            RunMark::Timed { at_us, thread } => {
+                self.rare_or_default().timed.store(at_us << 12 | u64::from(thread & 0xfff), Ordering::Relaxed);
+                3
+            }
+        };
+        self.run_mark.store(variant, Ordering::Release);
+    }
+
+    /// Returns whether the outcome was not counted before.
+    #[must_use]
+    #[inline]
+    pub fn mark_counted(&self) -> bool {
+        self.flags.fetch_or(Flag::Counted as u16, Ordering::Relaxed) & Flag::Counted as u16 == 0
+    }
+
+    /// The task failed and may run again.
+    pub fn mark_requeued(&self) {
+        self.set_run_mark(RunMark::NotStarted);
+        self.attempts.fetch_add(1, Ordering::Relaxed);
+        self.flags.fetch_and(!(Flag::Inflight as u16), Ordering::SeqCst);
+        self.state.store(TaskState::Queued as u8, Ordering::Release);
+    }
+
+    /// The poll of an `async` task returned `Pending`. Returns `false` if the task was woken meanwhile, so that it is queued again.
+    #[must_use]
+    pub fn suspend(&self) -> bool {
+        if self.exchange(TaskState::Running, TaskState::Suspended) {
+            return true;
+        }
+        self.exchange(TaskState::Notified, TaskState::Queued);
+        false
+    }
+
+    /// Wakes an `async` task. Returns whether the caller must queue it.
+    #[must_use]
+    pub fn wake(&self) -> bool {
+        let mut state = self.state();
+        loop {
+            let woken = match state {
+                TaskState::Suspended => TaskState::Queued,
+                TaskState::Running => TaskState::Notified,
+                TaskState::Done => return false,
+                // Another poll follows. The write makes what the caller has written before visible to it.
+                TaskState::Waiting | TaskState::Queued | TaskState::Notified => state,
+            };
+            match self.state.compare_exchange(state as u8, woken as u8, Ordering::AcqRel, Ordering::Acquire) {
+                Ok(_) => return state == TaskState::Suspended,
+                Err(now) => state = TaskState::of(now),
+            }
+        }
+    }
+
+    /// Ends the task. Returns `true` for the call that does so.
+    #[inline]
+    pub fn finish(&self) -> bool {
+        self.state.swap(TaskState::Done as u8, Ordering::AcqRel) != TaskState::Done as u8
+    }
+
+    /// Ends the task if it has not started. Returns whether it will never run.
+    #[must_use]
+    pub fn cancel_before_start(&self) -> bool {
+        self.request_cancel();
+        if self.is_inflight() {
+            return false;
+        }
+        self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done)
+    }
+
+    /// Ends the task if it has not started in any attempt. Returns whether it will never run.
+    #[must_use]
+    pub fn end_unstarted(&self) -> bool {
+        if self.has_begun() {
+            return false;
+        }
+        let ended =
+            self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done);
+        if ended {
+            // Returns a grant that arrives only now.
+            self.request_cancel();
+        }
+        // The task may have started and been put back between the two checks.
+        ended && !self.is_inflight() && self.attempts() == 0
+    }
+
+    /// Whether the task has started, in this or an earlier attempt.
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        let state = self.state();
+        !matches!(state, TaskState::Waiting | TaskState::Queued) || self.is_inflight() || self.attempts() > 0
+    }
+
+    /// Requests the task to end. An `async` task does so at its next `await`.
+    pub fn request_cancel(&self) {
+        self.set(Flag::Cancelled);
+        fence(Ordering::SeqCst);
+    }
+
+    /// Marks a task of another process, which must run in this one.
+    pub fn keep_here(&self) {
+        self.set(Flag::KeptHere);
+    }
+
+    /// Whether the task must run in this process.
+    #[must_use]
+    #[inline]
+    pub fn is_kept_here(&self) -> bool {
+        self.has(Flag::KeptHere)
+    }
+
+    /// Whether the future of this attempt exists.
+    #[must_use]
+    #[inline]
+    pub fn is_inflight(&self) -> bool {
+        self.has(Flag::Inflight)
+    }
+
+    /// The future of this attempt exists, so only the future can end the task.
+    pub fn mark_inflight(&self) {
+        self.set(Flag::Inflight);
+    }
+
+    /// Whether the task was requested to end.
+    #[must_use]
+    #[inline]
+    pub fn is_cancelled(&self) -> bool {
+        self.has(Flag::Cancelled)
+    }
+
+    /// Sets the number of earlier attempts, which other processes have made.
+    pub fn set_attempts(&self, attempts: u32) {
+        self.attempts.store(attempts, Ordering::Relaxed);
+        if let Some(rare) = if attempts > 0 { Some(self.rare_or_default()) } else { self.rare.get() } {
+            rare.attempts_set.store(attempts, Ordering::Relaxed);
+        }
+        self.set(Flag::AttemptsSet);
+    }
+
+    /// The id from which those of the children and objects of the current attempt derive.
+    ///
+    /// Both the owner of a call and the actor's process can run it again, and neither knows the attempts of the other one. So the
+    /// attempts that follow in this process have numbers of their own.
+    #[must_use]
+    #[inline]
+    pub fn seed(&self) -> TaskId {
+        let attempts = self.attempts();
+        let received = || self.rare.get().map_or(0, |rare| rare.attempts_set.load(Ordering::Relaxed));
+        match (attempts > 0 && self.has(Flag::AttemptsSet)).then(received) {
+            Some(received) if attempts > received => self.id.attempt(received).attempt(1 << 31 | (attempts - received)),
+            _ => self.id.attempt(attempts),
+        }
+    }
+
+    /// The number of earlier attempts.
+    #[must_use]
+    #[inline]
+    pub fn attempts(&self) -> u32 {
+        self.attempts.load(Ordering::Relaxed)
+    }
+
+    /// The number of earlier attempts that count for `max_retries`.
+    #[must_use]
+    pub fn retries(&self) -> u32 {
+        self.attempts().saturating_sub(u32::from(self.is_suspect()))
+    }
+
+    /// The key in the registry of living tasks.
+    #[must_use]
+    pub fn live(&self) -> &LiveKey {
+        &self.live
+    }
+
+    /// The tasks that this one has submitted.
+    #[must_use]
+    pub fn children(&self) -> Option<&Children> {
+        self.rare.get().map(|rare| &rare.children).filter(|children| !children.is_empty())
+    }
+
+    /// The children of a task that has ended, in a list that can be kept without the task.
+    #[must_use]
+    pub fn final_children(&self) -> Option<Arc<Children>> {
+        let children = self.children()?;
+        Some(self.rare.get()?.final_children.get_or_init(|| Box::new(Arc::new(children.clone()))).clone())
+    }
+
+    /// Creates the list if there is none. Its lock orders a cancel and a new child.
+    pub(super) fn children_or_default(&self) -> &Children {
+        &self.rare_or_default().children
+    }
+
+    /// The error of a cancelled task.
+    #[must_use]
+    pub fn cancelled_error(&self) -> TaskError {
+        TaskErrorKind::Cancelled { task: self.name().to_owned() }.into()
+    }
+}

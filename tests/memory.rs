@@ -1,0 +1,72 @@
+//! Tests of the memory that each task and each actor keeps. They count the requested bytes, so no allocator affects them.
+#![allow(clippy::unwrap_used)]
+
+use std::alloc::System;
+
+use actinic::prelude::*;
+use actinic_actors::runtime::context;
+use parking_lot::Mutex;
+use stats_alloc::{StatsAlloc, INSTRUMENTED_SYSTEM};
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// One test at a time, since the allocator counts for the whole process.
+static SERIAL: Mutex<()> = Mutex::new(());
+
+/// The number of items that are created at once.
+const BATCH: usize = 250;
+
+#[remote]
+fn empty() {}
+
+#[remote]
+struct Idle;
+
+#[remote]
+impl Idle {
+    fn new() -> Self {
+        Self
+    }
+
+    fn ping(&mut self) {}
+}
+
+fn allocated_bytes() -> usize {
+    let stats = ALLOCATOR.stats();
+    stats.bytes_allocated - stats.bytes_deallocated
+}
+
+/// The bytes of each of `count` items, after as many others. These fill the bounded buffers of the runtime.
+fn bytes_each<T>(count: usize, create: impl Fn(&Runtime) -> Vec<T>) -> usize {
+    let _serial = SERIAL.lock();
+    let rt = Runtime::builder().num_cpus(2).task_events(0).init().unwrap();
+    let add_items = || {
+        let items: Vec<Vec<T>> = (0..count / BATCH).map(|_| create(&rt)).collect();
+        (items, allocated_bytes())
+    };
+    let (_first, before) = add_items();
+    let (_second, after) = add_items();
+    after.saturating_sub(before) / count
+}
+
+#[test]
+fn a_task_with_its_reference_takes_under_230_bytes() {
+    let bytes = bytes_each(50_000, |rt| {
+        let refs: Vec<ObjectRef<()>> = (0..BATCH).map(|_| empty.remote()).collect();
+        rt.get(&refs).unwrap();
+        refs
+    });
+    assert!((100..230).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
+fn an_idle_actor_with_its_row_takes_under_2_kb() {
+    let bytes = bytes_each(12_000, |rt| {
+        let actors: Vec<IdleHandle> = (0..BATCH).map(|_| Idle::remote()).collect();
+        rt.get(actors.iter().map(IdleHandle::ping).collect::<Vec<_>>()).unwrap();
+        context::with_thread(|thread| thread.node.clone()).unwrap().gcs.flush().unwrap();
+        actors
+    });
+    assert!((1_000..2_000).contains(&bytes), "{bytes} bytes");
+}
