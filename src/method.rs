@@ -54,6 +54,8 @@ pub trait Method: Send + Sync + 'static {
     const IS_INLINE: bool = false;
     /// Whether it answers by a [`Reply`](crate::Reply).
     const HAS_REPLY: bool = false;
+    /// Whether it is the request to stop an actor of another process.
+    const IS_STOP: bool = false;
     /// The id. The macro computes it once.
     fn id() -> FunctionId
     where
@@ -363,7 +365,7 @@ impl<M: Method> Invoke for RemoteCall<M> {
 
     fn on_error(cell: &TaskCell<Self>, error: &TaskError) {
         // A stop that was sent to a lost worker must reach the next one, whatever `max_task_retries` is.
-        let is_lost_stop = M::id() == Stop::id() && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. });
+        let is_lost_stop = M::IS_STOP && matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. });
         if let Some(actor) = cell.kind.actor.upgrade().filter(|actor| is_lost_stop && !actor.is_ended()) {
             stop::send(&actor);
         }
@@ -392,13 +394,17 @@ pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> 
             max_retries: actor.wire().max_task_retries,
             method: PhantomData,
         });
+        if M::IS_STOP {
+            // Its answer is always an error. An embedded runtime has no such call, so the state API omits it.
+            let _ = cell.head.mark_counted();
+        }
         let refs = M::Out::refs(&cell);
         let task: Arc<dyn Task> = cell.clone();
         let other = actor.engine_other_than(&thread.node);
         let node = other.as_ref().unwrap_or(&thread.node);
         node.register(&task, thread);
         thread.counters.add(Count::ActorCalls, 1);
-        if thread.is_refused_by(node, cell.head.parent) && M::id() != Stop::id() {
+        if thread.is_refused_by(node, cell.head.parent) && !M::IS_STOP {
             cell.fail(refused_by_drain());
             return refs;
         }

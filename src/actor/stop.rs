@@ -28,6 +28,7 @@ impl Method for Stop {
     type Args = ();
     type Out = Single<()>;
     const INFO: &'static MethodInfo = &MethodInfo { name: "stop", group: None, exclusive: true, is_async: false };
+    const IS_STOP: bool = true;
 
     fn run((): &mut (), (): ()) -> Body<()> {
         Body::Now(Ok(()))

@@ -150,3 +150,27 @@ fn the_state_continues_after_the_loss_of_the_head() {
     assert_eq!(rows::<EventRow>(&state, "severity=error").len(), 1);
     assert!(state.snapshot().unwrap().faults()[0].contains("is lost"));
 }
+
+#[test]
+fn the_stop_of_an_actor_is_no_failed_task() {
+    #[remote]
+    struct Quiet;
+
+    #[remote]
+    impl Quiet {
+        fn new() -> Self {
+            Self
+        }
+
+        fn ping(&self) {}
+    }
+
+    on_both(Runtime::builder(), |rt| {
+        let (quiet, state) = (Quiet::remote(), rt.state());
+        rt.get((quiet.ping(), quiet.stop())).unwrap();
+        // Its row arrives after any row of the stop.
+        assert!(quiet.ping().get().is_err());
+        wait_until("the refused call is listed", || !rows::<TaskRow>(&state, "state=failed name~ping").is_empty());
+        assert_eq!(rows::<TaskRow>(&state, "state=failed").len(), 1);
+    });
+}
