@@ -63,7 +63,7 @@ impl Record {
     /// Why the actor can never leave its node.
     fn immobility(&self) -> Option<&'static str> {
         const NO_SERDE: &str = "its state does not implement Serialize and Deserialize, or it is a plain Actix actor";
-        (!self.new.is_movable).then_some(NO_SERDE).or(self.binding())
+        self.binding().or((!self.new.is_movable).then_some(NO_SERDE))
     }
 
     /// Why a new actor with the same options would come to the same node.
