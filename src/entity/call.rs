@@ -122,7 +122,7 @@ pub(super) fn deliver<M: Method>(
         cell.head.keep_here();
     }
     // An outbox bounds its messages, and a refusal would only bring them back later.
-    if delivery.is_essential || cell.kind.is_of_outbox() {
+    if delivery.urgency.is_essential || cell.kind.is_of_outbox() {
         cell.head.mark_essential();
     }
     let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);

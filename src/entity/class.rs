@@ -36,7 +36,10 @@ use super::{
     Sender, Stored,
 };
 use crate::{
-    actor::{remote::ClassMethods, ActorClass},
+    actor::{
+        remote::{own_name, ClassMethods},
+        ActorClass,
+    },
     arg::{Arg, ArgSet},
     data::Data,
     error::Error,
@@ -257,8 +260,8 @@ impl EntityType {
     }
 
     /// `None` if the method takes no direct calls.
-    pub(super) fn direct_method(&self, name: &str) -> Option<DirectMethod> {
-        self.method(name)?.direct.filter(|_| !self.is_durable())
+    pub(super) fn direct_method(&self, name: &[u8]) -> Option<DirectMethod> {
+        self.method(std::str::from_utf8(name).ok()?)?.direct.filter(|_| !self.is_durable())
     }
 
     fn method(&self, name: &str) -> Option<&'static EntityMethod> {
@@ -375,6 +378,7 @@ pub(crate) struct EntityMethod {
 /// The functions that accept a [direct call](super::direct) of a method.
 #[derive(Clone, Copy)]
 pub(super) struct DirectMethod {
+    pub(super) name: &'static str,
     pub(super) deliver: fn(&ThreadState, &Arc<Activation>, EncodedArg, RunTask) -> ReceivedTask,
     pub(super) park: Park,
 }
@@ -390,7 +394,7 @@ impl EntityMethod {
         let direct = if M::HAS_REPLY {
             None
         } else {
-            Some(DirectMethod { deliver: call::deliver_direct::<M>, park: direct::park::<M> })
+            Some(DirectMethod { name: own_name(M::INFO), deliver: call::deliver_direct::<M>, park: direct::park::<M> })
         };
         Self { deliver: call::deliver::<M>, direct, is_async: M::INFO.is_async, replay, is_event: M::IS_EVENT }
     }

@@ -181,8 +181,8 @@ impl Client {
 
     fn send(&self, (host, generation): &Route, number: u64, floor: Floor, call: &Outbound) -> ObjectRef<Outcome> {
         let receipt = call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor });
-        let (id, is_essential, message) = ((self.session, number), call.1.is_essential, call.0.clone());
-        host.call(Request { generation: *generation, id, receipt, is_essential, message })
+        let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
+        host.call(Request { generation: *generation, id, receipt, urgency, message })
     }
 
     fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {

@@ -5,10 +5,15 @@
 //!
 //! Invariants:
 //! - A direct call needs no receipt and no object: its class is not durable, and its arguments are small.
+//! - No hook `stopping` has made it, so a move can park it.
 //! - Its method has no `Reply`, so it has ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
-use std::{any::TypeId, marker::PhantomData, sync::Arc};
+use std::{
+    any::TypeId,
+    marker::PhantomData,
+    sync::{Arc, Weak},
+};
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
@@ -27,9 +32,12 @@ use actinic_gcs::{ActorId, FunctionId};
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{
+    activation::Activation,
     address::Address,
+    class::DirectMethod,
+    host::Partition,
     member::Member,
-    wire::{Delivery, Outcome},
+    wire::{Delivery, Outcome, Urgency},
 };
 use crate::{
     method::Method,
@@ -75,7 +83,7 @@ pub(super) fn opaque_args(mut args: Parts) -> Opaque {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DirectHeader<'a> {
     pub(super) generation: u64,
-    pub(super) method: &'a str,
+    pub(super) method: &'a [u8],
     pub(super) to: &'a [u8],
 }
 
@@ -85,7 +93,7 @@ impl<'a> DirectHeader<'a> {
         bytes.put_u64(self.generation);
         bytes.put_u16(self.method.len() as u16);
         bytes.put_u16(self.to.len() as u16);
-        bytes.put_slice(self.method.as_bytes());
+        bytes.put_slice(self.method);
         bytes.put_slice(self.to);
         bytes.put_slice(params);
         bytes.into()
@@ -97,7 +105,7 @@ impl<'a> DirectHeader<'a> {
         let (method_len, to_len) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
         let (method, rest) = bytes.split_at_checked(method_len.into())?;
         let (to, params) = rest.split_at_checked(to_len.into())?;
-        Some((Self { generation, method: std::str::from_utf8(method).ok()?, to }, params))
+        Some((Self { generation, method, to }, params))
     }
 }
 
@@ -120,7 +128,8 @@ impl DirectCall {
         (to, method): (&Address, &str),
         exporter: &dyn TaskEncoder,
     ) -> Result<Box<RunTask>, TaskError> {
-        let (header, args) = (DirectHeader { generation: self.generation, method, to: to.as_bytes() }, &self.args);
+        let (header, args) =
+            (DirectHeader { generation: self.generation, method: method.as_bytes(), to: to.as_bytes() }, &self.args);
         let (payload, args) = match args.buffers.is_empty() && args.refs.is_empty() {
             true => (header.encode(&args.meta), Vec::new()),
             false => (header.encode(&[]), vec![WireArg::Value(exporter.value(WireForm::Inline(args.clone().into()))?)]),
@@ -169,6 +178,33 @@ pub(crate) fn import(
     })?
 }
 
+/// The activation and the method of the latest direct call to a partition. Calls often come in bursts, which then need no lookup.
+#[derive(Default)]
+pub(super) struct LatestTarget(Option<(Weak<Activation>, DirectMethod)>);
+
+impl LatestTarget {
+    /// The latest activation of the entity, which may be closed, and the method. `None` if one of them does not exist.
+    pub(super) fn find(
+        &mut self,
+        partition: &Partition,
+        header: &DirectHeader<'_>,
+    ) -> Option<(Arc<Activation>, DirectMethod)> {
+        if let Some((activation, method)) =
+            self.0.as_ref().filter(|(_, method)| method.name.as_bytes() == header.method)
+        {
+            // An entity has at most one activation that is not closed.
+            let is_target = |found: &Arc<Activation>| found.address.as_bytes() == header.to && !found.is_closed();
+            if let Some(activation) = activation.upgrade().filter(is_target) {
+                return Some((activation, *method));
+            }
+        }
+        let activation = partition.find(header.to)?;
+        let method = activation.class.direct_method(header.method)?;
+        self.0 = Some((Arc::downgrade(&activation), method));
+        Some((activation, method))
+    }
+}
+
 /// [`Invoke`] for a direct call that has arrived during a move. It waits for the outcome of a parked request.
 struct Parked<M: Method> {
     member: Arc<Member>,
@@ -190,8 +226,9 @@ pub(super) fn park<M: Method>(
     cell.head.set_run_mark(RunMark::Elsewhere);
     let _ = cell.head.mark_queued() && cell.head.claim();
     let (received, node) = (ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() }, node.clone());
-    let (id, is_essential) = (Member::id_of_direct(cell.head.id), cell.head.is_essential());
-    let delivery = member.open_request((partition, id), None, is_essential, move |outcome| match outcome {
+    let id = Member::id_of_direct(cell.head.id);
+    let urgency = Urgency { is_essential: cell.head.is_essential(), is_of_hook: false };
+    let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {
         Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
         outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),
     });
@@ -226,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_header_is_decoded_and_a_truncated_one_is_refused() {
-        let header = DirectHeader { generation: 7, method: "add", to: b"key" };
+        let header = DirectHeader { generation: 7, method: b"add", to: b"key" };
         let bytes = header.encode(b"one");
         assert_eq!(DirectHeader::decode(&bytes), Some((header, &b"one"[..])));
         assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));

@@ -5,7 +5,8 @@
 //!
 //! 1. The owner *parks* new requests. If the running calls do not end in time, it runs the parked ones and tries again later, since a
 //!    running call may wait for one of them.
-//! 2. It passivates the entities, and waits for their writes.
+//! 2. It passivates the entities, and waits for their writes. While their hooks run, it runs the parked calls of hooks. Otherwise the
+//!    hooks of two partitions could wait for each other.
 //! 3. It releases the partition in the directory, and rejects the parked requests. Their senders look for the next owner.
 //! 4. The next owner takes the partition in the directory, and claims it in the storage.
 //!
@@ -29,7 +30,7 @@ use actinic_actors::{
         context::{self, ThreadState},
         engine::Engine,
         observer::Ending,
-        task::{Task, TaskKind},
+        task::{Object, Task, TaskKind},
         task_registry::{self, Children},
     },
 };
@@ -38,9 +39,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    activation::Activation,
     address::Address,
     class,
-    direct::{opaque_args, rejection, DirectHeader},
+    direct::{opaque_args, rejection, DirectHeader, LatestTarget},
     directory::{self, core::Directory},
     host::{spawn, Host},
     keeper::class_names,
@@ -48,7 +50,7 @@ use super::{
     rows::PARTITIONS,
     system::{self, Access},
     tenure::warn,
-    wire::{Delivery, Message, Outcome},
+    wire::{Delivery, Message, Outcome, Urgency},
 };
 use crate::{
     error::{Error, Result},
@@ -67,6 +69,8 @@ const TICK: Duration = Duration::from_millis(100);
 const MOVE_TICK: Duration = Duration::from_millis(5);
 /// The first and the longest time for which requests are parked.
 const PARKING: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
+/// The rounds of passivation in one attempt that run the calls of hooks. Without a limit, these calls could prevent a move.
+const HOOK_ROUNDS_MAX: u32 = 4;
 /// The longest wait of a new host for the others that start with it. Without it, the first one would take all partitions.
 const PEERS_WAIT: Duration = Duration::from_secs(5);
 
@@ -78,7 +82,7 @@ pub(crate) struct Request {
     /// The sending process, and its number for the request within the partition.
     pub(super) id: (u128, u64),
     pub(super) receipt: Receipt,
-    pub(super) is_essential: bool,
+    pub(super) urgency: Urgency,
     pub(super) message: Message,
 }
 
@@ -92,6 +96,7 @@ struct Arrival {
 /// Decides about the requests for one partition.
 #[derive(Default)]
 struct Gate {
+    latest: LatestTarget,
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
     parked: Option<Vec<Arrival>>,
@@ -103,6 +108,16 @@ struct Move {
     until: Instant,
     is_parking: bool,
     patience: Duration,
+    /// The activations that the latest round of passivation has closed, while they are not gone.
+    stopping: Vec<Arc<Activation>>,
+    rounds: u32,
+}
+
+impl Move {
+    /// An attempt that begins at `at`.
+    fn new(at: Instant, patience: Duration) -> Self {
+        Self { until: at, is_parking: false, patience, stopping: Vec::new(), rounds: 0 }
+    }
 }
 
 /// See [`Request::id`].
@@ -171,13 +186,12 @@ impl EntityHost {
     }
 
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
-        let Request { generation, id, receipt, is_essential, message } = request;
+        let Request { generation, id, receipt, urgency, message } = request;
         let partition = message.to.partition();
         self.member.host.wait_for_room();
         // Locked first: the release of the partition reports each open request as lost.
         let mut gate = self.member.gate(partition);
-        let delivery =
-            self.member.open_request((partition, id), Some(receipt), is_essential, |outcome| reply.send(outcome));
+        let delivery = self.member.open_request((partition, id), Some(receipt), urgency, |outcome| reply.send(outcome));
         self.member.admit(&mut gate, Arrival { generation, message, delivery });
     }
 
@@ -220,7 +234,7 @@ impl Member {
         self: &Arc<Self>,
         (partition, id): (u16, RequestId),
         receipt: Option<Receipt>,
-        is_essential: bool,
+        urgency: Urgency,
         reply: impl FnOnce(Outcome) + Send + 'static,
     ) -> Arc<Delivery> {
         let (member, partition) = (self.clone(), usize::from(partition));
@@ -238,7 +252,7 @@ impl Member {
                 outcome
             });
         });
-        let delivery = Delivery::of_call(receipt, is_essential, on_outcome);
+        let delivery = Delivery::of_call(receipt, urgency, on_outcome);
         self.open[partition].lock().insert(id, Arc::downgrade(&delivery));
         delivery
     }
@@ -267,9 +281,10 @@ impl Member {
         let (partition, generation) = (Address::partition_of(header.to), header.generation);
         let gate = &mut *self.gate(partition);
         let is_served = gate.parked.is_none() && self.serves(gate, generation);
-        let live = is_served.then(|| self.host.partitions[usize::from(partition)].find(header.to)).flatten();
-        if let Some((live, _entered)) = live.as_ref().and_then(|live| Some((live, live.enter()?))) {
-            let method = live.class.direct_method(header.method).ok_or_else(rejection)?;
+        let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
+        if let Some((live, method, _entered)) =
+            live.as_ref().and_then(|(live, method)| Some((live, method, live.enter()?)))
+        {
             return Ok((method.deliver)(thread, live, args, run));
         }
         let to = Address::from_bytes(header.to);
@@ -277,7 +292,7 @@ impl Member {
         let method = class.direct_method(header.method).ok_or_else(rejection)?;
         if let Some(parked) = &mut gate.parked {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), run);
-            let message = Message::of_call(to, header.method, opaque_args(args.into()));
+            let message = Message::of_call(to, method.name, opaque_args(args.into()));
             parked.push(Arrival { generation, message, delivery });
             return Ok(received);
         }
@@ -392,36 +407,54 @@ impl Member {
                 moves.remove(&partition).into_iter().for_each(|_| self.set_generation(partition, Some(generation)));
                 continue;
             }
-            let attempt = moves.entry(partition).or_insert(Move { until: now, is_parking: false, patience: PARKING.0 });
+            let attempt = moves.entry(partition).or_insert_with(|| Move::new(now, PARKING.0));
             if !attempt.is_parking && now >= attempt.until {
                 self.park(partition);
                 (attempt.is_parking, attempt.until) = (true, now + attempt.patience);
             }
-            if attempt.is_parking && self.passivate(partition) {
+            if attempt.is_parking && self.passivate(partition, attempt) {
                 self.host.disown(partition);
                 moves.remove(&partition);
                 released.push(partition);
             } else if attempt.is_parking && now >= attempt.until {
                 self.set_generation(partition, Some(generation));
-                *attempt = Move {
-                    until: now + attempt.patience,
-                    is_parking: false,
-                    patience: (2 * attempt.patience).min(PARKING.1),
-                };
+                *attempt = Move::new(now + attempt.patience, (2 * attempt.patience).min(PARKING.1));
             }
         }
         released
     }
 
     /// Passivates the entities of a partition if none has a call. Returns whether all are gone, and all their answers are decided.
-    fn passivate(&self, partition: u16) -> bool {
+    fn passivate(&self, partition: u16, attempt: &mut Move) -> bool {
+        attempt.stopping.retain(|activation| !activation.gone.is_ready());
+        if !attempt.stopping.is_empty() {
+            if attempt.rounds <= HOOK_ROUNDS_MAX {
+                self.run_calls_of_hooks(partition);
+            }
+            return false;
+        }
         let partition = &self.host.partitions[usize::from(partition)];
         let activations = partition.activations();
+        if activations.is_empty() {
+            return partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));
+        }
         if activations.iter().all(|activation| activation.is_idle()) {
             activations.iter().for_each(|activation| activation.close());
+            (attempt.stopping, attempt.rounds) = (activations, attempt.rounds + 1);
         }
-        activations.is_empty()
-            && partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()))
+        false
+    }
+
+    /// Runs the parked calls of hooks. The earlier requests for the same entities run before them, so each caller keeps its order.
+    fn run_calls_of_hooks(&self, partition: u16) {
+        let mut gate = self.gate(partition);
+        let Some(mut parked) = gate.parked.take() else { return };
+        let of_hooks = parked.iter().enumerate().filter(|(_, arrival)| arrival.delivery.urgency.is_of_hook);
+        let last_calls: HashMap<Address, usize> = of_hooks.map(|(at, call)| (call.message.to.clone(), at)).collect();
+        let mut places = 0..;
+        let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
+        parked.extract_if(.., is_due).for_each(|arrival| self.admit(&mut gate, arrival));
+        gate.parked = Some(parked);
     }
 
     /// Writes the changes of ownership to the directory, and then opens and closes the gates.

@@ -18,6 +18,7 @@ use actinic_actors::{
     panics,
     protocol::RunTask,
     runtime::{
+        actor::dropping_here,
         context::{self, ThreadState},
         counters::Count,
         engine::{Engine, INLINE_BYTES_MAX},
@@ -34,7 +35,7 @@ use super::{
     address::{Address, EntityRef},
     client::Client,
     direct::{has_no_params, is_rejection, opaque_args, rejection, DirectCall},
-    wire::{Delivery, Message, Outcome},
+    wire::{Delivery, Message, Outcome, Urgency},
 };
 use crate::{
     actor::remote::own_name,
@@ -112,13 +113,13 @@ pub(super) struct EncodedCall {
     pub(super) method: &'static str,
     /// Empty if the method has no parameters.
     pub(super) args: Encoded,
+    urgency: Urgency,
 }
 
 impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
-        let Self { task, to, method, args } = self;
-        let (message, is_essential) =
-            (Message::of_call(to.address.clone(), method, opaque_args(args.into())), task.head().is_essential());
+        let Self { task, to, method, args, urgency } = self;
+        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()));
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
@@ -126,7 +127,7 @@ impl EncodedCall {
             };
             task.settle(&node, results);
         };
-        (message, Delivery::of_call(None, is_essential, Box::new(on_outcome)))
+        (message, Delivery::of_call(None, urgency, Box::new(on_outcome)))
     }
 }
 
@@ -134,6 +135,8 @@ impl EncodedCall {
 struct ToHost<M: Method> {
     to: Arc<Target>,
     caller: TaskId,
+    /// See [`Urgency::is_of_hook`].
+    is_of_hook: bool,
     is_claimed: AtomicBool,
     sent: Mutex<Sent>,
     method: PhantomData<fn() -> M>,
@@ -165,6 +168,7 @@ pub(super) fn call<M: Method>(
     let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
         to,
         caller: thread.caller(parent),
+        is_of_hook: dropping_here().is_some(),
         is_claimed: AtomicBool::new(false),
         sent: Mutex::default(),
         method: PhantomData,
@@ -249,7 +253,8 @@ impl<M: Method> TaskCell<ToHost<M>> {
     }
 
     fn encoded(self: &Arc<Self>, args: Encoded) -> EncodedCall {
-        EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args }
+        let urgency = Urgency { is_essential: self.head.is_essential(), is_of_hook: self.kind.is_of_hook };
+        EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args, urgency }
     }
 
     /// As [`StalledCall::send`]. `task` is this cell.
@@ -261,7 +266,8 @@ impl<M: Method> TaskCell<ToHost<M>> {
         };
         self.head.set_run_mark(RunMark::Elsewhere);
         let Target { client, is_durable, partition, .. } = &*self.kind.to;
-        let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
+        let may_be_direct =
+            !is_durable && !self.kind.is_of_hook && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
         if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
             let direct = Some(DirectCall { host: host.id(), generation, args });
             *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct };

@@ -115,11 +115,19 @@ impl Outcome {
 /// Receives the outcome of one message. It must not block, and must not run user code.
 pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 
+/// Which waits a call skips.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Urgency {
+    /// Whether a full mailbox accepts the call.
+    pub(crate) is_essential: bool,
+    /// Whether the hook `stopping` or the `Drop` of a state has made the call. A move may wait for that code.
+    pub(crate) is_of_hook: bool,
+}
+
 /// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
 pub(crate) struct Delivery {
     pub(crate) receipt: Option<Receipt>,
-    /// Whether a full mailbox accepts the call.
-    pub(crate) is_essential: bool,
+    pub(crate) urgency: Urgency,
     on_outcome: Mutex<Option<OnOutcome>>,
     /// The call that runs the message.
     pub(crate) task: OnceLock<Weak<dyn Task>>,
@@ -127,11 +135,11 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     pub(crate) fn new(receipt: Option<Receipt>, on_outcome: impl FnOnce(Outcome) + Send + 'static) -> Arc<Self> {
-        Self::of_call(receipt, false, Box::new(on_outcome))
+        Self::of_call(receipt, Urgency::default(), Box::new(on_outcome))
     }
 
-    pub(crate) fn of_call(receipt: Option<Receipt>, is_essential: bool, on_outcome: OnOutcome) -> Arc<Self> {
-        Arc::new(Self { receipt, is_essential, on_outcome: Mutex::new(Some(on_outcome)), task: OnceLock::new() })
+    pub(crate) fn of_call(receipt: Option<Receipt>, urgency: Urgency, on_outcome: OnOutcome) -> Arc<Self> {
+        Arc::new(Self { receipt, urgency, on_outcome: Mutex::new(Some(on_outcome)), task: OnceLock::new() })
     }
 
     /// Only the first outcome counts.

@@ -413,3 +413,51 @@ fn the_call_of_an_ended_actor_reaches_its_entity() {
     rt.get((alarm.ring_after(vec![slow_event.remote()]), alarm.stop())).unwrap();
     wait_until("the call has run", || Bell::of(0).has_rung().get().unwrap());
 }
+
+/// Its hook waits for entities in many partitions.
+#[remote(entity)]
+struct Visitor(u64);
+
+#[remote]
+impl Visitor {
+    fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    fn visit(&self) {}
+
+    #[hook]
+    fn stopping(&mut self) {
+        let notes: Vec<_> = (0..4).map(|page| Guestbook::of(self.0 * 4 + page).sign()).collect();
+        let _ = actinic::get(notes);
+    }
+}
+
+#[remote(entity)]
+struct Guestbook;
+
+#[remote]
+impl Guestbook {
+    fn new(_page: u64) -> Self {
+        Self
+    }
+
+    fn sign(&self) {}
+}
+
+#[test]
+fn hooks_that_wait_for_entities_do_not_prevent_a_move() {
+    let mut cluster = Cluster::local(2).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).storage("control-store").init().unwrap();
+    let visit_all = || rt.get((0..200).map(|number| Visitor::of(number).visit()).collect::<Vec<_>>()).unwrap();
+    visit_all();
+    std::thread::scope(|scope| {
+        let drain = scope.spawn(|| cluster.nodes()[1].drain(Duration::from_secs(100)));
+        // These calls activate the entities again after each failed attempt.
+        while !drain.is_finished() {
+            visit_all();
+        }
+        drain.join().unwrap().unwrap();
+    });
+    visit_all();
+}
