@@ -66,6 +66,7 @@ mod keeper;
 mod ledger;
 mod member;
 mod own_timer;
+mod parking;
 mod remote_call;
 pub(crate) mod rows;
 pub(crate) mod system;

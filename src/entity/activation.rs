@@ -101,7 +101,7 @@ pub(super) struct Entered<'a>(&'a Activation);
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
         if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
-            self.0.cell.clone().stop();
+            self.0.stop();
         }
     }
 }
@@ -173,8 +173,20 @@ impl Activation {
         let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
         drop(partition);
         if callers == 0 {
-            self.cell.clone().stop();
+            self.stop();
         }
+    }
+
+    /// Stops the actor of a closed activation.
+    fn stop(&self) {
+        if self.host.is_on_cluster() {
+            let mut stopping = self.host.stopping.lock();
+            // Under the lock, so that the removal follows.
+            if !self.gone.is_ready() {
+                stopping.insert(self.cell.id(), self.address.partition());
+            }
+        }
+        self.cell.clone().stop();
     }
 
     /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
@@ -189,7 +201,7 @@ impl Activation {
             return false;
         }
         drop(no_successor);
-        self.cell.clone().stop();
+        self.stop();
         true
     }
 
@@ -347,6 +359,7 @@ impl Companion for Activation {
         let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
         self.host.clone().journal.after(&node, ticket, move |_| {
             self.gone.fill(Ok(Stored::Live(())));
+            self.host.stopping.lock().remove(&self.cell.id());
             self.host.remove(&self);
         });
     }

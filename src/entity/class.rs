@@ -383,7 +383,7 @@ pub(super) struct DirectMethod {
     pub(super) park: Park,
 }
 
-type Park = fn(&Arc<Engine>, &Arc<Member>, Address, RunTask) -> (ReceivedTask, Arc<Delivery>);
+type Park = fn(&Arc<Engine>, &Arc<Member>, Address, Option<u16>, RunTask) -> (ReceivedTask, Arc<Delivery>);
 
 impl EntityMethod {
     pub(crate) const fn of<M: Method>() -> Self {

@@ -5,7 +5,6 @@
 //!
 //! Invariants:
 //! - A direct call needs no receipt and no object: its class is not durable, and its arguments are small.
-//! - No hook `stopping` has made it, so a move can park it.
 //! - Its method has no `Reply`, so it has ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
@@ -78,19 +77,22 @@ pub(super) fn opaque_args(mut args: Parts) -> Opaque {
     Opaque(args)
 }
 
-/// The start of the payload of a direct call: the generation, two lengths, the method's name, and the address. The encoded parameters
+/// The start of the payload of a direct call: the generation, the origin, two lengths, the method's name, and the address. The encoded parameters
 /// follow. If they have buffers or references, they are the only argument instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DirectHeader<'a> {
     pub(super) generation: u64,
+    /// See [`Urgency::origin`].
+    pub(super) origin: Option<u16>,
     pub(super) method: &'a [u8],
     pub(super) to: &'a [u8],
 }
 
 impl<'a> DirectHeader<'a> {
     fn encode(&self, params: &[u8]) -> Box<[u8]> {
-        let mut bytes = Vec::with_capacity(12 + self.method.len() + self.to.len() + params.len());
+        let mut bytes = Vec::with_capacity(14 + self.method.len() + self.to.len() + params.len());
         bytes.put_u64(self.generation);
+        bytes.put_u16(self.origin.map_or(0, |partition| partition + 1));
         bytes.put_u16(self.method.len() as u16);
         bytes.put_u16(self.to.len() as u16);
         bytes.put_slice(self.method);
@@ -101,11 +103,11 @@ impl<'a> DirectHeader<'a> {
 
     /// Returns the header and the parameters.
     fn decode(mut bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let generation = bytes.try_get_u64().ok()?;
+        let (generation, origin) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?.checked_sub(1));
         let (method_len, to_len) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
         let (method, rest) = bytes.split_at_checked(method_len.into())?;
         let (to, params) = rest.split_at_checked(to_len.into())?;
-        Some((Self { generation, method, to }, params))
+        Some((Self { generation, origin, method, to }, params))
     }
 }
 
@@ -116,6 +118,7 @@ impl<'a> DirectHeader<'a> {
 pub(super) struct DirectCall {
     pub(super) host: ActorId,
     pub(super) generation: u64,
+    pub(super) origin: Option<u16>,
     /// Empty if the method has no parameters.
     pub(super) args: Encoded,
 }
@@ -128,8 +131,15 @@ impl DirectCall {
         (to, method): (&Address, &str),
         exporter: &dyn TaskEncoder,
     ) -> Result<Box<RunTask>, TaskError> {
-        let (header, args) =
-            (DirectHeader { generation: self.generation, method: method.as_bytes(), to: to.as_bytes() }, &self.args);
+        let (header, args) = (
+            DirectHeader {
+                generation: self.generation,
+                origin: self.origin,
+                method: method.as_bytes(),
+                to: to.as_bytes(),
+            },
+            &self.args,
+        );
         let (payload, args) = match args.buffers.is_empty() && args.refs.is_empty() {
             true => (header.encode(&args.meta), Vec::new()),
             false => (header.encode(&[]), vec![WireArg::Value(exporter.value(WireForm::Inline(args.clone().into()))?)]),
@@ -217,6 +227,7 @@ pub(super) fn park<M: Method>(
     node: &Arc<Engine>,
     member: &Arc<Member>,
     to: Address,
+    origin: Option<u16>,
     run: RunTask,
 ) -> (ReceivedTask, Arc<Delivery>) {
     let (partition, name_and_kind) = (to.partition(), (&M::INFO.name, TaskKind::Method(member.actor)));
@@ -227,7 +238,7 @@ pub(super) fn park<M: Method>(
     let _ = cell.head.mark_queued() && cell.head.claim();
     let (received, node) = (ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() }, node.clone());
     let id = Member::id_of_direct(cell.head.id);
-    let urgency = Urgency { is_essential: cell.head.is_essential(), is_of_hook: false };
+    let urgency = Urgency { is_essential: cell.head.is_essential(), origin };
     let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {
         Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
         outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),
@@ -263,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_header_is_decoded_and_a_truncated_one_is_refused() {
-        let header = DirectHeader { generation: 7, method: b"add", to: b"key" };
+        let header = DirectHeader { generation: 7, origin: Some(0), method: b"add", to: b"key" };
         let bytes = header.encode(b"one");
         assert_eq!(DirectHeader::decode(&bytes), Some((header, &b"one"[..])));
         assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));

@@ -24,6 +24,7 @@ use actinic_actors::{
         task::Object,
     },
 };
+use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
@@ -117,6 +118,8 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     /// On a cluster: the way to all hosts, and the lease.
     pub(super) cluster: Option<(Arc<Client>, Lease)>,
+    /// On a cluster: the partitions of the activations that stop. Their actors leave the directory before their hooks run.
+    pub(super) stopping: Mutex<HashMap<ActorId, u16>>,
     is_closed: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -160,6 +163,7 @@ impl Host {
             journal: Journal::default(),
             clock: Clock::default(),
             cluster: client.map(|client| (client, Lease { began: Instant::now(), until_ms: AtomicU64::new(0) })),
+            stopping: Mutex::default(),
             is_closed: AtomicBool::new(false),
             threads: Mutex::default(),
         });
@@ -222,7 +226,7 @@ impl Host {
     }
 
     /// Whether `actor` is an activation of this entity that is not gone.
-    pub(super) fn has_activation(&self, address: &Address, actor: actinic_gcs::ActorId) -> bool {
+    pub(super) fn has_activation(&self, address: &Address, actor: ActorId) -> bool {
         self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
     }
 

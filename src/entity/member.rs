@@ -3,10 +3,8 @@
 //!
 //! The move of a partition:
 //!
-//! 1. The owner *parks* new requests. If the running calls do not end in time, it runs the parked ones and tries again later, since a
-//!    running call may wait for one of them.
-//! 2. It passivates the entities, and waits for their writes. While their hooks run, it runs the parked calls of hooks. Otherwise the
-//!    hooks of two partitions could wait for each other.
+//! 1. The owner [parks](super::parking) new requests, and waits for the running calls.
+//! 2. It passivates the entities, and waits for their writes.
 //! 3. It releases the partition in the directory, and rejects the parked requests. Their senders look for the next owner.
 //! 4. The next owner takes the partition in the directory, and claims it in the storage.
 //!
@@ -30,7 +28,7 @@ use actinic_actors::{
         context::{self, ThreadState},
         engine::Engine,
         observer::Ending,
-        task::{Object, Task, TaskKind},
+        task::{Task, TaskKind},
         task_registry::{self, Children},
     },
 };
@@ -39,7 +37,6 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    activation::Activation,
     address::Address,
     class,
     direct::{opaque_args, rejection, DirectHeader, LatestTarget},
@@ -47,6 +44,7 @@ use super::{
     host::{spawn, Host},
     keeper::class_names,
     ledger::core::Receipt,
+    parking::{Parking, ParkingStep},
     rows::PARTITIONS,
     system::{self, Access},
     tenure::warn,
@@ -67,10 +65,6 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 const TICK: Duration = Duration::from_millis(100);
 /// The time between two steps while partitions move.
 const MOVE_TICK: Duration = Duration::from_millis(5);
-/// The first and the longest time for which requests are parked.
-const PARKING: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
-/// The rounds of passivation in one attempt that run the calls of hooks. Without a limit, these calls could prevent a move.
-const HOOK_ROUNDS_MAX: u32 = 4;
 /// The longest wait of a new host for the others that start with it. Without it, the first one would take all partitions.
 const PEERS_WAIT: Duration = Duration::from_secs(5);
 
@@ -100,24 +94,6 @@ struct Gate {
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
     parked: Option<Vec<Arrival>>,
-}
-
-/// The attempt to release a partition.
-struct Move {
-    /// Until then requests are parked, or run again before the next attempt.
-    until: Instant,
-    is_parking: bool,
-    patience: Duration,
-    /// The activations that the latest round of passivation has closed, while they are not gone.
-    stopping: Vec<Arc<Activation>>,
-    rounds: u32,
-}
-
-impl Move {
-    /// An attempt that begins at `at`.
-    fn new(at: Instant, patience: Duration) -> Self {
-        Self { until: at, is_parking: false, patience, stopping: Vec::new(), rounds: 0 }
-    }
 }
 
 /// See [`Request::id`].
@@ -291,7 +267,7 @@ impl Member {
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
         let method = class.direct_method(header.method).ok_or_else(rejection)?;
         if let Some(parked) = &mut gate.parked {
-            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), run);
+            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), header.origin, run);
             let message = Message::of_call(to, method.name, opaque_args(args.into()));
             parked.push(Arrival { generation, message, delivery });
             return Ok(received);
@@ -384,7 +360,7 @@ impl Member {
                 .collect();
             has_peers |= began.elapsed() > PEERS_WAIT
                 || directory.members.iter().filter(|member| member.job == node.config.job).count() >= peers;
-            let released = self.step_moves(&directory, &mut moves);
+            let released = self.step_moves(&directory, &mut moves, now - began);
             let mut taken =
                 if has_peers && self.host.has_lease() { directory.free_for(self.actor, &expired) } else { Vec::new() };
             // The directory may be older than the last change of this thread.
@@ -394,63 +370,61 @@ impl Member {
                 self.publish(node, &released, &taken, &expired);
             }
             self.host.flush(node);
-            std::thread::sleep(if moves.values().any(|attempt| attempt.is_parking) { MOVE_TICK } else { TICK / 2 });
+            std::thread::sleep(if moves.values().any(Parking::is_active) { MOVE_TICK } else { TICK / 2 });
         }
     }
 
     /// Advances the release of the partitions that are meant for other hosts. Returns those that the host has given up.
-    fn step_moves(&self, directory: &Directory, moves: &mut BTreeMap<u16, Move>) -> Vec<u16> {
-        let (assignment, now, mut released) = (directory.assignment(), Instant::now(), Vec::new());
+    fn step_moves(&self, directory: &Directory, moves: &mut BTreeMap<u16, Parking>, now: Duration) -> Vec<u16> {
+        let (assignment, mut released) = (directory.assignment(), Vec::new());
+        let is_moving = |partition: u16| {
+            let owner = directory.owners.get(&partition).map(|owner| owner.actor);
+            assignment.get(usize::from(partition)).is_some_and(|next| *next != owner)
+        };
         for partition in 0..PARTITIONS {
             let Some(generation) = self.gate(partition).generation else { continue };
             if assignment[usize::from(partition)] == Some(self.actor) {
                 moves.remove(&partition).into_iter().for_each(|_| self.set_generation(partition, Some(generation)));
                 continue;
             }
-            let attempt = moves.entry(partition).or_insert_with(|| Move::new(now, PARKING.0));
-            if !attempt.is_parking && now >= attempt.until {
+            let parking = moves.entry(partition).or_default();
+            if parking.begin(now) {
                 self.park(partition);
-                (attempt.is_parking, attempt.until) = (true, now + attempt.patience);
             }
-            if attempt.is_parking && self.passivate(partition, attempt) {
+            if parking.is_active() && self.passivate(partition) {
                 self.host.disown(partition);
                 moves.remove(&partition);
                 released.push(partition);
-            } else if attempt.is_parking && now >= attempt.until {
-                self.set_generation(partition, Some(generation));
-                *attempt = Move::new(now + attempt.patience, (2 * attempt.patience).min(PARKING.1));
+            } else if parking.is_active() {
+                match parking.on_busy(now) {
+                    ParkingStep::Keep => {}
+                    ParkingStep::RunOfMoving => self.run_parked(partition, is_moving),
+                    ParkingStep::RunOfEntities => self.run_parked(partition, |_| true),
+                    ParkingStep::GiveUp => self.set_generation(partition, Some(generation)),
+                }
             }
         }
         released
     }
 
     /// Passivates the entities of a partition if none has a call. Returns whether all are gone, and all their answers are decided.
-    fn passivate(&self, partition: u16, attempt: &mut Move) -> bool {
-        attempt.stopping.retain(|activation| !activation.gone.is_ready());
-        if !attempt.stopping.is_empty() {
-            if attempt.rounds <= HOOK_ROUNDS_MAX {
-                self.run_calls_of_hooks(partition);
-            }
-            return false;
-        }
+    fn passivate(&self, partition: u16) -> bool {
         let partition = &self.host.partitions[usize::from(partition)];
         let activations = partition.activations();
-        if activations.is_empty() {
-            return partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()));
-        }
         if activations.iter().all(|activation| activation.is_idle()) {
             activations.iter().for_each(|activation| activation.close());
-            (attempt.stopping, attempt.rounds) = (activations, attempt.rounds + 1);
         }
-        false
+        activations.is_empty()
+            && partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()))
     }
 
-    /// Runs the parked calls of hooks. The earlier requests for the same entities run before them, so each caller keeps its order.
-    fn run_calls_of_hooks(&self, partition: u16) {
+    /// Runs the parked calls from entities of these partitions. The earlier requests for the same entities run before them, so each
+    /// caller keeps its order.
+    fn run_parked(&self, partition: u16, is_origin: impl Fn(u16) -> bool) {
         let mut gate = self.gate(partition);
         let Some(mut parked) = gate.parked.take() else { return };
-        let of_hooks = parked.iter().enumerate().filter(|(_, arrival)| arrival.delivery.urgency.is_of_hook);
-        let last_calls: HashMap<Address, usize> = of_hooks.map(|(at, call)| (call.message.to.clone(), at)).collect();
+        let calls = parked.iter().enumerate().filter(|(_, call)| call.delivery.urgency.origin.is_some_and(&is_origin));
+        let last_calls: HashMap<Address, usize> = calls.map(|(at, call)| (call.message.to.clone(), at)).collect();
         let mut places = 0..;
         let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
         parked.extract_if(.., is_due).for_each(|arrival| self.admit(&mut gate, arrival));

@@ -35,6 +35,7 @@ use super::{
     address::{Address, EntityRef},
     client::Client,
     direct::{has_no_params, is_rejection, opaque_args, rejection, DirectCall},
+    system,
     wire::{Delivery, Message, Outcome, Urgency},
 };
 use crate::{
@@ -135,8 +136,8 @@ impl EncodedCall {
 struct ToHost<M: Method> {
     to: Arc<Target>,
     caller: TaskId,
-    /// See [`Urgency::is_of_hook`].
-    is_of_hook: bool,
+    /// See [`Urgency::origin`].
+    origin: Option<u16>,
     is_claimed: AtomicBool,
     sent: Mutex<Sent>,
     method: PhantomData<fn() -> M>,
@@ -162,13 +163,16 @@ pub(super) fn call<M: Method>(
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
         _ => None,
     };
+    let of_hook =
+        dropping_here().and_then(|actor| system::local_host(&thread.node)?.stopping.lock().get(&actor).copied());
+    let origin = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
     let to = Target::of(entity, client);
     let id = to.id;
     let kind = TaskKind::Method(own.filter(|own| own.address == entity.address).map_or(id, |own| own.cell.id()));
     let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
         to,
         caller: thread.caller(parent),
-        is_of_hook: dropping_here().is_some(),
+        origin,
         is_claimed: AtomicBool::new(false),
         sent: Mutex::default(),
         method: PhantomData,
@@ -253,7 +257,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
     }
 
     fn encoded(self: &Arc<Self>, args: Encoded) -> EncodedCall {
-        let urgency = Urgency { is_essential: self.head.is_essential(), is_of_hook: self.kind.is_of_hook };
+        let urgency = Urgency { is_essential: self.head.is_essential(), origin: self.kind.origin };
         EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args, urgency }
     }
 
@@ -266,10 +270,9 @@ impl<M: Method> TaskCell<ToHost<M>> {
         };
         self.head.set_run_mark(RunMark::Elsewhere);
         let Target { client, is_durable, partition, .. } = &*self.kind.to;
-        let may_be_direct =
-            !is_durable && !self.kind.is_of_hook && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
+        let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
         if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
-            let direct = Some(DirectCall { host: host.id(), generation, args });
+            let direct = Some(DirectCall { host: host.id(), generation, origin: self.kind.origin, args });
             *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct };
             // After an earlier cancel, the call is not sent.
             return host.forward(task, self.head.parent);

@@ -120,8 +120,8 @@ pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 pub(crate) struct Urgency {
     /// Whether a full mailbox accepts the call.
     pub(crate) is_essential: bool,
-    /// Whether the hook `stopping` or the `Drop` of a state has made the call. A move may wait for that code.
-    pub(crate) is_of_hook: bool,
+    /// The partition of the entity that has made the call, in a method or a hook. A move may wait for that code.
+    pub(crate) origin: Option<u16>,
 }
 
 /// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
