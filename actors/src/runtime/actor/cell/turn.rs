@@ -225,8 +225,6 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             inner.core.start_more(group, TURN_BATCH, &mut calls);
             self.running.set_begun(0);
         }
-        // Another CPU has written these calls. Their loads overlap here, and would wait one after the other below.
-        calls.iter().for_each(|call| _ = std::hint::black_box(call.head().state()));
         let (mut next, mut begun, mut crash) = (Some(first), 0, None);
         while let Some(call) = next.take() {
             if let Ran::Crashed(panic) = self.run_one(&call) {
