@@ -181,7 +181,7 @@ impl Activation {
     fn stop(&self) {
         if self.host.is_on_cluster() {
             let mut stopping = self.host.stopping.lock();
-            // Under the lock, so that the removal follows.
+            // Checked under the lock, so that `on_gone` removes the entry afterwards.
             if !self.gone.is_ready() {
                 stopping.insert(self.cell.id(), self.address.partition());
             }

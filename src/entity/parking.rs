@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The time of the first and of the longest attempt.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
 
-/// A moving entity can wait for one that stays, and that one for a parked call.
+/// The interval of [`ParkingStep::RunOfEntities`]. A moving entity can wait for one that stays, which waits for a parked call.
 const UNBLOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// What the host does with the requests of a partition that it could not release yet.

@@ -115,7 +115,7 @@ impl Outcome {
 /// Receives the outcome of one message. It must not block, and must not run user code.
 pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 
-/// Which waits a call skips.
+/// The properties of a call that let it pass a full mailbox or a parked partition.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Urgency {
     /// Whether a full mailbox accepts the call.

@@ -281,7 +281,7 @@ impl<A> Inner<A> {
 ///
 /// A process can have millions of idle actors. So the parts that few actors need are allocated on demand.
 ///
-/// The order of the fields keeps those that callers only read out of the cache lines that a turn writes for each call.
+/// The order of the fields is fixed. Fields that a turn writes for each call share no cache line with those that callers only read.
 #[repr(C)]
 pub struct ActorCell<A> {
     /// The constructor, as a task.

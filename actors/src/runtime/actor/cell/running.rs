@@ -106,7 +106,7 @@ impl RunningCalls {
 
     /// Ends all `async` calls. Their errors say that they may have run in part.
     pub(super) fn abandon(&self, reason: &str) {
-        // The lock orders this and a new future, so it must exist.
+        // Allocated if it is missing, since its lock orders this call and the start of a future.
         let all = std::mem::take(&mut *self.concurrent.get_or_init(Box::default).futures.lock());
         for future in all.iter().filter_map(Weak::upgrade) {
             future.abandon(reason);
