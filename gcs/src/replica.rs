@@ -13,14 +13,14 @@
 //!
 //! The protocol is Raft (Ongaro and Ousterhout 2014) as the `raft` crate implements it, with pre-vote (Ongaro's thesis, section
 //! 9.6), check-quorum (6.2), leadership transfer (3.10), learners and single-server membership changes (4.1). Reads use ReadIndex
-//! (6.4), so no clock is trusted.
+//! (6.4), and leases of a few milliseconds while they follow each other closely (`core/read_lease.rs`).
 //!
 //! # Order of messages
 //!
 //! - A leader sends its appends while its own disk still writes them (thesis, 10.2.1).
 //! - A follower's answers, and every vote, wait until the entries or the vote that they confirm are durable.
 //! - A write is answered once it is applied, so a majority has it on disk.
-//! - A read is answered after a majority has confirmed the leader, from rows that are at least as new as the read.
+//! - A read is answered after a majority has confirmed the leader, or during its lease. The rows are at least as new as the read.
 //! - Writes that arrive during a log write become the next entry, and share its fsync.
 //!
 //! # Crashes
@@ -127,6 +127,9 @@ pub struct ReplicaConfig {
     pub election_ticks: usize,
     /// Ticks between the heartbeats of a leader.
     pub heartbeat_ticks: usize,
+    /// How long a leader answers reads after a round of confirmation without another one. An election can take that much longer. With zero,
+    /// no read depends on a clock. All replicas of a group need the same value.
+    pub read_lease_ms: u16,
     /// Entries to keep in the log and in memory for slow followers. A follower that needs older ones gets a snapshot.
     pub log_entries_max: usize,
     /// The maximum size of these entries.
@@ -156,6 +159,7 @@ impl ReplicaConfig {
             seed,
             election_ticks: 20,
             heartbeat_ticks: 3,
+            read_lease_ms: 4,
             log_entries_max: 8_192,
             log_bytes_max: 16 << 20,
             entry_bytes_max: 1 << 20,
@@ -214,6 +218,11 @@ pub enum ReplicaEffect {
         leads: bool,
     },
     Members(Addresses),
+    /// Call [`ReplicaCore::on_timer`] with `number` after this time or later, by a monotonic clock. It replaces the previous timer.
+    Timer {
+        number: u64,
+        after_ms: u64,
+    },
     /// This replica was removed from its group and may end.
     Removed,
 }
@@ -341,6 +350,10 @@ pub enum DiskDone {
     Applied(u64),
     /// Effects of the state machine.
     Effects(Vec<Effect>),
+    /// A user's value was read: its row key, and the value if there is one. [`DiskDone::Changed`] follows when it changes.
+    Value(Bytes, Option<Bytes>),
+    /// The users' values with these row keys have changed. `None` stands for all.
+    Changed(Option<Vec<Bytes>>),
     /// The view with this number was taken at this position.
     Snapshot(u64, Position),
     /// A chunk of a view.

@@ -111,3 +111,8 @@ fn the_checks_find_an_entry_applied_before_its_commit() {
 fn the_checks_find_a_read_without_confirmation() {
     hunt(Fault::ReadWithoutConfirmation);
 }
+
+#[test]
+fn the_checks_find_a_vote_during_a_read_lease() {
+    hunt(Fault::VoteDuringLease);
+}

@@ -48,6 +48,9 @@ const LOG_BYTES_ALONE: usize = 256 << 10;
 /// Pause before a replica is opened again after a disk failure.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
+/// The capacity that the list of effects keeps between two messages.
+const EFFECTS_KEPT_MAX: usize = 512;
+
 /// Sends messages to the other replicas. It never blocks, and may drop messages.
 pub trait PeerLinks: Send {
     fn send(&mut self, to: ReplicaId, message: PeerMessage);
@@ -108,6 +111,7 @@ pub struct GcsShard {
     effects: Vec<ReplicaEffect>,
     admin: Vec<oneshot::Sender<Result<(), AdminError>>>,
     ticks: Option<SpawnHandle>,
+    timer: Option<SpawnHandle>,
     /// The number of the current opening. Reports of earlier ones are ignored.
     opening: u64,
     /// Why the replica cannot write, until it has written again.
@@ -132,6 +136,7 @@ impl GcsShard {
             effects: Vec::new(),
             admin: Vec::new(),
             ticks: None,
+            timer: None,
             opening: 0,
             failure: None,
             judge: 0,
@@ -169,6 +174,18 @@ impl GcsShard {
             let now = this.clock.now();
             if let Some(core) = &mut this.core {
                 core.on_tick(now, &mut this.effects);
+            }
+            this.work(ctx);
+        }));
+    }
+
+    fn set_timer(&mut self, number: u64, after: Duration, ctx: &mut Context<Self>) {
+        self.timer.take().map(|timer| ctx.cancel_future(timer));
+        let opening = self.opening;
+        self.timer = Some(ctx.run_later(after, move |this, ctx| {
+            this.timer = None;
+            if let Some(core) = this.core.as_mut().filter(|_| this.opening == opening) {
+                core.on_timer(number, &mut this.effects);
             }
             this.work(ctx);
         }));
@@ -241,9 +258,10 @@ impl GcsShard {
                     return self.step_aside(&failure, ctx);
                 }
             }
-            for effect in std::mem::take(&mut self.effects) {
-                self.carry_out(effect, out, ctx);
-            }
+            let mut effects = std::mem::take(&mut self.effects);
+            effects.drain(..).for_each(|effect| self.carry_out(effect, out, ctx));
+            effects.shrink_to(EFFECTS_KEPT_MAX);
+            self.effects = effects;
             let Some(disk) = &mut self.disk else { return };
             // A store in memory has completed all jobs.
             match disk.work() {
@@ -337,6 +355,7 @@ impl GcsShard {
                 self.clients.keys().for_each(|client| out.entry(*client).or_default().push(frame.clone()));
                 self.admin.drain(..).for_each(|answer| drop(answer.send(Ok(()))));
             }
+            ReplicaEffect::Timer { number, after_ms } => self.set_timer(number, Duration::from_millis(after_ms), ctx),
             ReplicaEffect::Removed => {
                 tracing::info!(shard = self.setup.index, "this replica was removed from its group");
                 self.send_all(&AnswerFrame::NotLeader { leader: None });

@@ -100,7 +100,11 @@ pub(super) fn at_start(folder: &Path, cluster: u128, node: NodeId, founder: Opti
 fn shard_spec(folder: &Path, cluster: u128, node: NodeId, shard: usize) -> ShardSpec {
     let id = replica_of(node);
     // The group removes the replica while its node is down, and may add it again after a restart.
-    let replica = ReplicaConfig { may_return: true, ..ReplicaConfig::new(id, (node.0 >> 64) as u64 ^ shard as u64) };
+    let mut replica =
+        ReplicaConfig { may_return: true, ..ReplicaConfig::new(id, (node.0 >> 64) as u64 ^ shard as u64) };
+    if crate::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
+        replica.read_lease_ms = 0;
+    }
     let store = store(shard_folder(folder, shard), cluster, shard, id);
     ShardSpec { index: shard, replica, bootstrap: Bootstrap::Join, store }
 }

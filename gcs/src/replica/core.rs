@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A message that confirms an entry or a vote is sent after the disk has reported it durable, in order.
-//! - This half answers a request only by refusing it, and only while no entry contains it.
+//! - This half refuses a request only while no entry contains it. It answers only reads of cached values.
 //! - The same events with the same seed give the same effects.
 
 mod clock;
@@ -16,8 +16,10 @@ mod elections;
 mod faulty;
 mod leadership;
 mod pending_reads;
+mod read_lease;
 mod ready;
 mod status;
+mod value_cache;
 
 use std::collections::VecDeque;
 
@@ -31,6 +33,7 @@ use self::{
     elections::Elections,
     leadership::Leadership,
     pending_reads::{PendingRead, Reads},
+    value_cache::ValueCache,
 };
 pub use self::{
     commands::MembershipError,
@@ -44,7 +47,7 @@ use super::{
 };
 use crate::{
     record,
-    shard::{ClientId, Filter, Request, RequestError, RequestId, SubscriptionId},
+    shard::{ClientId, Effect, Filter, Order, Request, RequestError, RequestId, SubscriptionId},
     tables::{Read, Write},
     Millis,
 };
@@ -163,6 +166,7 @@ impl ReplicaCore {
             PeerMessage::Raft(message) if message.from == from.0 && message.to == self.config.id.0 => {
                 match message.get_msg_type() {
                     MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => self.on_candidate(*message),
+                    MessageType::MsgHeartbeat => self.on_heartbeat(*message),
                     MessageType::MsgTimeoutNow if self.installs() => {}
                     // A snapshot travels in chunks. Its Raft message comes with the last one.
                     MessageType::MsgSnapshot => {}
@@ -184,7 +188,7 @@ impl ReplicaCore {
         }
     }
 
-    /// A client sends a request.
+    /// A client sends a request. `now` must be read after its arrival.
     pub fn on_request(
         &mut self,
         now: Millis,
@@ -201,15 +205,33 @@ impl ReplicaCore {
         } else {
             match what {
                 Request::Write(write) => self.take_write(client, request, &write),
-                Request::Read(read) => {
-                    self.reads.ask(PendingRead::Read { client, request, read });
-                    None
-                }
+                Request::Read(read) => return self.take_read(client, request, read, effects),
             }
         };
         if let Some(error) = refusal {
             effects.push(ReplicaEffect::Refuse { client, request, error });
         }
+    }
+
+    fn take_read(&mut self, client: ClientId, request: RequestId, read: Read, effects: &mut Vec<ReplicaEffect>) {
+        let is_next = self.reads.len() == 0 && !self.reads.has_write_of(client);
+        let is_current = self.applied >= self.raw.raft.raft_log.committed;
+        if !(is_next && is_current && self.use_lease() && self.answer_from_cache(client, request, &read, effects)) {
+            self.reads.ask(PendingRead::Read { client, request, read });
+        }
+    }
+
+    /// Returns whether the value was cached.
+    fn answer_from_cache(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        read: &Read,
+        effects: &mut Vec<ReplicaEffect>,
+    ) -> bool {
+        let Some(reply) = self.reads.cache.answer(read).filter(|_| self.reads.subscribing == 0) else { return false };
+        effects.push(ReplicaEffect::Client(Effect::Reply { client, request, outcome: Ok(reply), order: Order::Now }));
+        true
     }
 
     fn take_write(&mut self, client: ClientId, request: RequestId, write: &Write) -> Option<RequestError> {
@@ -246,6 +268,7 @@ impl ReplicaCore {
         if self.leads() && from.is_none() {
             // The job must precede any later write. Otherwise the client would miss its changes.
             effects.push(ReplicaEffect::Disk(DiskJob::Subscribe { client, subscription, filter, from }));
+            self.reads.subscribing += 1;
         } else if self.leads() {
             self.reads.ask(PendingRead::Subscribe { client, subscription, filter, from });
         } else {
@@ -281,7 +304,13 @@ impl ReplicaCore {
                 // Not only at ticks: a replica without others has few, and may receive many large writes between them.
                 self.compact(effects);
             }
-            DiskDone::Effects(all) => effects.extend(all.into_iter().map(ReplicaEffect::Client)),
+            DiskDone::Effects(all) => {
+                self.reads.subscribing -= all.iter().filter(|effect| effect.answers_subscription()).count();
+                effects.extend(all.into_iter().map(ReplicaEffect::Client));
+            }
+            DiskDone::Value(row, value) => self.reads.cache.insert(row, value),
+            DiskDone::Changed(Some(rows)) => rows.iter().for_each(|row| self.reads.cache.remove(row)),
+            DiskDone::Changed(None) => self.reads.cache = ValueCache::default(),
             DiskDone::Snapshot(snapshot, position) => {
                 self.transfers.taken(snapshot, position.index, effects);
                 let snapshot = ready::snapshot_of(&position);

@@ -33,9 +33,9 @@ use super::{
 };
 use crate::{
     record,
-    shard::{ShardCore, ShardLimits},
+    shard::{ClientId, Effect, RequestId, ShardCore, ShardLimits},
     store::{Batch, Column, Store, View},
-    tables::Write,
+    tables::{keys, KeyValueRead, Read, Reply, Write},
 };
 
 /// The state of a replica as its disk has recovered it.
@@ -181,6 +181,7 @@ impl<S: Store> DiskCore<S> {
                 self.must_sync |= must_sync;
             }
             DiskJob::Install { ticket, hard_state, entries, position } => {
+                self.report_changes(false, done)?;
                 self.install(hard_state.as_ref(), &entries, position)?;
                 done.push(DiskDone::Persisted(ticket));
                 done.push(DiskDone::Applied(self.position.index));
@@ -190,13 +191,10 @@ impl<S: Store> DiskCore<S> {
                 if !answer {
                     effects.clear();
                 }
+                self.report_changes(answer, done)?;
                 done.push(DiskDone::Applied(self.position.index));
             }
-            DiskJob::Read { client, request, read } => {
-                // Consecutive reads share one list.
-                let effects = if let Some(DiskDone::Effects(last)) = done.last_mut() { last } else { &mut effects };
-                self.machine()?.on_read(request, client, &read, effects)?;
-            }
+            DiskJob::Read { client, request, read } => self.read(client, request, &read, done)?,
             DiskJob::Subscribe { client, subscription, filter, from } => {
                 self.machine()?.on_subscribe(client, subscription, filter, from, &mut effects)?;
             }
@@ -233,6 +231,47 @@ impl<S: Store> DiskCore<S> {
         Ok(())
     }
 
+    fn read(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        read: &Read,
+        done: &mut Vec<DiskDone>,
+    ) -> Result<(), ReplicaFailed> {
+        // Consecutive reads share one list.
+        if !matches!(done.last(), Some(DiskDone::Effects(_))) {
+            done.push(DiskDone::Effects(Vec::new()));
+        }
+        let list = done.len() - 1;
+        if let DiskDone::Effects(effects) = &mut done[list] {
+            self.machine()?.on_read(request, client, read, effects)?;
+            if let Some(value) = self.value_of(read, effects.last()) {
+                done.insert(list, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// The report of a user's value, if `reply` contains one. Changes are reported from now on.
+    fn value_of(&mut self, read: &Read, reply: Option<&Effect>) -> Option<DiskDone> {
+        let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
+        let Effect::Reply { outcome: Ok(Reply::Value(value)), .. } = reply? else { return None };
+        self.shard.as_mut()?.changed_values.get_or_insert_default();
+        Some(DiskDone::Value(keys::scoped(namespace, key), value.clone()))
+    }
+
+    /// Reports the values that have changed since the last report. Unless `each` is set, it reports all at once, and no later change.
+    fn report_changes(&mut self, each: bool, done: &mut Vec<DiskDone>) -> Result<(), ReplicaFailed> {
+        let changed = &mut self.machine()?.changed_values;
+        if each {
+            let rows = changed.as_mut().map(std::mem::take).filter(|rows| !rows.is_empty());
+            done.extend(rows.map(|rows| DiskDone::Changed(Some(rows))));
+        } else if changed.take().is_some() {
+            done.push(DiskDone::Changed(None));
+        }
+        Ok(())
+    }
+
     fn append(&mut self, hard_state: Option<&HardState>, entries: &[Entry]) -> Result<(), ReplicaFailed> {
         if let Some(hard_state) = hard_state {
             self.batch.put(Column::Raft, HARD_STATE, hard_state_row(hard_state)?);
@@ -249,12 +288,7 @@ impl<S: Store> DiskCore<S> {
         Ok(())
     }
 
-    fn apply(
-        &mut self,
-        entries: &[Entry],
-        position: Position,
-        effects: &mut Vec<crate::shard::Effect>,
-    ) -> Result<(), ReplicaFailed> {
+    fn apply(&mut self, entries: &[Entry], position: Position, effects: &mut Vec<Effect>) -> Result<(), ReplicaFailed> {
         let mut groups = Vec::with_capacity(entries.len());
         for entry in entries {
             let ProposalRef { now, writes } = ProposalRef::decode(&entry.data)?;

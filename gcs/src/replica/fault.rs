@@ -15,4 +15,6 @@ pub enum Fault {
     ApplyBeforeCommit,
     /// A leader answers reads without confirmation by a majority.
     ReadWithoutConfirmation,
+    /// A follower votes while the leader that it has confirmed still has a read lease.
+    VoteDuringLease,
 }

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -92,6 +93,8 @@ pub struct ShardCore<S> {
     changes: ChangeLog,
     requests: Requests,
     subscriptions: Subscriptions,
+    /// The row keys of the users' values that writes have changed. `None` unless the replica collects them.
+    pub(crate) changed_values: Option<Vec<Bytes>>,
     failed: bool,
 }
 
@@ -110,8 +113,8 @@ impl<S: Store> ShardCore<S> {
         }
         let changes = ChangeLog::open(&store, counters.next_change, limits.changes_max)?;
         let requests = Requests::open(&store, &limits)?;
-        let subscriptions = Subscriptions::default();
-        Ok(Self { store, limits, applied: counters.applied, changes, requests, subscriptions, failed: false })
+        let (applied, subscriptions) = (counters.applied, Subscriptions::default());
+        Ok(Self { store, limits, applied, changes, requests, subscriptions, changed_values: None, failed: false })
     }
 
     /// The number of applied writes. It includes refused ones, but no retries.
@@ -338,6 +341,9 @@ impl<S: Store> ShardCore<S> {
             self.requests.write(&mut own)?;
         }
         let (mut batch, _) = txn.finish();
+        if let Some(changed) = &mut self.changed_values {
+            changed.extend(batch.ops().iter().filter(|op| op.column() == Column::KeyValue).map(|op| op.key().clone()));
+        }
         if state.applied > self.applied {
             let counters = Counters { applied: state.applied, next_change: self.changes.last() + 1 };
             batch.put(Column::Meta, COUNTERS, record::encode(&counters)?);

@@ -59,6 +59,13 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// Each request for a subscription has one such effect.
+    pub(crate) fn answers_subscription(&self) -> bool {
+        matches!(self, Self::Subscribed { .. } | Self::ResyncNeeded { .. } | Self::SubscriptionRefused { .. })
+    }
+}
+
+impl Effect {
     /// The writes that must be durable before this effect.
     #[must_use]
     pub fn order(&self) -> Order {

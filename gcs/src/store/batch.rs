@@ -19,6 +19,12 @@ impl Op {
             Self::Put { column, .. } | Self::Delete { column, .. } => *column,
         }
     }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        match self {
+            Self::Put { key, .. } | Self::Delete { key, .. } => key,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

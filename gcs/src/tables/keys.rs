@@ -46,10 +46,15 @@ pub fn number(number: u64) -> Bytes {
 #[must_use]
 pub fn scoped(namespace: &str, key: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(2 + namespace.len() + key.len());
+    put_scoped(namespace, key, &mut bytes);
+    Bytes::from(bytes)
+}
+
+/// Appends the row key of [`scoped`].
+pub(crate) fn put_scoped(namespace: &str, key: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&u16::try_from(namespace.len()).unwrap_or(u16::MAX).to_be_bytes());
     bytes.extend_from_slice(namespace.as_bytes());
     bytes.extend_from_slice(key);
-    Bytes::from(bytes)
 }
 
 /// The number at the end of a row key from [`number`] or [`call`].

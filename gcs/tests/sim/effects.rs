@@ -52,6 +52,10 @@ impl World {
                 self.say(|| format!("{} receives members {:?}", self.hosts[host].id, members.keys()));
                 self.hosts[host].members = members;
             }
+            ReplicaEffect::Timer { number, after_ms } => {
+                let (life, rate) = (self.hosts[host].life, self.hosts[host].clock.rate);
+                self.queue.push(self.now + after_ms * 1_000_000 / rate, Event::Timer { host, life, number });
+            }
             ReplicaEffect::Removed => {
                 self.say(|| format!("{} is notified of its removal", self.hosts[host].id));
                 if self.rng.chance(700) {

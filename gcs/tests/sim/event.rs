@@ -37,6 +37,7 @@ pub(crate) enum ToWatcher {
 pub(crate) enum Event {
     Tick { host: usize, life: u64 },
     Poll { host: usize, life: u64 },
+    Timer { host: usize, life: u64, number: u64 },
     Peer { host: usize, from: usize, bytes: Vec<u8> },
     PeerGone { host: usize, life: u64, peer: ReplicaId },
     DiskRun { host: usize, life: u64 },
@@ -63,6 +64,7 @@ impl Event {
         match self {
             Self::Tick { host, .. }
             | Self::Poll { host, .. }
+            | Self::Timer { host, .. }
             | Self::Peer { host, .. }
             | Self::PeerGone { host, .. }
             | Self::DiskRun { host, .. }

@@ -74,6 +74,7 @@ pub(crate) struct Plan {
     pub(crate) ids_from: u64,
     pub(crate) election_ticks: usize,
     pub(crate) heartbeat_ticks: usize,
+    pub(crate) read_lease_ms: u16,
     pub(crate) log_entries_max: usize,
     pub(crate) entry_bytes_max: usize,
     pub(crate) waiting_max: usize,
@@ -88,7 +89,7 @@ impl Plan {
         let mut rng = Rng::new(seed ^ 0x5eed);
         let window = rng.range(1, 5) as usize;
         let calm = rng.chance(100);
-        Self {
+        let plan = Self {
             seed,
             replicas: if rng.chance(600) { 3 } else { 5 },
             clients: rng.range(2, 4) as usize,
@@ -112,18 +113,21 @@ impl Plan {
             ids_from: rng.pick(&[0, 1_000, 1 << 62]).unwrap_or(0),
             election_ticks: rng.range(8, 20) as usize,
             heartbeat_ticks: rng.range(2, 3) as usize,
+            read_lease_ms: [0, 4, 60][(seed % 3) as usize],
             log_entries_max: rng.pick(&[6, 12, 40, 200]).unwrap_or(6),
             entry_bytes_max: rng.pick(&[200, 1_000, 10_000]).unwrap_or(200),
             waiting_max: rng.pick(&[4, 1_000]).unwrap_or(4),
             chunk_bytes_max: rng.pick(&[300, 800, 1_500, 1 << 20]).unwrap_or(300),
             limits: (window + rng.range(2, 20) as usize, rng.pick(&[3, 30, 5_000]).unwrap_or(3)),
             fault: None,
-        }
+        };
+        // A lease allows for clocks with rates that differ by a quarter.
+        Self { drift: if plan.read_lease_ms > 0 { plan.drift.min(100) } else { plan.drift }, ..plan }
     }
 
     /// The plan of a seed that searches for a deliberate mistake.
     pub(crate) fn hunt(seed: u64, fault: Fault) -> Self {
-        let plan = Self { fault: Some(fault), ..Self::draw(seed) };
+        let plan = Self { fault: Some(fault), read_lease_ms: 0, ..Self::draw(seed) };
         match fault {
             // A vote that a slow disk is writing, and two candidates.
             Fault::VoteBeforePersist => Self {
@@ -156,6 +160,10 @@ impl Plan {
                 drift: 300,
                 ..plan
             },
+            // The same, with a lease that outlasts the election.
+            Fault::VoteDuringLease => {
+                Self { fault: Some(fault), read_lease_ms: 600, ..Self::hunt(seed, Fault::ReadWithoutConfirmation) }
+            }
             _ => plan,
         }
     }
@@ -165,6 +173,7 @@ impl Plan {
         let mut config = ReplicaConfig::new(id, self.seed.wrapping_add(life << 32));
         config.election_ticks = self.election_ticks;
         config.heartbeat_ticks = self.heartbeat_ticks;
+        config.read_lease_ms = self.read_lease_ms;
         config.log_entries_max = self.log_entries_max;
         config.entry_bytes_max = self.entry_bytes_max;
         config.waiting_max = self.waiting_max;

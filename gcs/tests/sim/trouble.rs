@@ -107,8 +107,10 @@ impl World {
         let clock = &mut self.hosts[host].clock;
         let now = clock.now(self.now).0;
         let to = match self.rng.below(3) {
-            0 => now,
+            0 => now + u64::from(self.plan.read_lease_ms > 0),
             1 => now + self.rng.below(60_000),
+            // A lease needs the clock of the real shell, which has no backward steps.
+            _ if self.plan.read_lease_ms > 0 => now + 1,
             _ => now - self.rng.below(60_000),
         };
         clock.set(self.now, Millis(to), rate);

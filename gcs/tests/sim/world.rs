@@ -109,6 +109,10 @@ impl World {
         match event {
             Event::Tick { host, life } => self.tick(host, life),
             Event::Poll { host, life } if self.lives(host, life) => self.poll(host),
+            Event::Timer { host, life, number } if self.lives(host, life) => self.feed(host, |core, effects| {
+                core.on_timer(number, effects);
+                Ok(())
+            }),
             Event::Peer { host, from, bytes } => self.peer(host, from, &bytes),
             Event::PeerGone { host, life, peer } if self.lives(host, life) => {
                 self.feed(host, |core, _| {
@@ -120,6 +124,7 @@ impl World {
             Event::DiskFlush { host, life } if self.lives(host, life) => self.disk_flush(host),
             Event::DiskResult { host, life, done } if self.lives(host, life) => self.on_disk_result(host, done),
             Event::Poll { .. }
+            | Event::Timer { .. }
             | Event::PeerGone { .. }
             | Event::DiskRun { .. }
             | Event::DiskFlush { .. }

@@ -1,31 +1,41 @@
 //! The clock of a replica: the time of the system, without its backward steps.
 //!
 //! After a backward step this clock continues from its last time at the normal rate. If it stood still instead, no lease would
-//! expire until the system's clock has caught up.
+//! expire until the system's clock has caught up. It also counts the time for which the machine is suspended, as a read lease requires.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use actinic_gcs::Millis;
+use rustix::time::{clock_gettime, ClockId};
+
+/// The time since the start of the machine. Unlike `Instant`, it includes suspensions on Linux.
+fn uptime() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = ClockId::Monotonic;
+    clock_gettime(clock).try_into().unwrap_or_default()
+}
 
 pub(super) struct WallClock {
-    /// The latest time since the Unix epoch, and when it was read.
+    /// The latest time since the Unix epoch, and the uptime at which it was read.
     time: Duration,
-    read_at: Instant,
+    read_at: Duration,
 }
 
 impl WallClock {
     pub(super) fn new() -> Self {
-        Self { time: Duration::ZERO, read_at: Instant::now() }
+        Self { time: Duration::ZERO, read_at: uptime() }
     }
 
     pub(super) fn now(&mut self) -> Millis {
         // In this order. Otherwise each pause between the two calls would set this clock forward.
         let system = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.on_reading(system, Instant::now())
+        self.on_reading(system, uptime())
     }
 
-    fn on_reading(&mut self, system: Duration, read_at: Instant) -> Millis {
-        self.time = system.max(self.time + read_at.saturating_duration_since(self.read_at));
+    fn on_reading(&mut self, system: Duration, read_at: Duration) -> Millis {
+        self.time = system.max(self.time + read_at.saturating_sub(self.read_at));
         self.read_at = read_at;
         Millis(u64::try_from(self.time.as_millis()).unwrap_or(u64::MAX))
     }

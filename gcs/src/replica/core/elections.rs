@@ -11,6 +11,8 @@
 //!   lease (thesis, 6.4.1) has not expired, and the candidate does not repeat it. So the voter keeps such a request for a few ticks
 //!   and processes it once the lease is over. For Raft this is a delayed message.
 //!
+//! *Lease* means the election timeout here. It is independent of the [read lease](super::read_lease).
+//!
 //! Invariants:
 //! - Election timeouts depend on the seed alone.
 //! - A replica without a vote never stands.
@@ -23,7 +25,7 @@ use raft::{
     StateRole,
 };
 
-use super::ReplicaCore;
+use super::{read_lease::Promise, ReplicaCore};
 use crate::replica::{seed::Seeded, ReplicaConfig, ReplicaId};
 
 /// Ticks between the candidacies of two replicas of neighbouring rank.
@@ -43,11 +45,15 @@ pub(super) struct Elections {
     out: BTreeSet<u64>,
     /// Requests of candidates that arrived during the leader's lease: the newest of each, and the ticks that it is still kept.
     early: BTreeMap<u64, (usize, Message)>,
+    pub(super) promise: Promise,
 }
 
 impl Elections {
     pub(super) fn new(config: &ReplicaConfig) -> Self {
+        let mut promise = Promise::default();
+        promise.give(config.read_lease_ms);
         Self {
+            promise,
             seeded: Seeded::new(config.seed, config.id.0),
             timeout: config.election_ticks,
             drawn_for: (u64::MAX, StateRole::Follower),

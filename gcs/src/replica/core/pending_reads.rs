@@ -2,7 +2,7 @@
 //!
 //! A read passes three stages:
 //! 1. It waits for the next round of confirmation.
-//! 2. A majority confirms that the leader still leads (ReadIndex).
+//! 2. A majority confirms that the leader still leads (ReadIndex), unless the leader has a [lease](super::read_lease).
 //! 3. It waits until the rows include every entry that was committed when the read arrived, and all earlier writes of the same
 //!    client.
 //!
@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::{read_lease::ReadLease, value_cache::ValueCache};
 use crate::{
     replica::DiskJob,
     shard::{ClientId, Filter, RequestId, SubscriptionId},
@@ -54,9 +55,13 @@ struct Written {
     last_of: BTreeMap<ClientId, u64>,
 }
 
-/// All waiting reads of a replica.
+/// All waiting reads of a replica, and the means to answer them sooner.
 #[derive(Default)]
 pub(super) struct Reads {
+    pub(super) lease: ReadLease,
+    pub(super) cache: ValueCache,
+    /// The subscriptions that the disk has not answered. No cached value may overtake them: its reader would rely on their changes.
+    pub(super) subscribing: usize,
     written: Written,
     /// Reads of the next round, each with the number of its client's last write before it.
     waiting: Vec<(u64, PendingRead)>,
@@ -76,6 +81,17 @@ impl Reads {
         self.len += 1;
         let after = self.written.last_of.get(&asked.client()).copied().unwrap_or(0);
         self.waiting.push((after, asked));
+    }
+
+    /// Whether a write of this client may not have been passed to the disk yet.
+    pub(super) fn has_write_of(&self, client: ClientId) -> bool {
+        self.written.last_of.contains_key(&client)
+    }
+
+    /// Whether a subscription waits for its confirmation.
+    pub(super) fn is_confirming_subscription(&self) -> bool {
+        let mut asked = self.confirming.values().flat_map(|(_, asked)| asked);
+        asked.any(|asked| matches!(asked, PendingRead::Subscribe { .. }))
     }
 
     /// A write was accepted.
@@ -122,6 +138,12 @@ impl Reads {
         if let Some((needed, asked)) = self.confirming.remove(&round) {
             self.confirmed.push_back((index.max(needed), asked));
         }
+    }
+
+    /// A lease confirms all rounds, in their order.
+    pub(super) fn confirm_all(&mut self, index: u64) {
+        let rounds = std::mem::take(&mut self.confirming).into_values();
+        self.confirmed.extend(rounds.map(|(needed, asked)| (index.max(needed), asked)));
     }
 
     /// Removes and returns the reads that the rows can answer, once the disk was told to apply up to `index`.

@@ -11,7 +11,7 @@ use raft::{
     Ready, Storage,
 };
 
-use super::{Pending, PendingRead, ReplicaCore};
+use super::{read_lease::Round, Pending, PendingRead, ReplicaCore};
 use crate::{
     replica::{
         entry::{self, Proposal},
@@ -68,6 +68,7 @@ impl ReplicaCore {
             self.tell_of_leader(effects);
         }
         self.answer_reads(effects);
+        effects.extend(self.elections.promise.take_timer());
         if self.raw.store().take_snapshot_wanted() {
             self.transfers.want(effects);
         }
@@ -126,8 +127,12 @@ impl ReplicaCore {
                 self.reads.on_confirmed(round, 0);
                 continue;
             }
-            let context = [self.raw.raft.term.to_be_bytes(), round.to_be_bytes()].concat();
-            self.raw.read_index(context);
+            // The time of a subscription's arrival is unknown, so no lease covers it.
+            if !self.reads.is_confirming_subscription() && self.use_lease() {
+                self.reads.confirm_all(self.raw.raft.raft_log.committed);
+            } else {
+                self.start_round(round);
+            }
         }
     }
 
@@ -144,9 +149,9 @@ impl ReplicaCore {
         let committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
         for state in reads {
-            let round = state.request_ctx.get(8..16).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
-            if let Some(round) = round {
-                self.reads.on_confirmed(round, state.index);
+            if let Some(round) = Round::decode(&state.request_ctx) {
+                self.reads.on_confirmed(round.number, state.index);
+                self.reads.lease.on_confirmed(&round);
             }
         }
         let persist = self.remember(hard_state, entries, snapshot, (number, must_sync))?;
@@ -232,7 +237,7 @@ impl ReplicaCore {
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 // Raft must not be called within a ready. It gets the report of a failure afterwards.
                 self.transfers.start(to, self.raw.raft.term, message, effects);
-            } else {
+            } else if let Some(message) = self.elections.promise.hold(message) {
                 effects.push(ReplicaEffect::Send { to, message: PeerMessage::Raft(Box::new(message)) });
             }
         }
@@ -257,6 +262,7 @@ impl ReplicaCore {
         }
         let position = self.position.clone();
         if changed {
+            self.reads.lease.end();
             self.raw.mut_store().set_members(position.members.clone());
             self.step_down_if_out();
         }
@@ -292,8 +298,21 @@ impl ReplicaCore {
     }
 
     fn answer_reads(&mut self, effects: &mut Vec<ReplicaEffect>) {
-        let ready = self.reads.take_ready(self.position.index);
-        effects.extend(ready.into_iter().map(|asked| ReplicaEffect::Disk(asked.into_job())));
+        let is_current = self.applied == self.position.index;
+        for asked in self.reads.take_ready(self.position.index) {
+            let is_answered = match &asked {
+                PendingRead::Read { client, request, read } => {
+                    is_current && self.answer_from_cache(*client, *request, read, effects)
+                }
+                PendingRead::Subscribe { .. } => {
+                    self.reads.subscribing += 1;
+                    false
+                }
+            };
+            if !is_answered {
+                effects.push(ReplicaEffect::Disk(asked.into_job()));
+            }
+        }
     }
 
     fn tell_of_leader(&mut self, effects: &mut Vec<ReplicaEffect>) {

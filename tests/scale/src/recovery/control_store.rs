@@ -103,7 +103,8 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn new(id: ReplicaId, seed: u64) -> Self {
-        let config = ReplicaConfig { election_ticks: 10, heartbeat_ticks: 2, ..ReplicaConfig::new(id, seed) };
+        let config =
+            ReplicaConfig { election_ticks: 10, heartbeat_ticks: 2, read_lease_ms: 0, ..ReplicaConfig::new(id, seed) };
         Self { config, disk: Disk::default(), full_until: 0, running: None }
     }
 

@@ -26,7 +26,8 @@ impl Group {
         let open = |id| {
             let found = Bootstrap::Found(std::clone::Clone::clone(&founders));
             let (_, recovered) = DiskCore::open(MemoryStore::new(), &found, ShardLimits::default()).unwrap();
-            ReplicaCore::open(ReplicaConfig::new(ReplicaId(id), 5), recovered).unwrap()
+            ReplicaCore::open(ReplicaConfig { read_lease_ms: 0, ..ReplicaConfig::new(ReplicaId(id), 5) }, recovered)
+                .unwrap()
         };
         let cores = (1..=replicas).map(open).collect();
         let mut group = Self { cores, sent: VecDeque::new(), now: Millis(1_000), requests: 0 };

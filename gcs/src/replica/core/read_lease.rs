@@ -1,0 +1,154 @@
+//! Read leases: for a few milliseconds after a round of confirmation, the leader answers reads without another one (Ongaro's thesis, 6.4.1).
+//!
+//! 1. The heartbeats of a round carry the length of the lease.
+//! 2. A replica that receives one gives a *promise*: for a little longer than the lease, it sends no vote and no request for votes.
+//! 3. Once a majority has answered, the leader has a lease. It counts from the start of the round.
+//!
+//! Each later leader needs a vote from that majority, so it is elected after the end of the lease. The leader needs no promise: its own vote
+//! ends its term. The thesis uses the election timeout as the lease. These leases are much shorter, since followers elect at once when the
+//! leader's process ends.
+//!
+//! Invariants:
+//! - A lease ends with its term. A change of the members ends it, too, until a majority of the new ones answers a round.
+//! - A replica opens with a promise, since it may have given one before a crash.
+//! - The leader's clock must run at 80 % of the rate of the followers' timers at least, also while its process is paused.
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb::{Message, MessageType};
+
+use super::ReplicaCore;
+use crate::{
+    replica::{PeerMessage, ReplicaEffect, ReplicaId},
+    Millis,
+};
+
+/// The context of a round's heartbeats. Raft returns it when a majority has answered.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Round {
+    pub(super) term: u64,
+    /// Zero if the round only renews the lease.
+    pub(super) number: u64,
+    pub(super) began: Millis,
+    pub(super) lease_ms: u16,
+}
+
+impl Round {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let numbers = [self.term, self.number, self.began.0].map(u64::to_be_bytes);
+        [numbers.as_flattened(), &self.lease_ms.to_be_bytes()].concat()
+    }
+
+    pub(super) fn decode(context: &[u8]) -> Option<Self> {
+        let number = |at: usize| Some(u64::from_be_bytes(*context.get(8 * at..)?.first_chunk()?));
+        let lease_ms = u16::from_be_bytes(*context.get(24..)?.first_chunk()?);
+        Some(Self { term: number(0)?, number: number(1)?, began: Millis(number(2)?), lease_ms })
+    }
+}
+
+/// The lease of a leader.
+#[derive(Default)]
+pub(super) struct ReadLease {
+    term: u64,
+    until: Millis,
+    /// A read from this time on starts a round that renews the lease.
+    renews_at: Millis,
+}
+
+impl ReadLease {
+    /// A majority has answered this round.
+    pub(super) fn on_confirmed(&mut self, round: &Round) {
+        let until = round.began.after(round.lease_ms.into());
+        if round.lease_ms > 0 && (round.term, until) > (self.term, self.until) {
+            (self.term, self.until) = (round.term, until);
+        }
+    }
+
+    pub(super) fn end(&mut self) {
+        self.until = Millis(0);
+    }
+}
+
+/// The promise of a replica, and the messages that wait for its end.
+#[derive(Default)]
+pub(super) struct Promise {
+    /// The number of promises so far.
+    number: u64,
+    is_active: bool,
+    needs_timer: bool,
+    /// The longest lease so far, so that a promise never ends before an earlier one.
+    lease_ms: u16,
+    /// The latest vote or request for each replica.
+    held: BTreeMap<u64, Message>,
+}
+
+impl Promise {
+    /// Covers a lease of this length that has started before now.
+    pub(super) fn give(&mut self, lease_ms: u16) {
+        if lease_ms > 0 {
+            self.number += 1;
+            (self.is_active, self.needs_timer, self.lease_ms) = (true, true, self.lease_ms.max(lease_ms));
+        }
+    }
+
+    /// Returns the message unless it must wait.
+    pub(super) fn hold(&mut self, message: Message) -> Option<Message> {
+        let elects =
+            matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse);
+        if !self.is_active || !elects {
+            return Some(message);
+        }
+        self.held.insert(message.to, message);
+        None
+    }
+
+    /// The timer for a new promise.
+    pub(super) fn take_timer(&mut self) -> Option<ReplicaEffect> {
+        // One millisecond for the resolution of the leader's clock, and a quarter for its rate.
+        let after_ms = ((u64::from(self.lease_ms) + 1) * 5).div_ceil(4);
+        std::mem::take(&mut self.needs_timer).then_some(ReplicaEffect::Timer { number: self.number, after_ms })
+    }
+}
+
+impl ReplicaCore {
+    /// The time of a [`ReplicaEffect::Timer`] has passed.
+    pub fn on_timer(&mut self, number: u64, effects: &mut Vec<ReplicaEffect>) {
+        let promise = &mut self.elections.promise;
+        if number != promise.number {
+            return;
+        }
+        promise.is_active = false;
+        for (to, message) in std::mem::take(&mut promise.held) {
+            effects.push(ReplicaEffect::Send { to: ReplicaId(to), message: PeerMessage::Raft(Box::new(message)) });
+        }
+    }
+
+    pub(super) fn on_heartbeat(&mut self, message: Message) {
+        let round = Round::decode(&message.context).filter(|_| message.term >= self.raw.raft.term);
+        #[cfg(any(test, feature = "suite"))]
+        let round = round.filter(|_| !self.has_fault(crate::replica::Fault::VoteDuringLease));
+        round.into_iter().for_each(|round| self.elections.promise.give(round.lease_ms));
+        // A message that Raft refuses counts as lost.
+        let _ = self.raw.step(message);
+    }
+
+    /// Whether the lease covers all reads that have arrived. Renews it after half of its time.
+    pub(super) fn use_lease(&mut self) -> bool {
+        let (lease, now) = (&self.reads.lease, self.clock.now());
+        let is_valid = self.leads() && lease.term == self.raw.raft.term && now < lease.until;
+        if is_valid && now >= lease.renews_at {
+            self.start_round(0);
+        }
+        is_valid
+    }
+
+    /// Asks a majority to confirm this leader.
+    pub(super) fn start_round(&mut self, number: u64) {
+        let (began, lease_ms) = (self.clock.now(), self.config.read_lease_ms);
+        self.reads.lease.renews_at = began.after(lease_ms.div_ceil(2).into());
+        self.raw.read_index(Round { term: self.raw.raft.term, number, began, lease_ms }.encode());
+    }
+}
+
+#[cfg(test)]
+mod tests;

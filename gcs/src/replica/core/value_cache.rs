@@ -1,0 +1,93 @@
+//! Small values of users that were read lately. The leader answers from them without a round trip to its disk thread.
+//!
+//! The disk reports each value that it reads, and each key that it changes afterwards, in order.
+//!
+//! Invariants:
+//! - A cached value is that of the tables at the last entry that the disk has reported as applied.
+//! - The cache has at most [`SETS`] × [`WAYS`] rows of [`ROW_BYTES_MAX`]: 16 MiB.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::tables::{keys, KeyValueRead, Read, Reply};
+
+const SETS: usize = 4_096;
+/// The rows in a set. A new one replaces the oldest.
+const WAYS: usize = 4;
+/// The maximum size of a row's key and value.
+const ROW_BYTES_MAX: usize = 1_024;
+
+/// A row key, and its value if there is one.
+type CachedRow = (Bytes, Option<Bytes>);
+
+#[derive(Default)]
+pub(super) struct ValueCache {
+    /// Empty until the first value.
+    sets: Vec<Vec<CachedRow>>,
+    /// The buffer for the row key of a read.
+    row: Vec<u8>,
+}
+
+fn set_of(row: &[u8]) -> usize {
+    (xxh3_64(row) % SETS as u64) as usize
+}
+
+impl ValueCache {
+    /// `None` if the disk must answer.
+    pub(super) fn answer(&mut self, read: &Read) -> Option<Reply> {
+        let Read::KeyValue(KeyValueRead::Get { namespace, key }) = read else { return None };
+        if self.sets.is_empty() || namespace.len() + key.len() > ROW_BYTES_MAX {
+            return None;
+        }
+        self.row.clear();
+        keys::put_scoped(namespace, key, &mut self.row);
+        let (_, value) = self.sets[set_of(&self.row)].iter().find(|(row, _)| *row == self.row)?;
+        Some(Reply::Value(value.clone()))
+    }
+
+    pub(super) fn insert(&mut self, row: Bytes, value: Option<Bytes>) {
+        self.remove(&row);
+        if row.len() + value.as_ref().map_or(0, Bytes::len) > ROW_BYTES_MAX {
+            return;
+        }
+        self.sets.resize_with(SETS, Vec::new);
+        let set = &mut self.sets[set_of(&row)];
+        set.truncate(WAYS - 1);
+        set.insert(0, (row, value));
+    }
+
+    pub(super) fn remove(&mut self, row: &[u8]) {
+        if let Some(set) = self.sets.get_mut(set_of(row)) {
+            set.retain(|(cached, _)| cached != row);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(cache: &mut ValueCache, key: &[u8]) -> Option<Reply> {
+        cache.answer(&KeyValueRead::Get { namespace: "n".into(), key: Bytes::copy_from_slice(key) }.into())
+    }
+
+    #[test]
+    fn a_value_is_cached_until_its_removal_unless_it_is_large() {
+        let (mut cache, row) = (ValueCache::default(), keys::scoped("n", b"k"));
+        cache.insert(row.clone(), None);
+        assert_eq!((answer(&mut cache, b"k"), answer(&mut cache, b"l")), (Some(Reply::Value(None)), None));
+        cache.remove(&row);
+        assert_eq!(answer(&mut cache, b"k"), None);
+        cache.insert(row.clone(), None);
+        cache.insert(row, Some(vec![0; ROW_BYTES_MAX].into()));
+        assert_eq!(answer(&mut cache, b"k"), None);
+    }
+
+    #[test]
+    fn new_rows_replace_the_oldest() {
+        let (mut cache, rows) = (ValueCache::default(), 10 * SETS * WAYS);
+        (0..rows).for_each(|key| cache.insert(keys::scoped("n", &key.to_be_bytes()), None));
+        assert_eq!(cache.sets.iter().map(Vec::len).sum::<usize>(), SETS * WAYS);
+        assert!(answer(&mut cache, &(rows - 1).to_be_bytes()).is_some());
+    }
+}
