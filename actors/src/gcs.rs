@@ -17,6 +17,7 @@
 pub mod client;
 mod leader_link;
 mod remote;
+mod request_map;
 pub mod server;
 mod shard;
 

@@ -24,6 +24,7 @@
 mod actor;
 mod actor_states;
 mod callbacks;
+pub(crate) mod compact;
 mod core;
 mod directory;
 mod merge;

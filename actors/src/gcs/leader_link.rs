@@ -27,7 +27,10 @@ use self::{
     core::{LinkCore, LinkEffect, CONNECT_MS_MAX},
 };
 use crate::{
-    gcs::client::messages::{AnswerFrame, Answers, Ask, Frame},
+    gcs::client::{
+        compact::encode_frame,
+        messages::{AnswerFrame, Answers, Ask, Frame},
+    },
     net::{
         frame::{Purpose, FRAME_BYTES_MAX},
         frame_writer::{FrameWriter, WriteError},
@@ -210,7 +213,7 @@ impl ShardLink {
     fn send(&mut self, attempt: u64, frames: &[Frame]) {
         let Some(outgoing) = self.lines.get(&attempt).map(|line| line.outgoing.clone()) else { return };
         for frame in frames {
-            let error = match outgoing.push(frame) {
+            let error = match outgoing.push_encoded(|out| encode_frame(frame, out)) {
                 Ok(()) => continue,
                 // The core will notice the silence, and then everything is sent again.
                 Err(WriteError::Full) => return,

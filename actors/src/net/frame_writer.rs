@@ -77,6 +77,14 @@ impl FrameWriter {
         })
     }
 
+    /// Queues a frame with the body that `encode` appends.
+    pub(crate) fn push_encoded(
+        &self,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        self.push_with(self.bytes_max, encode)
+    }
+
     /// Sets the function by which [`FrameWriter::push_now`] writes.
     pub(crate) fn write_by(&self, now: WriteNow) {
         let _ = self.now.set(now);
@@ -111,8 +119,12 @@ impl FrameWriter {
         if queue.waiting.len() + queue.writing > bytes_max {
             return Err(WriteError::Full);
         }
+        // The writing task sleeps only after it has found the queue empty.
+        let was_empty = queue.waiting.is_empty();
         encode_frame(&mut queue.waiting, encode)?;
-        self.filled.notify_one();
+        if was_empty {
+            self.filled.notify_one();
+        }
         Ok(())
     }
 
@@ -193,7 +205,8 @@ impl FrameWriter {
     }
 }
 
-fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
+/// Appends a body as MessagePack.
+pub(crate) fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result<(), WriteError> {
     rmp_serde::encode::write(&mut bytes.writer(), body).map_err(|_| WriteError::Unencodable)
 }
 

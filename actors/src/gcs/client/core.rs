@@ -16,10 +16,7 @@
 
 mod watches;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use actinic_gcs::{
     shard::{shard_of, Change, Filter, Request, RequestError, RequestId, SubscriptionId},
@@ -38,6 +35,7 @@ use super::{
     messages::{AnswerFrame, Frame},
     GcsError,
 };
+use crate::gcs::request_map::RequestMap;
 
 /// Limit of the requests in flight to one shard: half of what a shard remembers of a client.
 pub(crate) const WINDOW: usize = 512;
@@ -102,7 +100,7 @@ struct Link<W> {
     checkpoints: FxHashMap<(ActorId, u32), (Write, W)>,
     /// Frames to send again, before any new one.
     again: Vec<Frame>,
-    in_flight: BTreeMap<RequestId, InFlight<W>>,
+    in_flight: RequestMap<InFlight<W>>,
     /// The size of the values in these requests.
     value_bytes: usize,
     /// The number of requests sent, without retries.
@@ -112,15 +110,15 @@ struct Link<W> {
 impl<W> Link<W> {
     /// Whether another request can be sent.
     fn has_room(&self) -> bool {
-        let oldest = self.in_flight.first_key_value();
+        let oldest = self.in_flight.values().next();
         self.in_flight.len() < WINDOW
             && self.value_bytes < VALUE_BYTES_MAX
-            && oldest.is_none_or(|(_, oldest)| self.sent - oldest.place < SPAN_MAX)
+            && oldest.is_none_or(|oldest| self.sent - oldest.place < SPAN_MAX)
     }
 
     /// Removes a request in flight.
     fn take(&mut self, request: RequestId) -> Option<InFlight<W>> {
-        let taken = self.in_flight.remove(&request)?;
+        let taken = self.in_flight.remove(request)?;
         self.value_bytes -= value_bytes(&taken.what);
         Some(taken)
     }
@@ -175,7 +173,7 @@ impl<W> ClientCore<W> {
             queue: VecDeque::new(),
             checkpoints: FxHashMap::default(),
             again: Vec::new(),
-            in_flight: BTreeMap::new(),
+            in_flight: RequestMap::default(),
             value_bytes: 0,
             sent: 0,
         };
@@ -221,7 +219,10 @@ impl<W> ClientCore<W> {
     /// a part. The outcome is returned when all have answered.
     pub(crate) fn read(&mut self, read: Read, waiter: W) {
         let shards = self.links.len();
-        let parts = if shards > 1 { read.split(shards) } else { Vec::new() };
+        if shards == 1 {
+            return self.enqueue(0, Request::Read(read), Origin::Whole(waiter), false);
+        }
+        let parts = read.split(shards);
         if !parts.is_empty() {
             let (asked, places) =
                 parts.into_iter().map(|ReadPart { shard, read, places }| ((shard, read.into()), places)).unzip();
@@ -229,7 +230,6 @@ impl<W> ClientCore<W> {
         }
         match read.route() {
             Route::Key(hash) => self.enqueue(shard_of(hash, shards), Request::Read(read), Origin::Whole(waiter), false),
-            Route::Every if shards == 1 => self.enqueue(0, Request::Read(read), Origin::Whole(waiter), false),
             Route::Every => {
                 let parts = (0..shards).map(|shard| (shard, Request::Read(read.clone()))).collect();
                 self.fan_out(Whole::Pages(read), parts, waiter, false);
@@ -294,6 +294,7 @@ impl<W> ClientCore<W> {
         let mut all = Vec::new();
         for (shard, link) in self.links.iter_mut().enumerate() {
             let mut frames = std::mem::take(&mut link.again);
+            frames.reserve(link.queue.len().min(WINDOW.saturating_sub(link.in_flight.len())));
             while link.has_room() {
                 let (what, origin, is_record) = match link.queue.pop_front() {
                     None => break,
@@ -391,7 +392,7 @@ impl<W> ClientCore<W> {
         let mut given_up = Vec::new();
         for (request, waiting) in link.in_flight.iter_mut().filter(|(_, waiting)| waiting.sent_at <= before) {
             if before < Millis(u64::MAX) && waiting.attempts >= ATTEMPTS_MAX && !waiting.is_record {
-                given_up.push(*request);
+                given_up.push(request);
                 continue;
             }
             // Reopening a shard does not count as an attempt: it does not mean that the shard failed to answer.
@@ -399,7 +400,7 @@ impl<W> ClientCore<W> {
                 waiting.attempts += 1;
                 waiting.sent_at = now;
             }
-            link.again.push(Frame::Request { request: *request, what: waiting.what.clone() });
+            link.again.push(Frame::Request { request, what: waiting.what.clone() });
         }
         for request in given_up {
             let Some(InFlight { origin, attempts, .. }) = self.links[shard].take(request) else {

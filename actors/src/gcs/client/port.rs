@@ -22,6 +22,7 @@ use actinic_gcs::{
     ActorId, PlacementGroupId,
 };
 use actix::Recipient;
+use crossbeam::utils::CachePadded;
 use parking_lot::{Condvar, Mutex};
 
 use super::{actor_states::ActorTransition, GcsError};
@@ -33,39 +34,60 @@ pub type OnChange = Arc<dyn Fn(Change) + Send + Sync>;
 /// Limit of the unanswered requests.
 const UNANSWERED_MAX: usize = 4_096;
 
-#[derive(Default)]
+/// Counts the unanswered requests. Callers and the client write separate cache lines, since they often run at the same time.
 struct Unanswered {
+    /// The requests that can be made without a look at `answered`.
+    room: CachePadded<Mutex<usize>>,
+    answered: CachePadded<Answered>,
+}
+
+#[derive(Default)]
+struct Answered {
+    /// The answers that are not part of the room yet.
     count: Mutex<usize>,
-    has_room: Condvar,
+    has_some: Condvar,
+}
+
+impl Default for Unanswered {
+    fn default() -> Self {
+        Self { room: Mutex::new(UNANSWERED_MAX).into(), answered: CachePadded::default() }
+    }
 }
 
 impl Unanswered {
     fn add_one(&self) {
-        let mut count = self.count.lock();
-        while *count >= UNANSWERED_MAX {
-            self.has_room.wait(&mut count);
+        let mut room = self.room.lock();
+        if *room == 0 {
+            let mut answered = self.answered.count.lock();
+            self.answered.has_some.wait_while(&mut answered, |answered| *answered == 0);
+            *room = std::mem::take(&mut *answered);
         }
-        *count += 1;
+        *room -= 1;
     }
 
     fn remove_one(&self) {
-        *self.count.lock() -= 1;
-        self.has_room.notify_one();
+        *self.answered.count.lock() += 1;
+        self.answered.has_some.notify_one();
     }
 }
 
 /// The place of one outcome. It is much smaller than a channel.
-#[derive(Debug, Default)]
 struct OutcomeSlot {
     outcome: Mutex<Option<Result<Reply, GcsError>>>,
     is_filled: Condvar,
+    unanswered: Arc<Unanswered>,
+}
+
+impl fmt::Debug for OutcomeSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.outcome.fmt(f)
+    }
 }
 
 /// The way to a thread that waits for an answer. If it is dropped, the thread gets [`GcsError::Closed`].
 pub(super) struct Answer {
     /// `None` once it is filled.
     slot: Option<Arc<OutcomeSlot>>,
-    unanswered: Arc<Unanswered>,
 }
 
 impl Answer {
@@ -75,6 +97,7 @@ impl Answer {
 
     fn fill(&mut self, outcome: Result<Reply, GcsError>) {
         let Some(slot) = self.slot.take() else { return };
+        slot.unanswered.remove_one();
         *slot.outcome.lock() = Some(outcome);
         slot.is_filled.notify_one();
     }
@@ -83,7 +106,6 @@ impl Answer {
 impl Drop for Answer {
     fn drop(&mut self) {
         self.fill(Err(GcsError::Closed));
-        self.unanswered.remove_one();
     }
 }
 
@@ -222,8 +244,9 @@ impl GcsPort {
             return Pending(Err(GcsError::Callback));
         }
         self.unanswered.add_one();
-        let slot = Arc::<OutcomeSlot>::default();
-        self.push(event(Answer { slot: Some(slot.clone()), unanswered: self.unanswered.clone() }));
+        let (outcome, is_filled, unanswered) = (Mutex::default(), Condvar::new(), self.unanswered.clone());
+        let slot = Arc::new(OutcomeSlot { outcome, is_filled, unanswered });
+        self.push(event(Answer { slot: Some(slot.clone()) }));
         Pending(Ok(slot))
     }
 
@@ -278,6 +301,17 @@ mod tests {
     use actinic_gcs::tables::JobWrite;
 
     use super::*;
+
+    #[test]
+    fn answers_make_room_for_as_many_requests() {
+        let unanswered = Unanswered::default();
+        (0..UNANSWERED_MAX).for_each(|_| unanswered.add_one());
+        thread::scope(|scope| {
+            scope.spawn(|| (0..3).for_each(|_| unanswered.add_one()));
+            (0..3).for_each(|_| unanswered.remove_one());
+        });
+        assert_eq!((*unanswered.room.lock(), *unanswered.answered.count.lock()), (0, 0));
+    }
 
     #[test]
     fn a_record_does_not_wait_for_unanswered_requests() {

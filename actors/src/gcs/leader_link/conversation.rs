@@ -3,13 +3,12 @@
 use std::{io::ErrorKind, time::Duration};
 
 use actix::{Message, WeakAddr};
-use bytes::Bytes;
 
 use super::{core::SILENCE_MS_MAX, ShardLink};
 use crate::{
-    gcs::client::messages::AnswerFrame,
+    gcs::client::{compact::decode_answer, messages::AnswerFrame},
     net::{
-        frame::{decode, FRAME_BYTES_MAX},
+        frame::FRAME_BYTES_MAX,
         frame_reader::{FrameReader, ReadError},
         frame_writer::FrameWriter,
         stream::Stream,
@@ -53,12 +52,13 @@ pub(super) async fn converse(
                 Ok(None) => return ReadError::Io(ErrorKind::ConnectionAborted.into()),
                 Err(error) => return error,
             };
-            let frames: Result<Vec<AnswerFrame>, _> =
-                bodies.iter().filter(|body| !Bytes::is_empty(body)).map(|body| decode(body)).collect();
-            match (frames, link.upgrade()) {
+            let mut frames = Vec::with_capacity(bodies.len());
+            let mut bodies = bodies.into_iter().filter(|body| !body.is_empty());
+            let decoded = bodies.try_for_each(|body| decode_answer(&body).map(|frame| frames.push(frame)));
+            match (decoded, link.upgrade()) {
                 // Waits until the link has handled the frames.
-                (Ok(frames), Some(link)) => drop(link.send(ReceivedFrames { attempt, frames }).await),
-                (Ok(_), None) => return ReadError::Io(ErrorKind::ConnectionAborted.into()),
+                (Ok(()), Some(link)) => drop(link.send(ReceivedFrames { attempt, frames }).await),
+                (Ok(()), None) => return ReadError::Io(ErrorKind::ConnectionAborted.into()),
                 (Err(error), _) => return error.into(),
             }
         }

@@ -28,11 +28,14 @@ use parking_lot::Mutex;
 
 use crate::{
     gcs::{
-        client::messages::{AnswerFrame, Answers, Ask, ClientGone, Frame, FromPeer, PeerGone},
+        client::{
+            compact::{self, FrameDecoder},
+            messages::{AnswerFrame, Answers, Ask, ClientGone, FromPeer, PeerGone},
+        },
         GcsShard,
     },
     net::{
-        frame::{decode, FrameError, FRAME_BYTES_MAX},
+        frame::{FrameError, FRAME_BYTES_MAX},
         frame_reader::{FrameReader, ReadError},
         frame_writer::{FrameWriter, WriteError},
         stream::{Reading, Stream},
@@ -109,7 +112,7 @@ impl ServerConnection {
 
     fn push(&mut self, frame: &AnswerFrame) -> Result<(), WriteError> {
         if !matches!(frame, AnswerFrame::Change { .. }) {
-            return self.outgoing.push(frame);
+            return self.outgoing.push_encoded(|out| compact::encode_answer(frame, out));
         }
         let unsent = self.outgoing.len();
         self.change_bytes = self.change_bytes.min(unsent);
@@ -177,14 +180,16 @@ impl Reader {
     }
 
     async fn read_client(mut self, client: ClientId, answers: Recipient<Answers>) -> Result<(), Ended> {
+        let mut decoder = FrameDecoder::default();
         loop {
-            let mut frames = Vec::new();
-            for body in self.next().await? {
+            let bodies = self.next().await?;
+            let mut frames = Vec::with_capacity(bodies.len());
+            for body in bodies {
                 if body.is_empty() {
                     // Answers a ping.
                     let _ = self.outgoing.push_bytes(&[]);
                 } else {
-                    frames.push(decode::<Frame>(&body)?);
+                    frames.push(decoder.decode(&body)?);
                 }
             }
             if !self.newest.is_newest(self.me, self.number) {

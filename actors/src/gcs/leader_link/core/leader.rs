@@ -2,11 +2,9 @@
 //!
 //! While a request is unanswered, a ping is in transit or will be sent soon.
 
-use std::collections::BTreeSet;
-
 use actinic_gcs::{shard::RequestId, Millis};
 
-use crate::gcs::client::messages::Frame;
+use crate::gcs::{client::messages::Frame, request_map::RequestMap};
 
 /// Silence before a ping while requests are unanswered: a fifth of the shortest time in which a group notices the loss of its
 /// leader.
@@ -41,7 +39,7 @@ enum Doubt {
 pub(super) struct Leader {
     pub(super) attempt: u64,
     pub(super) place: usize,
-    unanswered: BTreeSet<RequestId>,
+    unanswered: RequestMap<()>,
     /// The time of the latest message, or of the first unanswered request if that is later.
     quiet_since: Millis,
     doubt: Doubt,
@@ -49,7 +47,7 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn new(attempt: u64, place: usize, now: Millis) -> Self {
-        Self { attempt, place, unanswered: BTreeSet::new(), quiet_since: now, doubt: Doubt::No }
+        Self { attempt, place, unanswered: RequestMap::default(), quiet_since: now, doubt: Doubt::No }
     }
 
     /// The time of the next step if nothing arrives.
@@ -84,10 +82,11 @@ impl Leader {
     /// These frames were sent.
     pub(super) fn on_sent(&mut self, now: Millis, frames: &[Frame]) {
         let had_none = self.unanswered.is_empty();
-        self.unanswered.extend(frames.iter().filter_map(|frame| match frame {
-            Frame::Request { request, .. } | Frame::StaleRead { request, .. } => Some(*request),
-            Frame::Subscribe { .. } | Frame::Unsubscribe(_) => None,
-        }));
+        for frame in frames {
+            if let Frame::Request { request, .. } | Frame::StaleRead { request, .. } = frame {
+                self.unanswered.insert(*request, ());
+            }
+        }
         if had_none && !self.unanswered.is_empty() {
             self.quiet_since = now;
         }
@@ -100,7 +99,7 @@ impl Leader {
 
     /// A request was answered, by any replica.
     pub(super) fn on_answered(&mut self, request: RequestId) {
-        self.unanswered.remove(&request);
+        self.unanswered.remove(request);
     }
 
     pub(super) fn has_answered_all(&self) -> bool {
