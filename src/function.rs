@@ -9,8 +9,7 @@ use actinic_actors::{
     options::TaskOptions,
     protocol::RunTask,
     runtime::{
-        blocking,
-        context::{self, Frame},
+        blocking, context,
         engine::Engine,
         resource_scheduler::invalid_demand,
         task::{Grant, Object, Task, TaskKind},
@@ -113,16 +112,16 @@ impl<F: Function> Invoke for FunctionCall<F> {
         let gpus = cell.head.grant().map(|grant| grant.gpus.clone());
         let task: Arc<dyn Task> = cell.clone();
         node.observer.on_start(&cell.head);
-        context::push_frame(Frame::of(task, gpus));
-        let ran = cell.run_body(node, || F::run(params));
-        let frame = context::pop_frame();
-        match (ran, frame) {
-            (Ok(Some(future)), Some(frame)) => {
+        context::begin_task(task, gpus);
+        match cell.run_body(node, || F::run(params)) {
+            Ok(None) => context::end_task(),
+            Ok(Some(future)) => {
+                let Some(frame) = context::pop_frame() else { return };
                 let future = cell.clone().settle_later(node.clone(), future);
                 cell.fly(node, frame, Box::pin(future));
             }
-            (Ok(_), _) => {}
-            (Err(panic), _) => {
+            Err(panic) => {
+                context::end_task();
                 let error = cell.panicked(panic);
                 cell.end(node, Err(error));
             }

@@ -112,6 +112,7 @@ pub struct MethodCall<M: Method> {
 impl<M: Method> Invoke for MethodCall<M> {
     type Args = M::Args;
     type Out = M::Out;
+    const IS_INLINE: bool = M::IS_INLINE;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
         // A method runs in a turn of its actor, so this cell is never in a queue of tasks.
@@ -288,13 +289,13 @@ pub(crate) fn call_on<M: Method>(
         method: PhantomData,
     });
     let refs = M::Out::refs(&cell);
-    offer(thread, actor, cell, M::IS_INLINE);
+    offer(thread, actor, cell);
     refs
 }
 
 /// Registers a new call, and adds it to the mailbox of its actor.
 #[inline]
-pub(crate) fn offer<A, K>(thread: &ThreadState, actor: &Arc<ActorCell<A>>, cell: Arc<TaskCell<K>>, is_inline: bool)
+pub(crate) fn offer<A, K>(thread: &ThreadState, actor: &Arc<ActorCell<A>>, cell: Arc<TaskCell<K>>)
 where
     A: Send + Sync + 'static,
     K: Invoke,
@@ -309,7 +310,7 @@ where
         // there.
         actor.offer(cell.clone(), false, Some(thread));
         arm(&cell);
-    } else if is_inline {
+    } else if K::IS_INLINE {
         actor.offer_inline(cell, thread);
     } else {
         actor.offer(cell, true, Some(thread));

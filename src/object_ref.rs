@@ -120,6 +120,16 @@ impl<T: Data> ObjectRef<T> {
         self.cell().slot().outcome().is_some()
     }
 
+    /// A copy of the value, if it is ready and needs no decoding.
+    #[cfg(feature = "web")]
+    #[inline]
+    pub(crate) fn live_value(&self) -> Option<T> {
+        match self.cell().slot().outcome()? {
+            Ok(Stored::Live(value)) => Some(value.clone()),
+            _ => None,
+        }
+    }
+
     /// The value, if it is ready: see [`ObjectRef::is_ready`].
     ///
     /// On a cluster, a ready value over 100 KiB can be on another machine. Then this waits until it is fetched, or computed again

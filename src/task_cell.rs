@@ -21,7 +21,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
-    protocol::{RunTask, TraceParent},
+    protocol::{Payload, RunTask, TraceParent},
     runtime::{
         actor::inflight::{End, Inflight},
         context::{self, Frame, ThreadState},
@@ -118,6 +118,8 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     const IS_ASYNC: bool = false;
     /// See [`Task::is_exclusive`].
     const IS_EXCLUSIVE: bool = false;
+    /// See [`Method::IS_INLINE`](crate::method::Method::IS_INLINE).
+    const IS_INLINE: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
     fn function() -> Option<FunctionId> {
         None
@@ -688,7 +690,7 @@ impl<K: Invoke> Task for TaskCell<K> {
                 .dependencies()
                 .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
             trace: self.trace_parent(),
-            payload: Box::default(),
+            payload: Payload::new(),
         };
         let exported = panics::catch(|| K::Args::export(args.borrow(), exporter))
             .unwrap_or_else(|panic| Err(self.panicked(panic)));

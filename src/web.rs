@@ -157,6 +157,9 @@ impl ResponseError for Error {
 /// # Errors
 /// The error of the task.
 pub async fn json<T: Data>(value: ObjectRef<T>) -> Result<Json<T>> {
+    if let Some(ready) = value.live_value() {
+        return Ok(Json(ready));
+    }
     Ok(Json(value.cancel_on_drop().await?))
 }
 

@@ -539,8 +539,11 @@ pub struct RunTask {
     pub trace: Option<Box<TraceParent>>,
     /// Bytes that only the importer of `function` reads. Unlike an argument, they cost a single allocation. Usually empty.
     #[serde(default, with = "as_bytes")]
-    pub payload: Box<[u8]>,
+    pub payload: Payload,
 }
+
+/// See [`RunTask::payload`]. A short one needs no allocation.
+pub type Payload = smallvec::SmallVec<[u8; 48]>;
 
 /// Encodes bytes as one binary value, not as a sequence of numbers.
 mod as_bytes {
@@ -550,7 +553,7 @@ mod as_bytes {
         serializer.serialize_bytes(bytes)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<[u8]>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<super::Payload, D::Error> {
         Ok(Vec::from(bytes::Bytes::deserialize(deserializer)?).into())
     }
 }

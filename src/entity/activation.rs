@@ -99,6 +99,7 @@ pub(crate) struct Activation {
 pub(super) struct Entered<'a>(&'a Activation);
 
 impl Drop for Entered<'_> {
+    #[inline]
     fn drop(&mut self) {
         if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
             self.0.stop();
@@ -148,6 +149,7 @@ impl Activation {
         (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
     }
 
+    #[inline]
     pub(super) fn actor<A: 'static>(&self) -> &Arc<ActorCell<A>> {
         self.typed_cell.downcast_ref().expect("invariant: an activation is found by the name of its class")
     }

@@ -31,7 +31,8 @@ use super::{
     activation::{Activation, Attempt, Skipped},
     address::EntityRef,
     direct::{has_no_params, opaque_args},
-    own_timer, remote_call,
+    own_timer,
+    remote_call::{self, Origin},
     system::{self, Access},
     wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
 };
@@ -58,15 +59,23 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
         _ => return crate::method::call::<M>(handle, args),
     };
     let called = context::with_thread(|thread| {
-        let cached = entity.cached.get().filter(|cached| Arc::ptr_eq(cached.actor::<M::Actor>().node(), &thread.node));
-        if let Some((activation, _entered)) = cached.and_then(|cached| Some((cached, cached.enter()?))) {
-            return Ok(call_activation::<M>(thread, activation, args));
+        if let Some(activation) = entity.cached.get() {
+            let actor = activation.actor::<M::Actor>();
+            if let Some(_entered) = Arc::ptr_eq(actor.node(), &thread.node).then(|| activation.enter()).flatten() {
+                return match activation.class.is_durable() {
+                    true => call_as_attempt::<M>(thread, activation, args),
+                    false => call_on::<M>(thread, actor, args),
+                };
+            }
+        } else if let Some(to) = entity.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) {
+            return remote_call::submit::<M>(thread, to.clone(), Origin::default(), args);
         }
-        call_uncached::<M>(thread, entity, args)
+        call_uncached::<M>(thread, entity, args).unwrap_or_else(|error| M::Out::failed(error, None))
     });
-    called.and_then(|called| called).unwrap_or_else(|error| M::Out::failed(error, None))
+    called.unwrap_or_else(|error| M::Out::failed(error, None))
 }
 
+#[inline(never)]
 fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::Args) -> Result<Refs<M>, TaskError> {
     let is_own =
         |actor| system::local_host(&thread.node).is_some_and(|host| host.has_activation(&entity.address, actor));
@@ -104,7 +113,7 @@ fn call_activation<M: Method>(thread: &ThreadState, activation: &Arc<Activation>
 fn call_as_attempt<M: Method>(thread: &ThreadState, activation: &Arc<Activation>, args: M::Args) -> Refs<M> {
     let cell = EntityCall::<M>::create(thread, activation, Some(args), None);
     let refs = M::Out::refs(&cell);
-    offer(thread, activation.actor(), cell, false);
+    offer(thread, activation.actor(), cell);
     refs
 }
 
@@ -126,7 +135,7 @@ pub(super) fn deliver<M: Method>(
         cell.head.mark_essential();
     }
     let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);
-    offer(thread, activation.actor(), cell, false);
+    offer(thread, activation.actor(), cell);
 }
 
 /// Adds a [direct call](super::direct) to the mailbox of an activation.

@@ -207,10 +207,12 @@ impl EntityType {
         }
     }
 
+    #[inline]
     pub(super) fn settings(&self) -> &EntitySettings {
         self.settings.get_or_init(self.settings_of)
     }
 
+    #[inline]
     pub(super) fn is_durable(&self) -> bool {
         self.settings().durability.is_some()
     }

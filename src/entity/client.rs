@@ -68,6 +68,8 @@ pub(super) struct Client {
     /// The calls that wait for their arguments or behind such calls, by caller and entity.
     pub(super) stalled: Mutex<HashMap<(TaskId, ActorId), StalledCalls>>,
     thread: OnceLock<Thread>,
+    /// Whether this process has ever had a host.
+    pub(super) has_host: AtomicBool,
     is_closed: AtomicBool,
 }
 
@@ -103,11 +105,18 @@ impl Client {
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             thread: OnceLock::new(),
+            has_host: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
         let own = client.clone();
         let _ = client.thread.set(spawn(node, "routes", move |node| own.find_routes(node))?.thread().clone());
         Ok(client)
+    }
+
+    /// Whether this is the client of `node`, and no entity can be the caller.
+    #[inline]
+    pub(super) fn calls_from_outside(&self, node: &Arc<Engine>) -> bool {
+        self.node.as_ptr() == Arc::as_ptr(node) && !self.has_host.load(Ordering::Acquire)
     }
 
     /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
@@ -141,6 +150,7 @@ impl Client {
     }
 
     /// Counts a [direct call](super::direct), and returns its number, its host and the generation. `None` if it must be a request.
+    #[inline]
     pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
         let mut core = self.lanes[usize::from(partition)].core.lock();
         let (number, (host, generation)) = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct())??;
@@ -151,6 +161,7 @@ impl Client {
         Some((number, host.clone(), *generation))
     }
 
+    #[inline]
     pub(super) fn on_direct_answer(&self, partition: u16) {
         self.lanes[usize::from(partition)].core.lock().on_direct_answer();
     }

@@ -18,7 +18,7 @@ use actinic_actors::{
     core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
     data::codec::{Encoded, Parts},
     error::{TaskError, TaskErrorKind},
-    protocol::{RunTask, TraceParent, WireArg},
+    protocol::{Payload, RunTask, TraceParent, WireArg},
     runtime::{
         actor::AnyActor,
         context,
@@ -28,7 +28,7 @@ use actinic_actors::{
     },
 };
 use actinic_gcs::{ActorId, FunctionId};
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 
 use super::{
     activation::Activation,
@@ -89,16 +89,16 @@ pub(super) struct DirectHeader<'a> {
 }
 
 impl<'a> DirectHeader<'a> {
-    fn encode(&self, params: &[u8]) -> Box<[u8]> {
-        let mut bytes = Vec::with_capacity(14 + self.method.len() + self.to.len() + params.len());
-        bytes.put_u64(self.generation);
-        bytes.put_u16(self.origin.map_or(0, |partition| partition + 1));
-        bytes.put_u16(self.method.len() as u16);
-        bytes.put_u16(self.to.len() as u16);
-        bytes.put_slice(self.method);
-        bytes.put_slice(self.to);
-        bytes.put_slice(params);
-        bytes.into()
+    fn encode(&self, params: &[u8]) -> Payload {
+        let mut fixed = [0; 14];
+        fixed[..8].copy_from_slice(&self.generation.to_be_bytes());
+        fixed[8..10].copy_from_slice(&self.origin.map_or(0, |partition| partition + 1).to_be_bytes());
+        fixed[10..12].copy_from_slice(&(self.method.len() as u16).to_be_bytes());
+        fixed[12..].copy_from_slice(&(self.to.len() as u16).to_be_bytes());
+        let parts = [&fixed, self.method, self.to, params];
+        let mut bytes = Payload::with_capacity(parts.iter().map(|part| part.len()).sum());
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        bytes
     }
 
     /// Returns the header and the parameters.
@@ -119,8 +119,35 @@ pub(super) struct DirectCall {
     pub(super) host: ActorId,
     pub(super) generation: u64,
     pub(super) origin: Option<u16>,
-    /// Empty if the method has no parameters.
-    pub(super) args: Encoded,
+    pub(super) args: DirectArgs,
+}
+
+/// The encoded parameters of a direct call, in a third of the size of [`Encoded`].
+#[derive(Clone)]
+pub(super) enum DirectArgs {
+    /// Without buffers and references. Empty if the method has no parameters.
+    Plain(Vec<u8>),
+    Full(Box<Encoded>),
+}
+
+impl From<Encoded> for DirectArgs {
+    #[inline]
+    fn from(args: Encoded) -> Self {
+        match args.buffers.is_empty() && args.refs.is_empty() {
+            true => Self::Plain(args.meta),
+            false => Self::Full(Box::new(args)),
+        }
+    }
+}
+
+impl From<DirectArgs> for Encoded {
+    #[inline]
+    fn from(args: DirectArgs) -> Self {
+        match args {
+            DirectArgs::Plain(meta) => Self { meta, ..Self::default() },
+            DirectArgs::Full(args) => *args,
+        }
+    }
 }
 
 impl DirectCall {
@@ -131,18 +158,14 @@ impl DirectCall {
         (to, method): (&Address, &str),
         exporter: &dyn TaskEncoder,
     ) -> Result<Box<RunTask>, TaskError> {
-        let (header, args) = (
-            DirectHeader {
-                generation: self.generation,
-                origin: self.origin,
-                method: method.as_bytes(),
-                to: to.as_bytes(),
-            },
-            &self.args,
-        );
-        let (payload, args) = match args.buffers.is_empty() && args.refs.is_empty() {
-            true => (header.encode(&args.meta), Vec::new()),
-            false => (header.encode(&[]), vec![WireArg::Value(exporter.value(WireForm::Inline(args.clone().into()))?)]),
+        let Self { generation, origin, .. } = *self;
+        let header = DirectHeader { generation, origin, method: method.as_bytes(), to: to.as_bytes() };
+        let (payload, args) = match &self.args {
+            DirectArgs::Plain(params) => (header.encode(params), Vec::new()),
+            DirectArgs::Full(args) => {
+                let value = exporter.value(WireForm::Inline(Encoded::clone(args).into()))?;
+                (header.encode(&[]), vec![WireArg::Value(value)])
+            }
         };
         Ok(Box::new(RunTask {
             id: head.id,

@@ -104,7 +104,7 @@ impl Lease {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        (self.began.elapsed().as_millis() as u64) < self.until_ms.load(Ordering::Acquire)
+        self.began.elapsed() < Duration::from_millis(self.until_ms.load(Ordering::Acquire))
     }
 }
 
@@ -154,6 +154,7 @@ impl Host {
         url: StorageUrl,
         client: Option<Arc<Client>>,
     ) -> Result<Arc<Self>, TaskError> {
+        client.iter().for_each(|client| client.has_host.store(true, Ordering::Release));
         let partition = |_| Partition { is_owned: AtomicBool::new(client.is_none()), ..Partition::default() };
         let host = Arc::new(Self {
             node: Arc::downgrade(node),
@@ -184,10 +185,12 @@ impl Host {
         self.cluster.is_some()
     }
 
+    #[inline]
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
+    #[inline]
     pub(super) fn has_lease(&self) -> bool {
         self.cluster.as_ref().is_none_or(|(_, lease)| lease.is_valid())
     }

@@ -34,7 +34,7 @@ use super::{
     activation::Activation,
     address::{Address, EntityRef},
     client::Client,
-    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectCall},
+    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectArgs, DirectCall},
     system,
     wire::{Delivery, Message, Outcome, Urgency},
 };
@@ -152,27 +152,43 @@ struct Sent {
     direct: Option<DirectCall>,
 }
 
+/// The entity that makes a call, if any does.
+#[derive(Default)]
+pub(super) struct Origin {
+    /// See [`Urgency::origin`].
+    partition: Option<u16>,
+    /// Its actor, if it calls itself. With this id, a method that waits for the call gets the error `Deadlock`.
+    own_actor: Option<ActorId>,
+}
+
 pub(super) fn call<M: Method>(
     thread: &ThreadState,
     client: &Arc<Client>,
     entity: &EntityRef,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
-    // With the id of its own actor, a method that waits for a call to itself gets the error `Deadlock`.
     let own = match context::current_task().map(|task| task.head().kind()) {
         Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
         _ => None,
     };
     let of_hook =
         dropping_here().and_then(|actor| system::local_host(&thread.node)?.stopping.lock().get(&actor).copied());
-    let origin = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
-    let to = Target::of(entity, client);
-    let id = to.id;
-    let kind = TaskKind::Method(own.filter(|own| own.address == entity.address).map_or(id, |own| own.cell.id()));
+    let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
+    let own_actor = own.filter(|own| own.address == entity.address).map(|own| own.cell.id());
+    submit::<M>(thread, Target::of(entity, client), Origin { partition, own_actor }, args)
+}
+
+pub(super) fn submit<M: Method>(
+    thread: &ThreadState,
+    to: Arc<Target>,
+    origin: Origin,
+    args: M::Args,
+) -> <M::Out as Output>::Refs {
+    let (id, kind) = (to.id, TaskKind::Method(origin.own_actor.unwrap_or(to.id)));
     let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
         to,
         caller: thread.caller(parent),
-        origin,
+        origin: origin.partition,
         is_claimed: AtomicBool::new(false),
         sent: Mutex::default(),
         method: PhantomData,
@@ -187,7 +203,7 @@ pub(super) fn call<M: Method>(
         return refs;
     }
     let is_plain = cell.head.dependencies().is_none() && cell.head.mark_queued();
-    let mut stalled = client.stalled.lock();
+    let mut stalled = cell.kind.to.client.stalled.lock();
     if is_plain && (stalled.is_empty() || !stalled.contains_key(&cell.kind.queue())) {
         drop(stalled);
         cell.send_as(task, &thread.node);
@@ -262,6 +278,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
     }
 
     /// As [`StalledCall::send`]. `task` is this cell.
+    #[inline]
     fn send_as(self: &Arc<Self>, task: Arc<dyn Task>, node: &Arc<Engine>) {
         let args = match self.head.claim().then(|| self.encode_args()).flatten() {
             Some(Ok(args)) => args,
@@ -272,7 +289,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
         let Target { client, is_durable, partition, .. } = &*self.kind.to;
         let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
         if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
-            let direct = Some(DirectCall { host: host.id(), generation, origin: self.kind.origin, args });
+            let direct = Some(DirectCall { host: host.id(), generation, origin: self.kind.origin, args: args.into() });
             *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct };
             // After an earlier cancel, the call is not sent.
             return host.forward(task, self.head.parent);
@@ -315,7 +332,7 @@ impl<M: Method> Invoke for ToHost<M> {
         let (of, to) = ((&cell.head, cell.trace_parent()), (&cell.kind.to.address, const { own_name(M::INFO) }));
         let sent = cell.kind.sent.lock();
         let direct = sent.direct.as_ref()?;
-        if direct.args.refs.is_empty() && direct.args.buffers.is_empty() {
+        if matches!(direct.args, DirectArgs::Plain(_)) {
             return Some(direct.export(of, to, exporter));
         }
         // The export of references can wait.
@@ -328,16 +345,16 @@ impl<M: Method> Invoke for ToHost<M> {
         let Some((number, direct)) = cell.kind.take_direct() else { return Some(Encoded::default()) };
         let Target { client, partition, .. } = &*cell.kind.to;
         if matches!(outcomes.first(), Some(Err(error)) if is_rejection(error)) {
-            client.on_direct_failure(number, cell.encoded(direct.args), rejection());
+            client.on_direct_failure(number, cell.encoded(direct.args.into()), rejection());
             return None;
         }
         client.on_direct_answer(*partition);
-        Some(direct.args)
+        Some(direct.args.into())
     }
 
     fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
         if let Some((number, direct)) = cell.kind.take_direct() {
-            cell.kind.to.client.on_direct_failure(number, cell.encoded(direct.args), error);
+            cell.kind.to.client.on_direct_failure(number, cell.encoded(direct.args.into()), error);
         }
     }
 

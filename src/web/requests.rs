@@ -1,6 +1,7 @@
 //! `Requests`: the middleware that connects the requests of an application to a runtime.
 
 use std::{
+    cell::{Cell, RefCell},
     future::{self, poll_fn, Future, Ready},
     pin::Pin,
     rc::Rc,
@@ -14,21 +15,25 @@ use std::{
 
 use actinic_actors::runtime::{
     blocking,
-    context::{self, Frame},
+    context::{self, Callback},
     engine::Engine,
     services::refused_by_drain,
 };
+use actinic_gcs::TaskId;
 use actix_web::{
     dev::{Service, ServiceRequest, Transform},
     http::header::HeaderName,
 };
-use tokio::time::{sleep, Sleep};
+use tokio::time::{sleep, Instant, Sleep};
 
 use super::Error;
 use crate::{services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
+
+/// The maximum number of unused timers that a thread of a server keeps.
+const TIMERS_KEPT_MAX: usize = 256;
 
 /// The middleware for an application that uses a runtime:
 ///
@@ -77,7 +82,9 @@ where
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.node).accepted.requests.lock().push(open.clone());
-        future::ready(Ok(RequestsService { service, settings: self.clone(), open: Rc::new(open) }))
+        let (id, accepted, timers) = (context::next_child(&self.node).1, Cell::new(0), RefCell::default());
+        let thread = Rc::new(ServerThread { id, accepted, open, timers });
+        future::ready(Ok(RequestsService { service, settings: self.clone(), thread }))
     }
 }
 
@@ -93,7 +100,7 @@ async fn start_in_rounds() {
     poll_fn(|cx| {
         let _ = context::with_thread(|thread| {
             thread.deferred_start.borrow_mut().get_or_insert_with(|| cx.waker().clone());
-            blocking::start_submitted(thread);
+            blocking::start_round(thread);
         });
         Poll::Pending
     })
@@ -104,45 +111,65 @@ async fn start_in_rounds() {
 pub struct RequestsService<S> {
     service: S,
     settings: Requests,
-    open: OpenRequests,
+    thread: Rc<ServerThread>,
 }
 
-/// The number of requests that one thread of a server handles. Only that thread changes it.
-#[allow(clippy::redundant_allocation)] // Each request has a clone, which then needs no atomic operation.
-type OpenRequests = Rc<Arc<AtomicUsize>>;
+/// What the requests of one thread share.
+struct ServerThread {
+    /// The ids of its requests derive from this one.
+    id: TaskId,
+    accepted: Cell<u64>,
+    /// The number of requests without a response. Only this thread changes it.
+    open: Arc<AtomicUsize>,
+    /// The timers of ended requests. Tokio moves a timer to a later time without a lock, which is cheaper than a new one.
+    timers: RefCell<Vec<Pin<Box<Sleep>>>>,
+}
 
 /// An accepted request.
 struct Accepted {
     /// `None` after its end.
-    open: Option<OpenRequests>,
-    /// `None` while it is on the stack of the thread.
-    frame: Option<Frame>,
+    thread: Option<Rc<ServerThread>>,
+    caller: Callback,
+    /// Most requests end at their first poll, and need no timer.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Accepted {
     /// Runs code of the handler as the caller of this request.
+    #[inline]
     fn run<R>(&mut self, handler: impl FnOnce() -> R) -> R {
-        struct Pop<'a>(&'a mut Option<Frame>);
-        impl Drop for Pop<'_> {
-            fn drop(&mut self) {
-                *self.0 = context::pop_frame();
-            }
-        }
-        let _pop = self.frame.take().map(context::push_frame).map(|()| Pop(&mut self.frame));
-        handler()
+        self.caller.run("request", handler)
     }
 
+    /// Ready after `timeout` from the first call.
+    fn poll_timeout(&mut self, timeout: Duration, cx: &mut Context<'_>) -> Poll<()> {
+        let reused = || {
+            let deadline = Instant::now().checked_add(timeout)?;
+            let mut timer = self.thread.as_ref()?.timers.borrow_mut().pop()?;
+            timer.as_mut().reset(deadline);
+            Some(timer)
+        };
+        self.timer.get_or_insert_with(|| reused().unwrap_or_else(|| Box::pin(sleep(timeout)))).as_mut().poll(cx)
+    }
+
+    #[inline]
     fn end(&mut self) {
-        self.open.take().iter().for_each(|open| open.store(open.load(Ordering::Relaxed) - 1, Ordering::Release));
+        let Some(thread) = self.thread.take() else { return };
+        thread.open.store(thread.open.load(Ordering::Relaxed) - 1, Ordering::Release);
+        if let Some(timer) = self.timer.take().filter(|_| thread.timers.borrow().len() < TIMERS_KEPT_MAX) {
+            thread.timers.borrow_mut().push(timer);
+        }
     }
 }
 
 impl Drop for Accepted {
+    #[inline]
     fn drop(&mut self) {
         self.end();
     }
 }
 
+#[inline]
 fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
     Duration::try_from_secs_f64(request.headers().get(&TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
 }
@@ -160,17 +187,18 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let node = &self.settings.node;
+        let (node, thread) = (&self.settings.node, &self.thread);
         // Counted first: either the drain sees the request, or the request sees the drain.
-        self.open.fetch_add(1, Ordering::SeqCst);
-        let frame = Frame::of_callback(context::next_child(node).1, "request");
-        let mut accepted = Accepted { open: Some(self.open.clone()), frame: Some(frame) };
+        thread.open.fetch_add(1, Ordering::SeqCst);
+        thread.accepted.set(thread.accepted.get() + 1);
+        let caller = Callback::new(thread.id.child(thread.accepted.get()));
+        let mut accepted = Accepted { thread: Some(thread.clone()), caller, timer: None };
         if node.actors.port.is_draining() || node.is_down() {
-            return RequestFuture { handler: None, accepted, timeout: None, timer: None };
+            return RequestFuture { handler: None, accepted, timeout: None };
         }
         let timeout = self.settings.timeout.into_iter().chain(requested_timeout(&request)).min();
         let handler = Some(accepted.run(|| self.service.call(request)));
-        RequestFuture { handler, accepted, timeout, timer: None }
+        RequestFuture { handler, accepted, timeout }
     }
 }
 
@@ -182,8 +210,6 @@ pin_project_lite::pin_project! {
         handler: Option<F>,
         accepted: Accepted,
         timeout: Option<Duration>,
-        // Most requests end at their first poll, and need no timer.
-        timer: Option<Pin<Box<Sleep>>>,
     }
 }
 
@@ -200,7 +226,7 @@ impl<R, F: Future<Output = Result<R, actix_web::Error>>> Future for RequestFutur
             (Poll::Ready(response), _) => response,
             (Poll::Pending, None) => return Poll::Pending,
             (Poll::Pending, Some(waited)) => {
-                ready!(this.timer.get_or_insert_with(|| Box::pin(sleep(waited))).as_mut().poll(cx));
+                ready!(this.accepted.poll_timeout(waited, cx));
                 Err(Error::from(TaskErrorKind::TimedOut { waited }).into())
             }
         };

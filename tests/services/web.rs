@@ -173,6 +173,13 @@ both! {
         service.notes.wait_for(4);
     }
 
+    fn a_reused_timer_has_the_timeout_of_its_request(rt: Runtime) {
+        let service = Service::start(&rt);
+        for (path, timeout, status) in [("/notes", "1000", 200), ("/endless", "0.01", 504), ("/notes", "1e18", 200), ("/endless", "0", 504)] {
+            assert_eq!(response(service.send(path, &format!("Request-Timeout: {timeout}\r\n"))).0, status, "{timeout}");
+        }
+    }
+
     fn a_stalled_request_delays_no_other_request(rt: Runtime) {
         let service = Service::start(&rt);
         let _stalled = service.send("/stalls", "");

@@ -15,7 +15,7 @@
 use actinic_gcs::{ActorId, FunctionId, NodeId, ObjectId, TaskId};
 use bytes::Bytes;
 
-use super::{LeaseId, RunTask, WireArg, WireOutcome, WireValue, WorkerToWorker};
+use super::{LeaseId, Payload, RunTask, WireArg, WireOutcome, WireValue, WorkerToWorker};
 use crate::net::frame::{self, FrameError};
 
 /// No MessagePack value starts with this byte.
@@ -204,7 +204,7 @@ impl Input<'_> {
             inputs.push(ObjectId { task: TaskId(self.id()?), index: self.u32()? });
         }
         let (has_cpu, is_additional) = (flags & HAS_CPU != 0, flags & IS_ADDITIONAL != 0);
-        let payload = self.bytes()?.into();
+        let payload = Payload::from_slice(self.bytes()?);
         let (args, gpus, name, trace) = (self.values(WireArg::Value)?, Vec::new(), None, None);
         let run = RunTask {
             id,

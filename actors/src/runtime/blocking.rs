@@ -15,7 +15,7 @@
 //! Invariant: a thread helps only with tasks of its own engine. The end of that engine does not end a wait for a task of another one.
 
 use std::{
-    sync::Arc,
+    sync::{atomic::Ordering, Arc},
     task::Waker,
     time::{Duration, Instant},
 };
@@ -373,6 +373,12 @@ pub fn leave_to_others(awaited: &mut PendingAwait, waker: &Waker, is_first: bool
             }
         }
     });
+}
+
+/// Starts the work that a round of web requests has submitted on this thread.
+pub fn start_round(thread: &context::ThreadState) {
+    thread.node.threads.has_round.store(true, Ordering::Relaxed);
+    start_submitted(thread);
 }
 
 /// Sends the calls of this thread, and wakes a worker for its tasks.

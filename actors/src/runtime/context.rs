@@ -54,6 +54,7 @@ pub struct Frame {
 impl Frame {
     /// A frame for a callback, which is not a task. `id` is the parent of the tasks that it submits.
     #[must_use]
+    #[inline]
     pub fn of_callback(id: TaskId, name: &'static str) -> Self {
         Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0 }
     }
@@ -85,7 +86,7 @@ pub struct ThreadState {
     is_of_program: Cell<bool>,
     /// The callback on this thread that makes essential calls.
     essential_parent: Cell<Option<TaskId>>,
-    /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_submitted`.
+    /// Woken instead of a worker when a future of this thread begins to wait. Its task calls `blocking::start_round`.
     pub deferred_start: RefCell<Option<Waker>>,
 }
 
@@ -383,6 +384,64 @@ pub fn pop_frame() -> Option<Frame> {
     let frame = with_stack(Vec::pop);
     log_label::ends();
     frame
+}
+
+/// Pushes the frame that `frame` creates. It is built in place, which saves several copies for each task.
+#[inline(always)]
+fn push_new_frame(frame: impl FnOnce() -> Frame) {
+    with_stack(|stack| {
+        stack.extend(std::iter::once_with(frame));
+        stack.last().into_iter().for_each(log_label::begins);
+    });
+}
+
+/// Pushes the frame for a new run of `task`.
+#[inline]
+pub fn begin_task(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) {
+    push_new_frame(|| Frame::of(task, gpus));
+}
+
+/// As [`pop_frame`], for a task that has ended.
+#[inline]
+pub fn end_task() {
+    // Dropped afterwards, since the last reference to a task runs user code.
+    let _task = with_stack(|stack| stack.pop().and_then(|frame| frame.task));
+    log_label::ends();
+}
+
+/// A callback that runs in many short steps, such as the handler of a web request. It is smaller than its [`Frame`].
+pub struct Callback {
+    id: TaskId,
+    /// The counters of the frame: children, puts and groups.
+    counters: (u64, u32, u64),
+}
+
+impl Callback {
+    /// `id` is the parent of the tasks that it submits.
+    #[must_use]
+    pub fn new(id: TaskId) -> Self {
+        Self { id, counters: (0, 0, 0) }
+    }
+
+    /// Runs one step in a frame with this name.
+    #[inline]
+    pub fn run<R>(&mut self, name: &'static str, step: impl FnOnce() -> R) -> R {
+        struct Pop<'a>(&'a mut Callback);
+        impl Drop for Pop<'_> {
+            #[inline]
+            fn drop(&mut self) {
+                let counters = with_stack(|stack| stack.pop().map(|frame| (frame.children, frame.puts, frame.groups)));
+                self.0.counters = counters.unwrap_or(self.0.counters);
+                log_label::ends();
+            }
+        }
+        push_new_frame(|| {
+            let (children, puts, groups) = self.counters;
+            Frame { children, puts, groups, ..Frame::of_callback(self.id, name) }
+        });
+        let _pop = Pop(self);
+        step()
+    }
 }
 
 /// The ids and names of the tasks on this thread, the outermost first.

@@ -8,7 +8,7 @@
 //!   itself.
 //! - **CPU permits.** A worker thread needs a permit to run tasks, and keeps it from task to task. A thread that blocks returns its
 //!   permit. When it continues it takes one in any case, so for a moment more tasks may run than there are CPUs (as in Ray).
-//! - **Monitor.** A submission wakes no thread. The monitor checks the queues every 100 µs while there is activity. It moves work
+//! - **Monitor.** A submission wakes no thread. The monitor usually checks the queues every 100 µs while there is activity. It moves work
 //!   out of slots that have not changed since its last tick, and [wakes or adds](crate::runtime::threads::core) a worker thread if
 //!   work waits. After a while without activity it sleeps, and the next submission wakes it.
 //! - **Search.** A worker that finds a batch of tasks wakes another one, which does the same. So many tasks reach all workers in

@@ -323,7 +323,7 @@ fn cluster(add: Add<'_>) {
     let task = RunTask {
         inputs: Vec::new(),
         trace: None,
-        payload: Box::default(),
+        payload: Default::default(),
         id: TaskId::driver(JobId(1)),
         parent: TaskId::driver(JobId(1)),
         caller: None,

@@ -762,7 +762,7 @@ mod tests {
         let run = RunTask {
             inputs: Vec::new(),
             trace: None,
-            payload: Box::default(),
+            payload: Default::default(),
             id: TaskId(1),
             parent: TaskId(0),
             caller: None,

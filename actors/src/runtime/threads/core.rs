@@ -19,6 +19,9 @@ use crate::runtime::threads::leader::PollerState;
 /// The ticks without progress after which a worker is woken or added although the others use all CPUs.
 pub const CPU_BOUND_TICKS: u32 = 64;
 
+/// The factor of the interval after a tick with [`ThreadPoolView::has_round`].
+const ROUND_SLOWDOWN: u32 = 8;
+
 /// The state of the thread pool at a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThreadPoolView {
@@ -44,6 +47,8 @@ pub struct ThreadPoolView {
     pub computing: usize,
     /// Work was moved out of a LIFO slot since the last tick.
     pub lifo_slot_moved: bool,
+    /// Since the last tick, a web server has started the work of a round of requests itself. It will probably do so again.
+    pub has_round: bool,
     /// Whether a thread polls the connections to other processes.
     pub lead: PollerState,
 }
@@ -129,7 +134,7 @@ impl ThreadPoolCore {
             self.quiet_ticks = self.limits.idle_ticks.saturating_sub(self.limits.idle_ticks_after_sleep);
             effects.push(ThreadPoolEffect::Sleep);
         } else {
-            effects.push(ThreadPoolEffect::TickAgain(self.interval()));
+            effects.push(ThreadPoolEffect::TickAgain(self.interval(view)));
         }
     }
 
@@ -177,9 +182,11 @@ impl ThreadPoolCore {
         }
     }
 
-    /// The interval is longer when there is no activity.
-    fn interval(&self) -> Duration {
-        if self.quiet_ticks > self.limits.idle_ticks / 2 {
+    /// The interval is longer when there is no activity, or when it needs no monitor. Each tick takes a processor from another thread.
+    fn interval(&self, view: ThreadPoolView) -> Duration {
+        if view.has_round && self.stalled_ticks == 0 && view.lead == PollerState::Led {
+            self.limits.tick_interval * ROUND_SLOWDOWN
+        } else if self.quiet_ticks > self.limits.idle_ticks / 2 {
             self.limits.tick_interval * 4
         } else {
             self.limits.tick_interval
@@ -209,6 +216,16 @@ mod tests {
             (0..100).take_while(|_| look(&mut core, view) != [ThreadPoolEffect::Sleep]).count()
         });
         assert_eq!(ticks, [7, 1, 7]);
+    }
+
+    #[test]
+    fn rounds_of_a_server_slow_the_ticks_unless_work_stalls() {
+        let limits = ThreadPoolLimits::default();
+        let mut core = ThreadPoolCore::new(limits);
+        let ticks = [(1, true), (2, false), (3, true), (3, true)]
+            .map(|(progress, has_round)| look(&mut core, ThreadPoolView { progress, has_round, ..busy() }).pop());
+        let after = |factor| Some(ThreadPoolEffect::TickAgain(limits.tick_interval * factor));
+        assert_eq!(ticks, [ROUND_SLOWDOWN, 1, ROUND_SLOWDOWN, 1].map(after));
     }
 
     #[test]

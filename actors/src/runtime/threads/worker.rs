@@ -51,6 +51,8 @@ pub struct Threads {
     alive: AtomicUsize,
     /// Whether a thread has blocked since the last tick while no worker thread could be woken.
     has_blocked: AtomicBool,
+    /// See [`ThreadPoolView::has_round`].
+    pub(in crate::runtime) has_round: AtomicBool,
     /// Threads that were started and have not run yet.
     starting: AtomicUsize,
     /// Whether all threads end.
@@ -370,6 +372,7 @@ fn tick(node: &Arc<Engine>, core: &mut ThreadPoolCore, effects: &mut Vec<ThreadP
         awaiting_cpu: run_queue.waking() + node.threads.starting.load(Ordering::Relaxed),
         computing: 0,
         lifo_slot_moved,
+        has_round: node.threads.has_round.swap(false, Ordering::Relaxed),
         lead: node.config.cluster.as_ref().map(|cluster| cluster.tick()).unwrap_or_default(),
     };
     if view.turns_waiting && view.threads.saturating_sub(view.parked) > view.cpus {

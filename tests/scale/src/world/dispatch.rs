@@ -46,7 +46,7 @@ impl Sizes {
         let run = RunTask {
             inputs: Vec::new(),
             trace: None,
-            payload: Box::default(),
+            payload: Default::default(),
             id: task,
             parent: TaskId::driver(JobId(1)),
             caller: None,

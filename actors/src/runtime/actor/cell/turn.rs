@@ -60,7 +60,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs. The method must not block.
-    pub fn offer_inline(self: &Arc<Self>, call: Arc<dyn Call<A>>, thread: &context::ThreadState) {
+    ///
+    /// It is compiled for each such method. Between two system calls of a server no code is cached, so each virtual call counts.
+    #[inline]
+    pub fn offer_inline<C: Call<A> + 'static>(self: &Arc<Self>, call: Arc<C>, thread: &context::ThreadState) {
         let (head, method) = (call.head(), call.method());
         let (group, access) = (self.group_of(method), self.rules.access_of(method));
         let is_own_thread = Arc::ptr_eq(&thread.node, &self.node);
@@ -76,24 +79,31 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             self.running.add(head.id, access, group);
         }
         drop(inner);
-        context::with_io(&self.node, || self.drive_until(Some(Start::Call(call.clone(), access, group)), head));
+        let any: Arc<dyn Call<A>> = call.clone();
+        context::with_io(&self.node, || match access {
+            Access::Exclusive => {
+                let ran = self.run_alone(&any, head, |state| call.clone().run(state));
+                self.end_turn_of_one(&any, &ran, group);
+            }
+            _ => self.drive_from(Some(Start::Call(any, access, group)), Some(head)),
+        });
     }
 
     #[inline]
     fn drive_until(self: &Arc<Self>, start: Option<Start<Arc<dyn Call<A>>>>, until: &TaskHead) {
         match start {
             Some(Start::Call(call, Access::Exclusive, group)) if call.head().id == until.id => {
-                self.drive_one(&call, group)
+                self.end_turn_of_one(&call, &self.run_one(&call), group);
             }
             start => self.drive_from(start, Some(until)),
         }
     }
 
-    /// A turn with one exclusive call, which locks the mailbox once.
-    fn drive_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>, group: usize) {
-        let ran = self.run_one(call);
+    /// Ends a turn with one exclusive call. It locks the mailbox once.
+    #[inline]
+    fn end_turn_of_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>, ran: &Ran, group: usize) {
         self.running.clear_only();
-        if let Ran::Crashed(panic) = &ran {
+        if let Ran::Crashed(panic) = ran {
             self.on_crash(call, panic, Access::Exclusive, group);
         }
         let mut inner = self.inner.lock();
@@ -259,7 +269,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     pub(super) fn run_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>) -> Ran {
-        let head = call.head();
+        self.run_alone(call, call.head(), |state| call.clone().run(state))
+    }
+
+    /// Runs an exclusive call with this head. `run` calls its method.
+    #[inline]
+    fn run_alone(&self, call: &Arc<dyn Call<A>>, head: &TaskHead, run: impl FnOnce(&mut A) -> Ran) -> Ran {
         if !head.claim() {
             return Ran::Done;
         }
@@ -270,9 +285,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             return Ran::Done;
         };
         self.log_start(call);
-        let ran = self.framed(call.clone(), || call.clone().run(state));
+        let ran = self.framed(call.clone(), || run(state));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
-            self.count_and_checkpoint(call.head(), Some(state));
+            self.count_and_checkpoint(head, Some(state));
         }
         ran
     }
@@ -315,9 +330,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     #[inline]
     pub(super) fn framed<R>(&self, task: Arc<dyn Task>, f: impl FnOnce() -> R) -> R {
         self.node.observer.on_start(task.head());
-        context::push_frame(Frame::of(task, self.gpus()));
+        context::begin_task(task, self.gpus());
         let result = self.node.scheduler.run_on(self.cpu(), f);
-        context::pop_frame();
+        context::end_task();
         result
     }
 
