@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use actinic::{cluster::Cluster, prelude::*};
 
-use crate::{compare, resident_bytes, Outcome, Scale};
+use crate::{compare, compare_rounds, resident_bytes, Outcome, Scale};
 
 #[remote(entity)]
 struct Device(u64);
@@ -73,14 +73,14 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
 
 pub(crate) fn calls(scale: Scale) -> Outcome {
     let cluster = Cluster::local(1)?;
-    for (place, count) in [("embedded", 500_000), ("cluster", 20_000)] {
+    for (place, count) in [("embedded", 50_000), ("cluster", 10_000)] {
         let builder = Runtime::builder().storage("control-store");
         let _rt = if place == "cluster" { builder.address(cluster.address()) } else { builder }.init()?;
         let (device, counter, count) = (Device::of(1), Counter::remote(), scale.of(count));
         actinic::get([device.add(), counter.add()])?;
         for window in [1, 1_000] {
             let [kept, by_key, floor, with_args, floor_with_args] = scale.in_rounds(
-                21,
+                61,
                 [
                     &mut || rate(count, window, || device.add()),
                     &mut || rate(count, window, || Device::of(1).add()),
@@ -89,9 +89,9 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
                     &mut || rate(count, window, || counter.record("temperature", 21_u64)),
                 ],
             )?;
-            compare(&format!("call an entity, {place}, {window} at a time"), kept, "an actor", floor);
-            compare("  with `of(key)` for each call", by_key, "an actor", floor);
-            compare("  with two arguments", with_args, "an actor", floor_with_args);
+            compare_rounds(&format!("call an entity, {place}, {window} at a time"), &kept, "an actor", &floor);
+            compare_rounds("  with `of(key)` for each call", &by_key, "an actor", &floor);
+            compare_rounds("  with two arguments", &with_args, "an actor", &floor_with_args);
         }
     }
     Ok(())

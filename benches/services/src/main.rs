@@ -26,23 +26,31 @@ impl Scale {
         }
     }
 
-    /// Measures each in turn, several times. Returns their medians.
+    /// Measures each in turn, several times. Returns the figures of each, by round.
     fn in_rounds<const N: usize>(
         self,
         rounds: usize,
         mut measures: [&mut dyn FnMut() -> Outcome<f64>; N],
-    ) -> Outcome<[f64; N]> {
+    ) -> Outcome<[Vec<f64>; N]> {
         let mut figures = [const { Vec::new() }; N];
         for _ in 0..if self.is_quick { 1 } else { rounds } {
             for (measure, figures) in measures.iter_mut().zip(&mut figures) {
                 figures.push(measure()?);
             }
         }
-        Ok(figures.map(|mut figures: Vec<f64>| {
-            figures.sort_by(f64::total_cmp);
-            figures[figures.len() / 2]
-        }))
+        Ok(figures)
     }
+}
+
+/// Prints the median rate, and the quartiles of its ratios to the floor in the same round. The speed of a machine changes between rounds.
+fn compare_rounds(row: &str, rates: &[f64], floor: &str, floor_rates: &[f64]) {
+    let quartiles = |mut figures: Vec<f64>| {
+        figures.sort_by(f64::total_cmp);
+        [1, 2, 3].map(|quarters| figures[figures.len() * quarters / 4])
+    };
+    let [low, ratio, high] = quartiles(rates.iter().zip(floor_rates).map(|(rate, floor)| rate / floor).collect());
+    let [[_, rate, _], [_, floor_rate, _]] = [rates, floor_rates].map(|rates| quartiles(rates.to_vec()));
+    println!("{row:<52} {rate:>10.0}/s   {ratio:.2} × {floor} ({floor_rate:.0}/s); quartiles {low:.2}, {high:.2}");
 }
 
 /// Prints a rate beside that of its floor.

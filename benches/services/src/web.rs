@@ -1,6 +1,14 @@
 //! A counter behind an Actix-web handler, as an actor and behind a `Mutex`, under the load of `wrk`.
+//!
+//! On a shared machine, one second of `wrk` can differ from the next by a third. So each server has a `wrk` of its own for the whole run,
+//! and the servers take short turns. A paused server blocks its thread, and its `wrk` waits.
 
-use std::{net::TcpListener, process::Command, sync::Mutex};
+use std::{
+    net::TcpListener,
+    process::{Child, Command, Stdio},
+    sync::{mpsc, Arc, Mutex, MutexGuard},
+    time::Instant,
+};
 
 use actinic::{
     prelude::*,
@@ -11,10 +19,13 @@ use actix_web::{
     App, HttpServer, Route,
 };
 
-use crate::{compare, Outcome, Scale};
+use crate::{compare_rounds, Outcome, Scale};
 
-/// On a shared machine, one run of `wrk` can differ from the next by a third.
-const ROUNDS: usize = 21;
+const ROUNDS: u64 = 150;
+const TURN: Duration = Duration::from_millis(60);
+/// The part of a turn that is not measured. Threads of the previous turn still run in it.
+const WARM_UP: Duration = Duration::from_millis(15);
+const SERVERS: u32 = 5;
 
 #[remote]
 struct Hits(u64);
@@ -36,32 +47,72 @@ impl Hits {
     }
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+}
+
 async fn locked(hits: Data<Mutex<u64>>) -> Json<u64> {
-    let mut hits = hits.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut hits = lock(&hits);
     *hits += 1;
     Json(*hits)
 }
 
-/// Requests per second. An error if any has failed.
-fn wrk(url: &str) -> Outcome<f64> {
-    let output = Command::new("wrk").args(["-t1", "-c64", "-d1", url]).output()?;
-    let text = String::from_utf8(output.stdout)?;
-    let rate = text.lines().find_map(|line| line.strip_prefix("Requests/sec:")).filter(|_| !text.contains("Non-2xx"));
-    Ok(rate.ok_or(text.clone())?.trim().parse()?)
+/// Each message starts a turn, and carries the channel for its end.
+type Turns = mpsc::Receiver<mpsc::Sender<()>>;
+
+/// Blocks the thread of a server between its turns. After the last one, the server runs freely.
+async fn take_turns(turns: Arc<Mutex<Turns>>) {
+    let next = || lock(&turns).recv();
+    while let Ok(ended) = next() {
+        actix_web::rt::time::sleep(TURN).await;
+        let _ = ended.send(());
+    }
 }
 
-/// Starts a server with one worker, and returns its address. Each row has its own, since a later route costs more than the first.
+/// A server with one worker, and its load. Each row has its own, since a later route costs more than the first.
+struct Loaded {
+    turns: mpsc::Sender<mpsc::Sender<()>>,
+    wrk: Child,
+}
+
 macro_rules! serve {
-    ($app:expr) => {
+    ($seconds:expr, $app:expr) => {
         TcpListener::bind("127.0.0.1:0").and_then(|listener| {
-            let address = listener.local_addr();
+            let (url, (turns, of_server)) = (format!("http://{}/hits", listener.local_addr()?), mpsc::channel());
+            let of_server = Arc::new(Mutex::new(of_server));
+            let app = move || {
+                actix_web::rt::spawn(take_turns(of_server.clone()));
+                $app
+            };
             std::thread::spawn(move || {
-                let server = async { HttpServer::new(move || $app).workers(1).listen(listener)?.run().await };
+                let server = async { HttpServer::new(app).workers(1).listen(listener)?.run().await };
                 actix_web::rt::System::new().block_on(server)
             });
-            address
+            let mut wrk = Command::new("wrk");
+            wrk.args(["-t1", "-c64", &format!("-d{}", $seconds), &url]).stdout(Stdio::piped());
+            Ok(Loaded { turns, wrk: wrk.spawn()? })
         })
     };
+}
+
+impl Loaded {
+    /// The requests per second of one turn. `count` reads the counter of the handler.
+    fn turn(&self, count: &dyn Fn() -> Outcome<u64>) -> Outcome<f64> {
+        let (ended, end) = mpsc::channel();
+        self.turns.send(ended)?;
+        std::thread::sleep(WARM_UP);
+        let (before, began) = (count()?, Instant::now());
+        end.recv()?;
+        let seconds = began.elapsed().as_secs_f64();
+        Ok((count()? - before) as f64 / seconds)
+    }
+
+    /// Waits for the end of `wrk`. An error if a request has failed.
+    fn finish(self) -> Outcome {
+        drop(self.turns);
+        let text = String::from_utf8(self.wrk.wait_with_output()?.stdout)?;
+        Ok((text.contains("Requests/sec:") && !text.contains("Non-2xx")).then_some(()).ok_or(text)?)
+    }
 }
 
 pub(crate) fn handlers(scale: Scale) -> Outcome {
@@ -71,25 +122,32 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     }
     let rt = Runtime::builder().storage("control-store").init()?;
     let (hits, requests) = (Hits::options().name("hits").remote(), Requests::new(&rt).timeout(Duration::from_secs(10)));
+    let (mutex, rounds) = (Data::new(Mutex::new(0_u64)), scale.of(ROUNDS));
+    // A turn lasts a little longer than its timer.
+    let seconds = (TURN * SERVERS * rounds as u32).mul_f64(1.1).as_secs() + 1;
     let with_actor = |path: &'static str, route: fn() -> Route| {
         let (hits, requests) = (hits.clone(), requests.clone());
-        serve!(App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
+        serve!(seconds, App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
     };
     // The floors have no middleware. A path parameter costs Actix-web a regular expression, so that row has a floor of its own.
-    let with_mutex =
-        |path: &'static str| serve!(App::new().app_data(Data::new(Mutex::new(0_u64))).route(path, get().to(locked)));
-    let mut loads = [
+    let with_mutex = |path: &'static str| {
+        let mutex = mutex.clone();
+        serve!(seconds, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
+    };
+    let servers: [Loaded; SERVERS as usize] = [
         with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?,
         with_mutex("/hits")?,
         with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?,
         with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?,
         with_mutex("/{name}")?,
-    ]
-    .map(|address| move || wrk(&format!("http://{address}/hits")));
+    ];
+    let count = || Ok(hits.inline().get()? + *lock(&mutex));
+    let mut turns = servers.each_ref().map(|server| || server.turn(&count));
     let [inline, floor, queued, named, named_floor] =
-        scale.in_rounds(ROUNDS, loads.each_mut().map(|load| load as _))?;
-    compare("requests to an actor, inline method", inline, "a Mutex", floor);
-    compare("requests to an actor by name, inline method", named, "a Mutex", named_floor);
-    compare("requests to an actor, ordinary method", queued, "a Mutex", floor);
+        scale.in_rounds(rounds as usize, turns.each_mut().map(|turn| turn as _))?;
+    servers.into_iter().try_for_each(Loaded::finish)?;
+    compare_rounds("requests to an actor, inline method", &inline, "a Mutex", &floor);
+    compare_rounds("requests to an actor by name, inline method", &named, "a Mutex", &named_floor);
+    compare_rounds("requests to an actor, ordinary method", &queued, "a Mutex", &floor);
     Ok(())
 }
