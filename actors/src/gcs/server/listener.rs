@@ -1,7 +1,7 @@
 //! The listener: accepts connections, and passes each to its shard or node.
 //!
 //! Invariants: a handshake has a time limit; the numbers of handshakes and of connections are limited; each refusal is sent to the
-//! caller and logged, with its reason.
+//! caller with its reason, and logged unless it is routine.
 
 use std::{
     collections::BTreeMap,
@@ -174,8 +174,8 @@ impl Admission {
                 Err(refusal) => refusal,
             },
         };
-        // A caller that names no cluster only asks for the id of this one.
-        if !matches!(refusal, Refusal::Cluster { asked: 0, .. }) {
+        // A caller that names no cluster only asks for the id of this one. Members look for a replica also while it starts or moves.
+        if !matches!(refusal, Refusal::Cluster { asked: 0, .. } | Refusal::Shard(_)) {
             self.note(address, &refusal.to_string());
         }
         let _ = timeout(self.limits.handshake_max, caller.refuse(refusal)).await;
