@@ -18,7 +18,7 @@
 //! # Order of messages
 //!
 //! - A leader sends its appends while its own disk still writes them (thesis, 10.2.1).
-//! - A follower's answers, and every vote, wait until the entries or the vote that they confirm are durable.
+//! - A follower's answers to appends, and every vote, wait until the entries or the vote that they confirm are durable.
 //! - A write is answered once it is applied, so a majority has it on disk.
 //! - A read is answered after a majority has confirmed the leader, or during its lease. The rows are at least as new as the read.
 //! - Writes that arrive during a log write become the next entry, and share its fsync.

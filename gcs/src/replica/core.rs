@@ -59,6 +59,8 @@ struct Pending {
     /// Whether the disk must confirm it.
     persisted: bool,
     entries: usize,
+    /// The ticks for which it has been the oldest.
+    ticks: usize,
     held: Vec<Message>,
 }
 
@@ -138,6 +140,7 @@ impl ReplicaCore {
     pub fn on_tick(&mut self, now: Millis, effects: &mut Vec<ReplicaEffect>) {
         self.clock.on_time(now);
         self.draw_timeout();
+        self.pending.front_mut().into_iter().for_each(|oldest| oldest.ticks += 1);
         if !self.installs() {
             self.raw.tick();
         }

@@ -4,6 +4,9 @@
 //! 2. Entries and votes that must be durable.
 //! 3. Committed entries.
 //! 4. Messages of other roles, once everything before is durable.
+//!
+//! Answers to heartbeats are the exception. They confirm no entry and no vote, so they need not wait for the disk. Otherwise one slow write
+//! of a majority would make the leader step down.
 
 use bytes::Bytes;
 use raft::{
@@ -20,6 +23,9 @@ use crate::{
     },
     shard::RequestError,
 };
+
+/// A replica stops answering heartbeats if one write takes this number of election timeouts. Its leader then reports it as silent.
+pub(super) const STALL_TIMEOUTS: usize = 10;
 
 /// Raft's description of a snapshot. Its data contains the membership.
 pub(super) fn snapshot_of(position: &Position) -> Snapshot {
@@ -139,8 +145,11 @@ impl ReplicaCore {
     fn carry_out(&mut self, mut ready: Ready, effects: &mut Vec<ReplicaEffect>) -> Result<(), ReplicaFailed> {
         self.send(ready.take_messages(), effects);
         let (number, must_sync) = (ready.number(), ready.must_sync());
-        #[cfg_attr(not(any(test, feature = "suite")), allow(unused_mut))]
         let mut held = ready.take_persisted_messages();
+        if self.pending.front().is_none_or(|oldest| oldest.ticks < STALL_TIMEOUTS * self.config.election_ticks) {
+            let answers = held.extract_if(.., |message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
+            self.send(answers.collect(), effects);
+        }
         #[cfg(any(test, feature = "suite"))]
         self.send_too_early(&mut held, effects);
         let entries = ready.take_entries();
@@ -163,6 +172,7 @@ impl ReplicaCore {
                 Some(DiskJob::Append { entries, .. }) => entries.len(),
                 _ => 0,
             },
+            ticks: 0,
             held,
         };
         self.pending.push_back(pending);

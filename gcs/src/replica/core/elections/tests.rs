@@ -17,6 +17,8 @@ struct Group {
     sent: VecDeque<(u64, u64, PeerMessage)>,
     now: Millis,
     requests: u64,
+    /// Whether the disks complete no write.
+    is_stalled: bool,
 }
 
 impl Group {
@@ -30,7 +32,7 @@ impl Group {
                 .unwrap()
         };
         let cores = (1..=replicas).map(open).collect();
-        let mut group = Self { cores, sent: VecDeque::new(), now: Millis(1_000), requests: 0 };
+        let mut group = Self { cores, sent: VecDeque::new(), now: Millis(1_000), requests: 0, is_stalled: false };
         group.core(replicas).stand();
         group.settle();
         assert_eq!(group.leaders(), [replicas]);
@@ -56,6 +58,7 @@ impl Group {
                         self.sent.push_back((id, to.0, message));
                         continue;
                     }
+                    ReplicaEffect::Disk(_) if self.is_stalled => continue,
                     ReplicaEffect::Disk(DiskJob::Append { ticket, .. }) => DiskDone::Persisted(ticket),
                     ReplicaEffect::Disk(DiskJob::Apply { position, .. }) => DiskDone::Applied(position.index),
                     _ => continue,
@@ -114,6 +117,21 @@ impl Group {
         let stands =
             |core: &&ReplicaCore| matches!(core.raw.raft.state, StateRole::PreCandidate | StateRole::Candidate);
         self.cores.iter().filter(stands).map(|core| core.config.id.0).collect()
+    }
+}
+
+#[test]
+fn a_leader_outlasts_slow_disks_but_not_stalled_ones() {
+    let mut group = Group::new(3);
+    group.is_stalled = true;
+    group.write(3, |_| true);
+    let timeout = group.core(3).config.election_ticks;
+    for (timeouts, leaders) in [(crate::replica::core::ready::STALL_TIMEOUTS - 1, vec![3]), (4, vec![])] {
+        for _ in 0..timeouts * timeout {
+            group.tick(&[1, 2, 3]);
+            group.settle();
+        }
+        assert_eq!(group.leaders(), leaders);
     }
 }
 
