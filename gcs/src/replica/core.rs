@@ -59,7 +59,7 @@ struct Pending {
     /// Whether the disk must confirm it.
     persisted: bool,
     entries: usize,
-    /// The ticks for which it has been the oldest.
+    /// How long it has been the oldest pending one, in ticks.
     ticks: usize,
     held: Vec<Message>,
 }

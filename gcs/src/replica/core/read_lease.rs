@@ -11,7 +11,7 @@
 //! Invariants:
 //! - A lease ends with its term. A change of the members ends it, too, until a majority of the new ones answers a round.
 //! - A replica opens with a promise, since it may have given one before a crash.
-//! - The leader's clock must run at 80 % of the rate of the followers' timers at least, also while its process is paused.
+//! - The leader's clock is at most 20 % slower than the followers' timers. It continues while the process is paused.
 
 use std::collections::BTreeMap;
 
