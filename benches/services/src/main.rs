@@ -26,16 +26,19 @@ impl Scale {
         }
     }
 
-    /// Measures each in turn, several times. Returns the figures of each, by round.
+    /// Measures each once a round, in a random order. Returns the figures of each, by round.
     fn in_rounds<const N: usize>(
         self,
         rounds: usize,
-        mut measures: [&mut dyn FnMut() -> Outcome<f64>; N],
+        measures: [&mut dyn FnMut() -> Outcome<f64>; N],
     ) -> Outcome<[Vec<f64>; N]> {
         let mut figures = [const { Vec::new() }; N];
+        let mut order: [usize; N] = std::array::from_fn(|at| at);
         for _ in 0..if self.is_quick { 1 } else { rounds } {
-            for (measure, figures) in measures.iter_mut().zip(&mut figures) {
-                figures.push(measure()?);
+            // A measurement changes the caches and the heap for the next one.
+            fastrand::shuffle(&mut order);
+            for at in order {
+                figures[at].push(measures[at]()?);
             }
         }
         Ok(figures)

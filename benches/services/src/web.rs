@@ -25,7 +25,7 @@ const ROUNDS: u64 = 150;
 const TURN: Duration = Duration::from_millis(60);
 /// The part of a turn that is not measured. Threads of the previous turn still run in it.
 const WARM_UP: Duration = Duration::from_millis(15);
-const SERVERS: u32 = 5;
+const SERVERS: u32 = 6;
 
 #[remote]
 struct Hits(u64);
@@ -51,10 +51,49 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
-async fn locked(hits: Data<Mutex<u64>>) -> Json<u64> {
-    let mut hits = lock(&hits);
+fn increment(hits: &Mutex<u64>) -> u64 {
+    let mut hits = lock(hits);
     *hits += 1;
-    Json(*hits)
+    *hits
+}
+
+async fn locked(hits: Data<Mutex<u64>>) -> Json<u64> {
+    Json(increment(&hits))
+}
+
+/// The peer: a plain Actix actor on a thread of its own.
+struct ActixHits(Data<Mutex<u64>>);
+
+impl actix::Actor for ActixHits {
+    type Context = actix::Context<Self>;
+}
+
+struct Hit;
+
+impl actix::Message for Hit {
+    type Result = u64;
+}
+
+impl actix::Handler<Hit> for ActixHits {
+    type Result = u64;
+
+    fn handle(&mut self, _: Hit, _: &mut Self::Context) -> u64 {
+        increment(&self.0)
+    }
+}
+
+fn start_actix_hits(hits: Data<Mutex<u64>>) -> Outcome<Data<actix::Addr<ActixHits>>> {
+    let (started, address) = mpsc::channel();
+    std::thread::spawn(move || {
+        let system = actix::System::new();
+        system.block_on(async { drop(started.send(actix::Actor::start(ActixHits(hits)))) });
+        system.run()
+    });
+    Ok(Data::new(address.recv()?))
+}
+
+async fn sent(hits: Data<actix::Addr<ActixHits>>) -> Option<Json<u64>> {
+    hits.send(Hit).await.ok().map(Json)
 }
 
 /// Each message starts a turn, and carries the channel for its end.
@@ -134,20 +173,23 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
         let mutex = mutex.clone();
         serve!(seconds, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
     };
+    let peer = start_actix_hits(mutex.clone())?;
     let servers: [Loaded; SERVERS as usize] = [
         with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?,
         with_mutex("/hits")?,
         with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?,
         with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?,
         with_mutex("/{name}")?,
+        serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))?,
     ];
     let count = || Ok(hits.inline().get()? + *lock(&mutex));
     let mut turns = servers.each_ref().map(|server| || server.turn(&count));
-    let [inline, floor, queued, named, named_floor] =
+    let [inline, floor, queued, named, named_floor, peer] =
         scale.in_rounds(rounds as usize, turns.each_mut().map(|turn| turn as _))?;
     servers.into_iter().try_for_each(Loaded::finish)?;
     compare_rounds("requests to an actor, inline method", &inline, "a Mutex", &floor);
     compare_rounds("requests to an actor by name, inline method", &named, "a Mutex", &named_floor);
     compare_rounds("requests to an actor, ordinary method", &queued, "a Mutex", &floor);
+    compare_rounds("requests to a plain Actix actor, without Actinic", &peer, "a Mutex", &floor);
     Ok(())
 }
