@@ -234,8 +234,9 @@ pub fn import<F: Function>(args: ReceivedArgs<'_>, mut run: RunTask) -> Result<R
     let options = (num_returns != 1 || name.is_some())
         .then(|| Arc::new(TaskOptions { num_returns: Some(num_returns as usize), name, ..TaskOptions::default() }));
     let kind = TaskKind::Function;
-    let cell =
-        TaskCell::<FunctionCall<F>>::imported(run, (&F::NAME, kind), Some(args), options, || FunctionCall(PhantomData));
+    let cell = TaskCell::<FunctionCall<F>>::imported(&run, (&F::NAME, kind), Some(args), options, || {
+        FunctionCall(PhantomData)
+    });
     if !gpus.is_empty() {
         cell.head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

@@ -1,5 +1,7 @@
 //! Methods of actors: how a call reaches its actor, in this process or another one.
 
+mod inline;
+
 use std::{
     marker::PhantomData,
     sync::{
@@ -281,6 +283,18 @@ pub(crate) fn call_on<M: Method>(
     actor: &Arc<ActorCell<M::Actor>>,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
+    if !M::IS_INLINE {
+        return call_as_task::<M>(thread, actor, args);
+    }
+    inline::try_call::<M>(thread, actor, args).unwrap_or_else(|args| call_as_task::<M>(thread, actor, args))
+}
+
+#[inline]
+fn call_as_task<M: Method>(
+    thread: &ThreadState,
+    actor: &Arc<ActorCell<M::Actor>>,
+    args: M::Args,
+) -> <M::Out as Output>::Refs {
     let kind = TaskKind::Method(actor.id());
     let cell = TaskCell::<MethodCall<M>>::new(thread, &M::INFO.name, kind, args, None, |parent| MethodCall {
         actor: actor.clone(),
@@ -439,7 +453,7 @@ pub fn import_call<M: Method>(
     let several = || TaskOptions { num_returns: Some(num_returns as usize), ..TaskOptions::default() };
     let options = (num_returns != 1).then(|| Arc::new(several()));
     let name_and_kind = (&M::INFO.name, TaskKind::Method(actor.id()));
-    let cell = TaskCell::<MethodCall<M>>::imported(run, name_and_kind, Some(args), options, || MethodCall {
+    let cell = TaskCell::<MethodCall<M>>::imported(&run, name_and_kind, Some(args), options, || MethodCall {
         actor: actor.clone(),
         holds_actor: AtomicBool::new(false),
         caller: caller.unwrap_or(parent),

@@ -6,7 +6,8 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     runtime::{
-        context,
+        context::{self, ThreadState},
+        counters::Counters,
         engine::Engine,
         slot::{ResultSlot, Stored},
         task::{Object, RemoteStream},
@@ -23,6 +24,9 @@ use crate::{
     opaque::Opaque,
     task_cell::{Invoke, TaskCell},
 };
+
+/// See [`Output::SEAL`].
+type Seal<O> = fn(&ThreadState, TaskId, <O as Output>::Value) -> Result<<O as Output>::Refs, TaskError>;
 
 /// The results of a task.
 pub trait Output: Send + Sync + Sized + 'static {
@@ -53,6 +57,8 @@ pub trait Output: Send + Sync + Sized + 'static {
     fn encode(_value: &Self::Value) -> Result<Vec<Opaque>, TaskError> {
         Err(TaskErrorKind::codec(std::any::type_name::<Self>(), "it is no result of a method".to_owned()))
     }
+    /// Creates the reference to the result of a call without a task. `None` if a call has other results than one object.
+    const SEAL: Option<Seal<Self>> = None;
     /// Whether this is a stream.
     const IS_STREAM: bool = false;
     /// See [`Task::stream`](actinic_actors::runtime::task::Task::stream).
@@ -91,7 +97,10 @@ pub trait Output: Send + Sync + Sized + 'static {
 }
 
 fn seal_here<T: Data>(node: &Arc<Engine>, id: ObjectId, value: T) -> Result<Stored<T>, TaskError> {
-    context::with_thread(|thread| seal(node, &thread.counters, id, value))?
+    let mut value = Some(value);
+    let mut seal_with = |counters: &_| seal(node, counters, id, value.take().expect("invariant: it is sealed once"));
+    // The code has run, so the end of the runtime must not give it the error `NoRuntime`, which is safe to retry.
+    context::with_thread(|thread| seal_with(&thread.counters)).unwrap_or_else(|_| seal_with(&Counters::default()))
 }
 
 /// The error of the current task for a failure that the runtime has found.
@@ -117,6 +126,10 @@ pub struct Single<T>(pub(crate) ResultSlot<T>);
 impl<T: Data> Output for Single<T> {
     type Value = T;
     type Refs = ObjectRef<T>;
+    const SEAL: Option<Seal<Self>> = Some(|thread, task, value| {
+        let id = ObjectId::of_return(task, 0);
+        Ok(ObjectRef::of(ObjectCell::filled(id, Ok(seal(&thread.node, &thread.counters, id, value)?))))
+    });
 
     fn new(_task: TaskId, _options: Option<&TaskOptions>) -> Self {
         Self(ResultSlot::default())

@@ -98,6 +98,14 @@ impl<K: Invoke> DeferredCall<<K::Out as Output>::Value> for Unanswered<K> {
 /// The result of synchronous user code: done, a future, or a panic.
 pub(crate) type Ran<V> = Result<Option<BoxFuture<'static, Given<V>>>, Panic>;
 
+/// What follows the outcomes that another process has sent.
+pub enum AfterAnswer {
+    /// They end the call. These arguments are dropped once the outcomes are stored.
+    End(Option<Box<Encoded>>),
+    /// The call is sent again.
+    Repeat,
+}
+
 /// The differences between calls of functions and methods.
 pub trait Invoke: Send + Sync + Sized + 'static {
     /// The arguments.
@@ -128,9 +136,9 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn export(_cell: &TaskCell<Self>, _exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         None
     }
-    /// Another process has sent these outcomes. If they end the call, returns the arguments to drop after they are stored.
-    fn on_answer(_cell: &Arc<TaskCell<Self>>, _outcomes: &[Result<WireForm, TaskError>]) -> Option<Encoded> {
-        Some(Encoded::default())
+    /// Another process has sent these outcomes.
+    fn on_answer(_cell: &Arc<TaskCell<Self>>, _outcomes: &[Result<WireForm, TaskError>]) -> AfterAnswer {
+        AfterAnswer::End(None)
     }
     /// See [`Task::on_unanswered`].
     fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
@@ -233,24 +241,29 @@ impl<K: Invoke> TaskCell<K> {
 
     /// Creates a call from another process, with its ids and the number of earlier attempts.
     pub(crate) fn imported(
-        run: RunTask,
+        run: &RunTask,
         (name, task_kind): (FunctionName, TaskKind),
         args: Option<K::Args>,
         options: Option<Arc<TaskOptions>>,
         kind: impl FnOnce() -> K,
     ) -> Arc<Self> {
-        let RunTask { id, parent, attempt, inputs, is_additional, .. } = run;
+        let RunTask { id, parent, attempt, ref inputs, is_additional, .. } = *run;
         let out = K::Out::new(id, options.as_deref());
         let dependencies =
-            if inputs.is_empty() { args.as_ref().and_then(ArgSet::dependencies) } else { Some(inputs.into()) };
+            if inputs.is_empty() { args.as_ref().and_then(ArgSet::dependencies) } else { Some(inputs[..].into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         #[cfg(feature = "opentelemetry")]
-        let head = head.with_trace(run.trace);
+        let head = head.with_trace(run.trace.clone());
         head.set_attempts(attempt);
         if is_additional && task_kind != TaskKind::Function {
             head.mark_essential();
         }
         Arc::new(Self { head, args: Mutex::new(args.map(Args::Own)), out, kind: kind() })
+    }
+
+    /// Creates a call that has already passed its arguments to the user code.
+    pub(crate) fn without_args(head: TaskHead, kind: K) -> Arc<Self> {
+        Arc::new(Self { out: K::Out::new(head.id, None), head, args: Mutex::new(None), kind })
     }
 
     /// The core worker of this process, if it belongs to a cluster.
@@ -313,7 +326,17 @@ impl<K: Invoke> TaskCell<K> {
         node: &Arc<Engine>,
         body: impl FnOnce() -> Body<<K::Out as Output>::Value>,
     ) -> Ran<<K::Out as Output>::Value> {
-        let filled = panics::catch(|| match self.observed(body) {
+        self.end_body(node, || self.observed(body))
+    }
+
+    /// As [`TaskCell::run_body`], without injected faults and a span.
+    #[inline]
+    pub(crate) fn end_body(
+        self: &Arc<Self>,
+        node: &Arc<Engine>,
+        body: impl FnOnce() -> Body<<K::Out as Output>::Value>,
+    ) -> Ran<<K::Out as Output>::Value> {
+        let filled = panics::catch(|| match body() {
             Body::Now(given) => Ok(self.fill(node, given)),
             other => Err(other),
         })?;
@@ -699,7 +722,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
-        let Some(_kept) = K::on_answer(&self, &outcomes) else { return };
+        let AfterAnswer::End(_kept) = K::on_answer(&self, &outcomes) else { return };
         self.head.set_run_mark(RunMark::Elsewhere);
         let parts: Result<Vec<WireForm>, TaskError> = outcomes.into_iter().collect();
         let filled = parts.and_then(|parts| self.out.fill_encoded(parts));

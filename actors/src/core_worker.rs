@@ -106,7 +106,7 @@ use self::{
     user_code::{is_node_reader, runs_user_code},
 };
 pub use self::{
-    actors::{ActorImporter, CallImporter, Classes, StateSaver},
+    actors::{ActorImporter, CallImporter, Classes, DirectImporter, StateSaver},
     connect::{ask, node_of, ConnectError, DriverInfo, NodeConnection},
     placement_groups::OnPlaced,
     queries::NoAnswer,

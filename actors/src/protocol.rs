@@ -543,7 +543,8 @@ pub struct RunTask {
 }
 
 /// See [`RunTask::payload`]. A short one needs no allocation.
-pub type Payload = smallvec::SmallVec<[u8; 48]>;
+pub type Payload = smallvec::SmallVec<[u8; PAYLOAD_INLINE_BYTES]>;
+pub const PAYLOAD_INLINE_BYTES: usize = 48;
 
 /// Encodes bytes as one binary value, not as a sequence of numbers.
 mod as_bytes {

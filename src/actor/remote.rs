@@ -134,7 +134,7 @@ pub(crate) fn classes() -> Classes {
     let methods = inventory::iter::<RegisteredMethods>.into_iter().flat_map(|block| block.methods);
     classes.methods.extend(methods.map(|method| ((method.id)(), method.import)));
     classes.methods.insert(Stop::id(), stop::import);
-    classes.methods.insert(direct::function(), direct::import);
+    classes.direct = Some((direct::function(), direct::import));
     classes
 }
 

@@ -354,6 +354,10 @@ impl Activation {
 }
 
 impl Companion for Activation {
+    fn allows_stopping(&self) -> bool {
+        self.host.has_lease_for_hook()
+    }
+
     fn on_gone(self: Arc<Self>) {
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         self.callers.fetch_or(CLOSED, Ordering::AcqRel);

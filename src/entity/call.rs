@@ -10,11 +10,11 @@ use actinic_actors::{
     core_worker::{EncodedArg, ReceivedTask},
     error::TaskError,
     panics,
-    protocol::RunTask,
     runtime::{
         actor::{dropping_here, inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
         context::{self, ThreadState},
         engine::Engine,
+        services::refused_by_drain,
         task::{CallsBefore, Task, TaskKind, TaskState},
     },
 };
@@ -30,7 +30,7 @@ use serde::{
 use super::{
     activation::{Activation, Attempt, Skipped},
     address::EntityRef,
-    direct::{has_no_params, opaque_args},
+    direct::{has_no_params, opaque_args, ReceivedCall},
     own_timer,
     remote_call::{self, Origin},
     system::{self, Access},
@@ -77,6 +77,10 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
 
 #[inline(never)]
 fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::Args) -> Result<Refs<M>, TaskError> {
+    // A refused call must not activate its entity, which the drain would have to passivate again.
+    if thread.is_refused_by_drain(context::current_id(&thread.node)) {
+        return Err(refused_by_drain());
+    }
     let is_own =
         |actor| system::local_host(&thread.node).is_some_and(|host| host.has_activation(&entity.address, actor));
     if dropping_here().is_some_and(is_own) {
@@ -142,15 +146,14 @@ pub(super) fn deliver<M: Method>(
 pub(super) fn deliver_direct<M: Method>(
     thread: &ThreadState,
     activation: &Arc<Activation>,
-    args: EncodedArg,
-    run: RunTask,
+    call: &ReceivedCall<'_>,
 ) -> ReceivedTask {
-    let (caller, name_and_kind) = (run.parent, (&M::INFO.name, TaskKind::Method(activation.cell.id())));
-    let cell = TaskCell::imported(run, name_and_kind, None, None, || EntityCall::<M> {
+    let (caller, name_and_kind) = (call.run.parent, (&M::INFO.name, TaskKind::Method(activation.cell.id())));
+    let cell = TaskCell::imported(call.run, name_and_kind, None, None, || EntityCall::<M> {
         activation: activation.clone(),
         caller,
         received: None,
-        direct_args: Mutex::new(Some(args)),
+        direct: if call.has_args() { Direct::Args(Mutex::new(Some(call.args()))) } else { Direct::NoArgs },
         method: PhantomData,
     });
     cell.head.keep_here();
@@ -166,13 +169,20 @@ struct Received {
     delivery: Arc<Delivery>,
 }
 
+/// Whether a call is a [direct call](super::direct).
+enum Direct {
+    No,
+    NoArgs,
+    /// They are taken when the call starts.
+    Args(Mutex<Option<EncodedArg>>),
+}
+
 /// [`Invoke`] for calls that run as an [`Attempt`].
 struct EntityCall<M: Method> {
     activation: Arc<Activation>,
     caller: TaskId,
     received: Option<Box<Received>>,
-    /// The arguments of a direct call, until it starts.
-    direct_args: Mutex<Option<EncodedArg>>,
+    direct: Direct,
     method: PhantomData<fn() -> M>,
 }
 
@@ -187,13 +197,18 @@ impl<M: Method> EntityCall<M> {
             activation: activation.clone(),
             caller: thread.caller(parent),
             received,
-            direct_args: Mutex::default(),
+            direct: Direct::No,
             method: PhantomData,
         })
     }
 
+    #[inline]
     fn take_direct_args(&self) -> Option<EncodedArg> {
-        self.direct_args.lock().take()
+        match &self.direct {
+            Direct::No => None,
+            Direct::NoArgs => Some(EncodedArg::Plain(Box::default())),
+            Direct::Args(args) => args.lock().take(),
+        }
     }
 
     /// Whether it is a stored message, for which no caller waits.

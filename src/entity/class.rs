@@ -8,7 +8,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::{EncodedArg, ReceivedTask},
+    core_worker::ReceivedTask,
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
     protocol::RunTask,
@@ -381,11 +381,11 @@ pub(crate) struct EntityMethod {
 #[derive(Clone, Copy)]
 pub(super) struct DirectMethod {
     pub(super) name: &'static str,
-    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, EncodedArg, RunTask) -> ReceivedTask,
+    pub(super) deliver: fn(&ThreadState, &Arc<Activation>, &direct::ReceivedCall<'_>) -> ReceivedTask,
     pub(super) park: Park,
 }
 
-type Park = fn(&Arc<Engine>, &Arc<Member>, Address, Option<u16>, RunTask) -> (ReceivedTask, Arc<Delivery>);
+type Park = fn(&Arc<Engine>, &Arc<Member>, Address, Option<u16>, &RunTask) -> (ReceivedTask, Arc<Delivery>);
 
 impl EntityMethod {
     pub(crate) const fn of<M: Method>() -> Self {

@@ -3,7 +3,7 @@
 mod core;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{hash_map::Entry, BTreeMap, HashMap, VecDeque},
     hash::{BuildHasher, RandomState},
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -49,6 +49,8 @@ const KEEPER_WAIT: Duration = Duration::from_secs(1);
 
 /// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
 type Outbound = Arc<(Message, Arc<Delivery>)>;
+/// A caller and an entity.
+pub(super) type QueueKey = (TaskId, ActorId);
 type StalledCalls = VecDeque<Arc<dyn StalledCall>>;
 type Route = (EntityHostHandle, u64);
 
@@ -65,8 +67,10 @@ pub(super) struct Client {
     /// The id of this process in receipts.
     session: u128,
     lanes: Box<[Lane]>,
-    /// The calls that wait for their arguments or behind such calls, by caller and entity.
-    pub(super) stalled: Mutex<HashMap<(TaskId, ActorId), StalledCalls>>,
+    /// The calls that wait for their arguments or behind such calls.
+    pub(super) stalled: Mutex<HashMap<QueueKey, StalledCalls>>,
+    /// Whether `stalled` may have a call. Written under its lock.
+    any_is_stalled: AtomicBool,
     thread: OnceLock<Thread>,
     /// Whether this process has ever had a host.
     pub(super) has_host: AtomicBool,
@@ -104,6 +108,7 @@ impl Client {
             session: (node.id.0 ^ random) | 1 << 127,
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
+            any_is_stalled: AtomicBool::new(false),
             thread: OnceLock::new(),
             has_host: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -117,6 +122,38 @@ impl Client {
     #[inline]
     pub(super) fn calls_from_outside(&self, node: &Arc<Engine>) -> bool {
         self.node.as_ptr() == Arc::as_ptr(node) && !self.has_host.load(Ordering::Acquire)
+    }
+
+    /// Whether an earlier call of this caller to this entity is not sent yet.
+    #[inline]
+    pub(super) fn has_stalled(&self, key: &QueueKey) -> bool {
+        self.any_is_stalled.load(Ordering::Acquire) && self.stalled.lock().contains_key(key)
+    }
+
+    /// Queues a call behind the earlier ones. Returns whether there are none.
+    pub(super) fn stall(&self, key: QueueKey, call: Arc<dyn StalledCall>) -> bool {
+        let mut stalled = self.stalled.lock();
+        self.any_is_stalled.store(true, Ordering::Release);
+        let queue = stalled.entry(key).or_default();
+        queue.push_back(call);
+        queue.len() == 1
+    }
+
+    /// Sends the calls at the front of a queue that are ready. Runs user code.
+    pub(super) fn send_stalled(&self, key: QueueKey, node: &Arc<Engine>) {
+        let front = || self.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
+        // A call stays in the queue while it is sent, so that no later one overtakes it.
+        while let Some(call) = front() {
+            call.clone().send(node);
+            let mut stalled = self.stalled.lock();
+            if let Entry::Occupied(mut queue) = stalled.entry(key) {
+                queue.get_mut().pop_front();
+                if queue.get().is_empty() {
+                    queue.remove();
+                }
+            }
+            self.any_is_stalled.store(!stalled.is_empty(), Ordering::Release);
+        }
     }
 
     /// Sends a message to the owner of its partition, as soon as there is one. Returns its number for [`Client::cancel`].
@@ -159,6 +196,11 @@ impl Client {
             return None;
         };
         Some((number, host.clone(), *generation))
+    }
+
+    /// The actor of the host to which the calls for a partition go.
+    pub(super) fn host_of(&self, partition: u16) -> Option<ActorId> {
+        self.lanes[usize::from(partition)].core.lock().route()?.0.raw().id().ok()
     }
 
     #[inline]

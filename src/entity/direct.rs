@@ -8,22 +8,17 @@
 //! - Its method has no `Reply`, so it has ended when its activation is gone.
 //! - It is sent once. If the host rejects it, the [client](super::client) continues it as a request.
 
-use std::{
-    any::TypeId,
-    marker::PhantomData,
-    sync::{Arc, Weak},
-};
+use std::{any::TypeId, marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
     data::codec::{Encoded, Parts},
     error::{TaskError, TaskErrorKind},
-    protocol::{Payload, RunTask, TraceParent, WireArg},
+    protocol::{Payload, RunTask, TraceParent, WireArg, PAYLOAD_INLINE_BYTES},
     runtime::{
-        actor::AnyActor,
         context,
         engine::Engine,
-        task::{RunMark, Task, TaskEncoder, TaskHead, TaskKind},
+        task::{RunMark, Task, TaskHead, TaskKind},
         WireForm,
     },
 };
@@ -47,6 +42,7 @@ use crate::{
 };
 
 /// The function of all direct calls. The header names class and method, since the host may run another version of the program.
+#[inline]
 pub(crate) fn function() -> FunctionId {
     static ID: std::sync::LazyLock<FunctionId> =
         std::sync::LazyLock::new(|| FunctionId::of("actinic::entity::direct", ""));
@@ -88,20 +84,34 @@ pub(super) struct DirectHeader<'a> {
     pub(super) to: &'a [u8],
 }
 
+/// The size of the generation, the origin and the two lengths.
+const FIXED_BYTES: usize = 14;
+
 impl<'a> DirectHeader<'a> {
-    fn encode(&self, params: &[u8]) -> Payload {
-        let mut fixed = [0; 14];
+    /// The bytes are written in place. `SmallVec::extend_from_slice` for each part takes three times as long.
+    #[inline(always)] // The name of the method is then a constant.
+    fn encode(&self, params: &[u8], bytes: &mut Payload) {
+        let len = FIXED_BYTES + self.method.len() + self.to.len() + params.len();
+        *bytes = match len <= PAYLOAD_INLINE_BYTES {
+            true => Payload::from_buf_and_len([0; PAYLOAD_INLINE_BYTES], len),
+            false => vec![0; len].into(),
+        };
+        let (fixed, rest) = bytes.split_at_mut(FIXED_BYTES);
         fixed[..8].copy_from_slice(&self.generation.to_be_bytes());
         fixed[8..10].copy_from_slice(&self.origin.map_or(0, |partition| partition + 1).to_be_bytes());
         fixed[10..12].copy_from_slice(&(self.method.len() as u16).to_be_bytes());
         fixed[12..].copy_from_slice(&(self.to.len() as u16).to_be_bytes());
-        let parts = [&fixed, self.method, self.to, params];
-        let mut bytes = Payload::with_capacity(parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
-        bytes
+        let (method, rest) = rest.split_at_mut(self.method.len());
+        let (to, rest) = rest.split_at_mut(self.to.len());
+        method.copy_from_slice(self.method);
+        to.copy_from_slice(self.to);
+        if !params.is_empty() {
+            rest.copy_from_slice(params);
+        }
     }
 
     /// Returns the header and the parameters.
+    #[inline]
     fn decode(mut bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (generation, origin) = (bytes.try_get_u64().ok()?, bytes.try_get_u16().ok()?.checked_sub(1));
         let (method_len, to_len) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
@@ -113,21 +123,27 @@ impl<'a> DirectHeader<'a> {
 
 // --- at the caller ---------------------------------------------------------------------------------------------------
 
-/// A direct call without an answer. The caller's task keeps it.
-#[derive(Clone)]
-pub(super) struct DirectCall {
-    pub(super) host: ActorId,
-    pub(super) generation: u64,
-    pub(super) origin: Option<u16>,
-    pub(super) args: DirectArgs,
-}
-
 /// The encoded parameters of a direct call, in a third of the size of [`Encoded`].
-#[derive(Clone)]
 pub(super) enum DirectArgs {
     /// Without buffers and references. Empty if the method has no parameters.
     Plain(Vec<u8>),
     Full(Box<Encoded>),
+}
+
+impl Default for DirectArgs {
+    fn default() -> Self {
+        Self::Plain(Vec::new())
+    }
+}
+
+impl DirectArgs {
+    #[inline]
+    pub(super) fn size_bytes(&self) -> usize {
+        match self {
+            Self::Plain(params) => params.len(),
+            Self::Full(args) => args.size_bytes(),
+        }
+    }
 }
 
 impl From<Encoded> for DirectArgs {
@@ -150,24 +166,17 @@ impl From<DirectArgs> for Encoded {
     }
 }
 
-impl DirectCall {
-    /// The message for the task with this head.
+impl DirectHeader<'_> {
+    /// The message for the task with this head. The parameters are either in `params` or in `args`.
+    #[inline(always)] // As `DirectHeader::encode`.
     pub(super) fn export(
         &self,
-        (head, trace): (&TaskHead, Option<Box<TraceParent>>),
-        (to, method): (&Address, &str),
-        exporter: &dyn TaskEncoder,
-    ) -> Result<Box<RunTask>, TaskError> {
-        let Self { generation, origin, .. } = *self;
-        let header = DirectHeader { generation, origin, method: method.as_bytes(), to: to.as_bytes() };
-        let (payload, args) = match &self.args {
-            DirectArgs::Plain(params) => (header.encode(params), Vec::new()),
-            DirectArgs::Full(args) => {
-                let value = exporter.value(WireForm::Inline(Encoded::clone(args).into()))?;
-                (header.encode(&[]), vec![WireArg::Value(value)])
-            }
-        };
-        Ok(Box::new(RunTask {
+        head: &TaskHead,
+        trace: Option<Box<TraceParent>>,
+        params: &[u8],
+        args: Vec<WireArg>,
+    ) -> Box<RunTask> {
+        let mut run = Box::new(RunTask {
             id: head.id,
             parent: head.parent,
             caller: None,
@@ -181,60 +190,83 @@ impl DirectCall {
             name: None,
             inputs: Vec::new(),
             trace,
-            payload,
-        }))
+            payload: Payload::new(),
+        });
+        self.encode(params, &mut run.payload);
+        run
     }
 }
 
 // --- at the host -----------------------------------------------------------------------------------------------------
 
 /// Admits a direct call. It runs no user code, and does not block.
-pub(crate) fn import(
-    mut args: ReceivedArgs<'_>,
-    host: Arc<dyn AnyActor>,
-    mut run: RunTask,
-) -> Result<ReceivedTask, TaskError> {
+pub(crate) fn import(mut args: ReceivedArgs<'_>, host: ActorId, run: &RunTask) -> Result<ReceivedTask, TaskError> {
     let invalid = || TaskErrorKind::codec("a call to an entity", "its header is invalid".to_owned());
-    let payload = std::mem::take(&mut run.payload);
-    let (header, params) = DirectHeader::decode(&payload).ok_or_else(invalid)?;
-    let args = match args.next() {
-        None => EncodedArg::Plain(params.into()),
-        Some(ReceivedArg::Value(WireForm::Inline(parts))) => parts.into(),
+    let (header, params) = DirectHeader::decode(&run.payload).ok_or_else(invalid)?;
+    let full = match args.next() {
+        None => None,
+        Some(ReceivedArg::Value(WireForm::Inline(parts))) => Some(Arc::new(parts)),
         Some(_) => return Err(invalid()),
     };
+    let call = ReceivedCall { header, params, full, run };
     context::with_thread(|thread| {
-        let member = Services::of(&thread.node).entities.member.lock().upgrade();
-        member
-            .filter(|member| member.actor == host.id())
-            .ok_or_else(rejection)?
-            .admit_direct(thread, &header, args, run)
+        let entities = &Services::of(&thread.node).entities;
+        let later;
+        let member = match entities.first_member.get().filter(|member| member.actor == host && !member.has_ended()) {
+            Some(first) => first,
+            None => {
+                later = entities.member.lock().upgrade().filter(|member| member.actor == host);
+                later.as_ref().ok_or_else(rejection)?
+            }
+        };
+        member.admit_direct(thread, &call)
     })?
+}
+
+/// A direct call at its host.
+pub(super) struct ReceivedCall<'a> {
+    pub(super) header: DirectHeader<'a>,
+    params: &'a [u8],
+    /// The parameters, if they have buffers or references.
+    full: Option<Arc<Parts>>,
+    pub(super) run: &'a RunTask,
+}
+
+impl ReceivedCall<'_> {
+    #[inline]
+    pub(super) fn has_args(&self) -> bool {
+        !self.params.is_empty() || self.full.is_some()
+    }
+
+    #[inline]
+    pub(super) fn args(&self) -> EncodedArg {
+        self.full.clone().map_or_else(|| EncodedArg::Plain(self.params.into()), EncodedArg::Parts)
+    }
 }
 
 /// The activation and the method of the latest direct call to a partition. Calls often come in bursts, which then need no lookup.
 #[derive(Default)]
-pub(super) struct LatestTarget(Option<(Weak<Activation>, DirectMethod)>);
+pub(super) struct LatestTarget(Option<(Arc<Activation>, DirectMethod)>);
 
 impl LatestTarget {
     /// The latest activation of the entity, which may be closed, and the method. `None` if one of them does not exist.
+    #[inline]
     pub(super) fn find(
         &mut self,
         partition: &Partition,
         header: &DirectHeader<'_>,
-    ) -> Option<(Arc<Activation>, DirectMethod)> {
-        if let Some((activation, method)) =
-            self.0.as_ref().filter(|(_, method)| method.name.as_bytes() == header.method)
-        {
-            // An entity has at most one activation that is not closed.
-            let is_target = |found: &Arc<Activation>| found.address.as_bytes() == header.to && !found.is_closed();
-            if let Some(activation) = activation.upgrade().filter(is_target) {
-                return Some((activation, *method));
-            }
+    ) -> Option<&(Arc<Activation>, DirectMethod)> {
+        // An entity has at most one activation that is not closed.
+        let is_target = |(activation, method): &(Arc<Activation>, DirectMethod)| {
+            method.name.as_bytes() == header.method
+                && activation.address.as_bytes() == header.to
+                && !activation.is_closed()
+        };
+        if !self.0.as_ref().is_some_and(is_target) {
+            let activation = partition.find(header.to)?;
+            self.0 = activation.class.direct_method(header.method).map(|method| (activation, method));
         }
-        let activation = partition.find(header.to)?;
-        let method = activation.class.direct_method(header.method)?;
-        self.0 = Some((Arc::downgrade(&activation), method));
-        Some((activation, method))
+        self.0.as_ref()
     }
 }
 
@@ -251,7 +283,7 @@ pub(super) fn park<M: Method>(
     member: &Arc<Member>,
     to: Address,
     origin: Option<u16>,
-    run: RunTask,
+    run: &RunTask,
 ) -> (ReceivedTask, Arc<Delivery>) {
     let (partition, name_and_kind) = (to.partition(), (&M::INFO.name, TaskKind::Method(member.actor)));
     let kind = || Parked::<M> { member: member.clone(), partition, method: PhantomData };
@@ -298,7 +330,8 @@ mod tests {
     #[test]
     fn a_header_is_decoded_and_a_truncated_one_is_refused() {
         let header = DirectHeader { generation: 7, origin: Some(0), method: b"add", to: b"key" };
-        let bytes = header.encode(b"one");
+        let mut bytes = Payload::new();
+        header.encode(b"one", &mut bytes);
         assert_eq!(DirectHeader::decode(&bytes), Some((header, &b"one"[..])));
         assert!((0..bytes.len() - 3).all(|len| DirectHeader::decode(&bytes[..len]).is_none()));
     }

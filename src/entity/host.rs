@@ -27,6 +27,7 @@ use actinic_actors::{
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rustix::time::{clock_gettime, ClockId};
 
 use super::{
     activation::Activation,
@@ -93,18 +94,30 @@ struct Store {
 }
 
 /// The time until which a host of a cluster may run code of its entities.
+#[derive(Default)]
 pub(super) struct Lease {
-    began: Instant,
+    /// A time of [`Lease::now_ms`].
     until_ms: AtomicU64,
 }
 
 impl Lease {
-    pub(super) fn renew(&self, until: Instant) {
-        self.until_ms.store(until.saturating_duration_since(self.began).as_millis() as u64, Ordering::Release);
+    /// A monotonic time. Each call of an entity reads it, so on Linux it is the coarse clock, which lags by up to 10 ms.
+    #[inline]
+    pub(super) fn now_ms() -> u64 {
+        #[cfg(target_os = "linux")]
+        let now = clock_gettime(ClockId::MonotonicCoarse);
+        #[cfg(not(target_os = "linux"))]
+        let now = clock_gettime(ClockId::Monotonic);
+        now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
     }
 
+    pub(super) fn renew(&self, until_ms: u64) {
+        self.until_ms.store(until_ms, Ordering::Release);
+    }
+
+    #[inline]
     pub(super) fn is_valid(&self) -> bool {
-        self.began.elapsed() < Duration::from_millis(self.until_ms.load(Ordering::Acquire))
+        Self::now_ms() < self.until_ms.load(Ordering::Acquire)
     }
 }
 
@@ -163,7 +176,7 @@ impl Host {
             is_stored: AtomicBool::new(false),
             journal: Journal::default(),
             clock: Clock::default(),
-            cluster: client.map(|client| (client, Lease { began: Instant::now(), until_ms: AtomicU64::new(0) })),
+            cluster: client.map(|client| (client, Lease::default())),
             stopping: Mutex::default(),
             is_closed: AtomicBool::new(false),
             threads: Mutex::default(),
@@ -202,6 +215,15 @@ impl Host {
             self.blocked(|| wait_until(None, || self.has_lease() || self.is_closed()));
         }
         !self.is_closed()
+    }
+
+    /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
+    pub(super) fn has_lease_for_hook(&self) -> bool {
+        let is_ending = || self.is_closed() || self.engine().is_none_or(|node| node.actors.port.is_ending());
+        if !self.has_lease() {
+            self.blocked(|| wait_until(None, || self.has_lease() || is_ending()));
+        }
+        self.has_lease()
     }
 
     /// Blocks while the storage is too far behind.
@@ -505,6 +527,10 @@ impl Host {
         for partition in &self.partitions {
             let activations = std::mem::take(&mut *partition.activations.write());
             for activation in activations.values() {
+                // The actor outlives its activation, so it cannot ask that for the lease.
+                if !self.has_lease() {
+                    activation.cell.on_moved();
+                }
                 activation.close();
                 activation.cell.kill(reason);
             }

@@ -19,9 +19,8 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::{EncodedArg, ReceivedTask},
+    core_worker::ReceivedTask,
     error::TaskError,
-    protocol::RunTask,
     recent::Recent,
     runtime::{
         cancel,
@@ -39,9 +38,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     address::Address,
     class,
-    direct::{opaque_args, rejection, DirectHeader, LatestTarget},
+    direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
     directory::{self, core::Directory},
-    host::{spawn, Host},
+    host::{spawn, Host, Lease},
     keeper::class_names,
     ledger::core::Receipt,
     parking::{Parking, ParkingStep},
@@ -59,7 +58,7 @@ use crate::{
 };
 
 const LEASE: Duration = Duration::from_secs(1);
-/// Added to a lease by those that wait for its end: for clocks with different rates, and for the time between a check and the call.
+/// Added to a lease by those that wait for its end: for clocks that lag or have different rates, and for the time between a check and the call.
 const LEASE_MARGIN: Duration = Duration::from_millis(200);
 /// The time between two reads of the directory.
 const TICK: Duration = Duration::from_millis(100);
@@ -155,6 +154,7 @@ impl EntityHost {
         *member.latest.lock() = directory::update(&node, join)?;
         *Services::of(&node).entities.hosted.lock() = Some(member.host.clone());
         *Services::of(&node).entities.member.lock() = Arc::downgrade(&member);
+        Services::of(&node).entities.first_member.get_or_init(|| member.clone());
         let mover = member.clone();
         spawn(&node, "lease", move |node| member.keep_lease(node))?;
         spawn(&node, "mover", move |node| mover.move_partitions(node, peers))?;
@@ -242,40 +242,54 @@ impl Member {
         }
     }
 
+    #[inline]
+    pub(super) fn has_ended(&self) -> bool {
+        self.host.is_closed()
+    }
+
     fn serves(&self, gate: &Gate, generation: u64) -> bool {
         gate.generation == Some(generation) && !self.host.is_closed()
     }
 
     /// As [`Member::admit`], for a direct call.
+    #[inline]
     pub(super) fn admit_direct(
         self: &Arc<Self>,
         thread: &ThreadState,
-        header: &DirectHeader<'_>,
-        args: EncodedArg,
-        run: RunTask,
+        call: &ReceivedCall<'_>,
     ) -> Result<ReceivedTask, TaskError> {
-        let (partition, generation) = (Address::partition_of(header.to), header.generation);
+        let (header, partition) = (&call.header, Address::partition_of(call.header.to));
         let gate = &mut *self.gate(partition);
-        let is_served = gate.parked.is_none() && self.serves(gate, generation);
+        let is_served = gate.parked.is_none() && self.serves(gate, header.generation);
         let live = is_served.then(|| gate.latest.find(&self.host.partitions[usize::from(partition)], header)).flatten();
-        if let Some((live, method, _entered)) =
-            live.as_ref().and_then(|(live, method)| Some((live, method, live.enter()?)))
-        {
-            return Ok((method.deliver)(thread, live, args, run));
+        if let Some((live, method, _entered)) = live.and_then(|(live, method)| Some((live, method, live.enter()?))) {
+            return Ok((method.deliver)(thread, live, call));
         }
-        let to = Address::from_bytes(header.to);
+        self.activate_or_park(thread, gate, call)
+    }
+
+    /// Admits a direct call that has found no live activation.
+    #[inline(never)]
+    fn activate_or_park(
+        self: &Arc<Self>,
+        thread: &ThreadState,
+        gate: &mut Gate,
+        call: &ReceivedCall<'_>,
+    ) -> Result<ReceivedTask, TaskError> {
+        let DirectHeader { generation, origin, method, to } = call.header;
+        let to = Address::from_bytes(to);
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
-        let method = class.direct_method(header.method).ok_or_else(rejection)?;
+        let method = class.direct_method(method).ok_or_else(rejection)?;
         if let Some(parked) = &mut gate.parked {
-            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), header.origin, run);
-            let message = Message::of_call(to, method.name, opaque_args(args.into()));
+            let (received, delivery) = (method.park)(&thread.node, self, to.clone(), origin, call.run);
+            let message = Message::of_call(to, method.name, opaque_args(call.args().into()));
             parked.push(Arrival { generation, message, delivery });
             return Ok(received);
         }
-        if !is_served {
+        if !self.serves(gate, generation) {
             return Err(rejection());
         }
-        let deliver = |activation: &_| (method.deliver)(thread, activation, args, run);
+        let deliver = |activation: &_| (method.deliver)(thread, activation, call);
         self.host.with_activation(thread, class, &to, deliver).map_err(|_| rejection())
     }
 
@@ -308,7 +322,7 @@ impl Member {
     /// Ends the parking. The parked requests run or are rejected, in their order.
     fn set_generation(&self, partition: u16, generation: Option<u64>) {
         let mut gate = self.gate(partition);
-        gate.generation = generation;
+        (gate.generation, gate.latest) = (generation, LatestTarget::default());
         for arrival in gate.parked.take().unwrap_or_default() {
             self.admit(&mut gate, arrival);
         }
@@ -322,7 +336,7 @@ impl Member {
     /// The loop of the thread that renews the lease, and removes the next member when it is dead.
     fn keep_lease(&self, node: &Arc<Engine>) {
         while !self.host.is_closed() && !node.is_down() {
-            let began = Instant::now();
+            let (began, began_ms) = (Instant::now(), Lease::now_ms());
             let Ok(directory) = directory::read(node) else {
                 std::thread::sleep(TICK);
                 continue;
@@ -331,7 +345,7 @@ impl Member {
                 self.host.close("its host has left the cluster", began);
                 return node.actors.get(self.actor).into_iter().for_each(|cell| cell.stop());
             }
-            self.host.cluster.iter().for_each(|(_, lease)| lease.renew(began + LEASE));
+            self.host.cluster.iter().for_each(|(_, lease)| lease.renew(began_ms + LEASE.as_millis() as u64));
             let next = directory
                 .successor(self.actor)
                 .filter(|next| directory::is_dead(node, next).unwrap_or(false))

@@ -3,11 +3,10 @@
 //! A call is sent once its arguments are ready. The later calls of the same caller to the same entity wait behind it.
 
 use std::{
-    collections::hash_map::Entry,
     marker::PhantomData,
     sync::{
-        atomic::{AtomicBool, Ordering},
-        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Weak,
     },
 };
 
@@ -16,7 +15,7 @@ use actinic_actors::{
     data::codec::{self, Encoded},
     error::TaskError,
     panics,
-    protocol::RunTask,
+    protocol::{RunTask, WireArg},
     runtime::{
         actor::dropping_here,
         context::{self, ThreadState},
@@ -33,8 +32,8 @@ use parking_lot::Mutex;
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
-    client::Client,
-    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectArgs, DirectCall},
+    client::{Client, QueueKey},
+    direct::{has_no_params, is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
     system,
     wire::{Delivery, Message, Outcome, Urgency},
 };
@@ -44,7 +43,7 @@ use crate::{
     method::{arm, Method},
     object_ref::codec_error,
     output::Output,
-    task_cell::{Invoke, TaskCell},
+    task_cell::{AfterAnswer, Invoke, TaskCell},
 };
 
 /// A call in the queue of its caller.
@@ -139,17 +138,31 @@ struct ToHost<M: Method> {
     /// See [`Urgency::origin`].
     origin: Option<u16>,
     is_claimed: AtomicBool,
-    sent: Mutex<Sent>,
+    sent: Sent,
     method: PhantomData<fn() -> M>,
 }
 
+/// How a call was sent. The sending thread sets `takes_cancel` last.
 #[derive(Default)]
 struct Sent {
     /// The number of the call within its partition.
-    number: u64,
+    number: AtomicU64,
     /// Whether a cancel must be passed to the client.
-    takes_cancel: bool,
-    direct: Option<DirectCall>,
+    takes_cancel: AtomicBool,
+    /// Whether it is a direct call without an outcome. The route of its partition does not change meanwhile.
+    is_direct: AtomicBool,
+    /// The generation and the arguments of that direct call.
+    generation: AtomicU64,
+    args: Mutex<DirectArgs>,
+}
+
+impl Sent {
+    /// Either the sender then sees an earlier cancel, or the cancelling thread sees the number.
+    #[inline]
+    fn set_number(&self, number: u64) {
+        self.number.store(number, Ordering::Relaxed);
+        self.takes_cancel.store(true, Ordering::SeqCst);
+    }
 }
 
 /// The entity that makes a call, if any does.
@@ -190,59 +203,61 @@ pub(super) fn submit<M: Method>(
         caller: thread.caller(parent),
         origin: origin.partition,
         is_claimed: AtomicBool::new(false),
-        sent: Mutex::default(),
+        sent: Sent::default(),
         method: PhantomData,
     });
+    let (client, is_refused) = (&cell.kind.to.client, thread.is_refused_by_drain(cell.head.parent));
+    let is_plain = cell.head.dependencies().is_none();
+    let leaves_now = is_plain && !is_refused && !client.has_stalled(&cell.kind.queue());
+    if leaves_now {
+        cell.head.claim_new();
+    }
     let refs = M::Out::refs(&cell);
-    let task: Arc<dyn Task> = cell.clone();
-    thread.node.register(&task, thread);
-    actor_timers::on_call(id, cell.kind.caller, &task);
+    let weak = || Arc::downgrade(&cell) as Weak<dyn Task>;
+    thread.node.register_weak(&cell.head, weak(), thread);
+    actor_timers::on_call(id, cell.kind.caller, weak);
     thread.counters.add(Count::ActorCalls, 1);
-    if thread.is_refused_by_drain(cell.head.parent) {
+    if leaves_now {
+        cell.send_claimed(&thread.node);
+    } else if is_refused {
         cell.fail(refused_by_drain());
-        return refs;
-    }
-    let is_plain = cell.head.dependencies().is_none() && cell.head.mark_queued();
-    let mut stalled = cell.kind.to.client.stalled.lock();
-    if is_plain && (stalled.is_empty() || !stalled.contains_key(&cell.kind.queue())) {
-        drop(stalled);
-        cell.send_as(task, &thread.node);
-        return refs;
-    }
-    stalled.entry(cell.kind.queue()).or_default().push_back(cell.clone());
-    drop(stalled);
-    if !is_plain {
-        arm(&cell);
+    } else {
+        let is_ready = is_plain && cell.head.mark_queued();
+        let is_first = client.stall(cell.kind.queue(), cell.clone());
+        if !is_ready {
+            arm(&cell);
+        } else if is_first {
+            // The earlier calls have left since the check.
+            cell.kind.send_ready();
+        }
     }
     refs
 }
 
 impl<M: Method> ToHost<M> {
-    fn queue(&self) -> (TaskId, ActorId) {
+    fn queue(&self) -> QueueKey {
         (self.caller, self.to.id)
     }
 
-    /// The direct call has an outcome. Returns it with its number, once.
-    fn take_direct(&self) -> Option<(u64, DirectCall)> {
-        let mut sent = self.sent.lock();
-        Some((sent.number, sent.direct.take()?))
+    /// The direct call has an outcome. Returns its arguments, once.
+    #[inline]
+    fn take_direct(&self) -> Option<DirectArgs> {
+        self.sent.is_direct.swap(false, Ordering::AcqRel).then(|| match has_no_params::<M>() {
+            true => DirectArgs::default(),
+            false => std::mem::take(&mut *self.sent.args.lock()),
+        })
+    }
+
+    /// The host of the direct call, while that has no outcome.
+    fn direct_host(&self) -> Option<ActorId> {
+        self.sent.is_direct.load(Ordering::Acquire).then(|| self.to.client.host_of(self.to.partition))?
     }
 
     /// Sends the calls at the front of this call's queue that are ready, on a worker thread.
     fn send_ready(&self) {
         let (client, key) = (self.to.client.clone(), self.queue());
         let send = move |node: &Arc<Engine>| {
-            let front = || client.stalled.lock().get(&key)?.front().filter(|call| call.claim_if_ready()).cloned();
-            // A call stays in the queue while it is sent, so that no later one overtakes it.
-            while let Some(call) = front() {
-                call.clone().send(node);
-                if let Entry::Occupied(mut queue) = client.stalled.lock().entry(key) {
-                    queue.get_mut().pop_front();
-                    if queue.get().is_empty() {
-                        queue.remove();
-                    }
-                }
-            }
+            client.send_stalled(key, node);
             node.config.cluster.iter().for_each(|cluster| cluster.flush());
         };
         let _ = context::with_thread(|thread| thread.node.call_back("the calls to an entity", send));
@@ -255,19 +270,22 @@ impl<M: Method> StalledCall for TaskCell<ToHost<M>> {
     }
 
     fn send(self: Arc<Self>, node: &Arc<Engine>) {
-        self.send_as(self.clone(), node);
+        if self.head.claim() {
+            self.send_claimed(node);
+        }
     }
 }
 
 impl<M: Method> TaskCell<ToHost<M>> {
     /// Runs user code. `None` after a shutdown.
-    fn encode_args(&self) -> Option<Result<Encoded, TaskError>> {
+    #[inline]
+    fn encode_args(&self) -> Option<Result<DirectArgs, TaskError>> {
         if has_no_params::<M>() {
-            return Some(Ok(Encoded::default()));
+            return Some(Ok(DirectArgs::default()));
         }
         Some(self.params()?.and_then(|params| {
             let not_encoded = |error| codec_error::<<M::Args as ArgSet>::Params>(&error);
-            panics::catch(move || codec::encode(&params).map_err(not_encoded))
+            panics::catch(move || codec::encode(&params).map(DirectArgs::from).map_err(not_encoded))
                 .unwrap_or_else(|panic| Err(self.panicked(panic)))
         }))
     }
@@ -277,30 +295,44 @@ impl<M: Method> TaskCell<ToHost<M>> {
         EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args, urgency }
     }
 
-    /// As [`StalledCall::send`]. `task` is this cell.
     #[inline]
-    fn send_as(self: &Arc<Self>, task: Arc<dyn Task>, node: &Arc<Engine>) {
-        let args = match self.head.claim().then(|| self.encode_args()).flatten() {
+    fn send_claimed(self: Arc<Self>, node: &Arc<Engine>) {
+        let args = match self.encode_args() {
             Some(Ok(args)) => args,
             Some(Err(error)) => return self.end_without_retry(node, error),
             None => return,
         };
         self.head.set_run_mark(RunMark::Elsewhere);
-        let Target { client, is_durable, partition, .. } = &*self.kind.to;
+        let (Target { client, is_durable, partition, .. }, sent) = (&*self.kind.to, &self.kind.sent);
         let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
         if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
-            let direct = Some(DirectCall { host: host.id(), generation, origin: self.kind.origin, args: args.into() });
-            *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct };
+            if !has_no_params::<M>() {
+                *sent.args.lock() = args;
+            }
+            sent.generation.store(generation, Ordering::Relaxed);
+            sent.is_direct.store(true, Ordering::Release);
+            sent.set_number(number);
             // After an earlier cancel, the call is not sent.
-            return host.forward(task, self.head.parent);
+            let parent = self.head.parent;
+            return host.forward(self, parent);
         }
+        self.send_request(args.into(), node);
+    }
+
+    #[inline(never)]
+    fn send_request(self: &Arc<Self>, args: Encoded, node: &Arc<Engine>) {
         let (message, delivery) = self.encoded(args).into_request(node.clone());
-        let number = client.submit(message, delivery, *is_durable);
-        *self.kind.sent.lock() = Sent { number, takes_cancel: true, direct: None };
-        // The lock orders this after a cancel that has found nothing.
+        self.kind.sent.set_number(self.kind.to.client.submit(message, delivery, self.kind.to.is_durable));
         if self.head.is_cancelled() {
             ToHost::on_cancel(self);
         }
+    }
+
+    /// Continues a direct call as a request, the first attempt of which has ended with `error`.
+    #[cold]
+    fn on_direct_failure(self: &Arc<Self>, args: DirectArgs, error: TaskError) {
+        let number = self.kind.sent.number.load(Ordering::Relaxed);
+        self.kind.to.client.on_direct_failure(number, self.encoded(args.into()), error);
     }
 }
 
@@ -329,46 +361,50 @@ impl<M: Method> Invoke for ToHost<M> {
     }
 
     fn export(cell: &TaskCell<Self>, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        let (of, to) = ((&cell.head, cell.trace_parent()), (&cell.kind.to.address, const { own_name(M::INFO) }));
-        let sent = cell.kind.sent.lock();
-        let direct = sent.direct.as_ref()?;
-        if matches!(direct.args, DirectArgs::Plain(_)) {
-            return Some(direct.export(of, to, exporter));
+        let ToHost { to, origin, sent, .. } = &cell.kind;
+        let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
+        let (method, to) = (const { own_name(M::INFO) }.as_bytes(), to.address.as_bytes());
+        let header = DirectHeader { generation, origin: *origin, method, to };
+        let export = |params: &[u8], args| header.export(&cell.head, cell.trace_parent(), params, args);
+        if has_no_params::<M>() {
+            return Some(Ok(export(&[], Vec::new())));
         }
-        // The export of references can wait.
-        let direct = direct.clone();
-        drop(sent);
-        Some(direct.export(of, to, exporter))
+        let args = match &*sent.args.lock() {
+            // The loss of the host has taken the arguments.
+            _ if !sent.is_direct.load(Ordering::Acquire) => return None,
+            DirectArgs::Plain(params) => return Some(Ok(export(params, Vec::new()))),
+            DirectArgs::Full(args) => Encoded::clone(args),
+        };
+        // Without the lock, since the export of references can wait.
+        Some(exporter.value(WireForm::Inline(args.into())).map(|value| export(&[], vec![WireArg::Value(value)])))
     }
 
-    fn on_answer(cell: &Arc<TaskCell<Self>>, outcomes: &[Result<WireForm, TaskError>]) -> Option<Encoded> {
-        let Some((number, direct)) = cell.kind.take_direct() else { return Some(Encoded::default()) };
-        let Target { client, partition, .. } = &*cell.kind.to;
+    #[inline]
+    fn on_answer(cell: &Arc<TaskCell<Self>>, outcomes: &[Result<WireForm, TaskError>]) -> AfterAnswer {
+        let Some(args) = cell.kind.take_direct() else { return AfterAnswer::End(None) };
         if matches!(outcomes.first(), Some(Err(error)) if is_rejection(error)) {
-            client.on_direct_failure(number, cell.encoded(direct.args.into()), rejection());
-            return None;
+            cell.on_direct_failure(args, rejection());
+            return AfterAnswer::Repeat;
         }
-        client.on_direct_answer(*partition);
-        Some(direct.args.into())
+        cell.kind.to.client.on_direct_answer(cell.kind.to.partition);
+        AfterAnswer::End(if let DirectArgs::Full(args) = args { Some(args) } else { None })
     }
 
     fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
-        if let Some((number, direct)) = cell.kind.take_direct() {
-            cell.kind.to.client.on_direct_failure(number, cell.encoded(direct.args.into()), error);
+        if let Some(args) = cell.kind.take_direct() {
+            cell.on_direct_failure(args, error);
         }
     }
 
     fn forwarded_to(cell: &TaskCell<Self>) -> Option<ActorId> {
-        cell.kind.sent.lock().direct.as_ref().map(|direct| direct.host)
+        cell.kind.direct_host()
     }
 
     fn on_cancel(cell: &Arc<TaskCell<Self>>) -> bool {
-        let mut sent = cell.kind.sent.lock();
-        let (number, host) = (sent.takes_cancel.then_some(sent.number), sent.direct.as_ref().map(|direct| direct.host));
+        let sent = &cell.kind.sent;
         // Each cancel is a call of the host. A drain repeats its cancels until no call is left, so an ended call sends only one.
-        sent.takes_cancel &= cell.head.state() != TaskState::Done;
-        drop(sent);
-        if let Some(number) = number {
+        if sent.takes_cancel.fetch_and(cell.head.state() != TaskState::Done, Ordering::SeqCst) {
+            let (number, host) = (sent.number.load(Ordering::Relaxed), cell.kind.direct_host());
             match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), host) {
                 (Some(core), Some(host)) => core.cancel_forwarded(&cell.head, host),
                 // The results of a direct call are visible before its state is `Done`.

@@ -47,6 +47,8 @@ pub(crate) struct EntitySystem {
     pub(super) hosted: Mutex<Option<Arc<Host>>>,
     /// Admits the direct calls for that host.
     pub(super) member: Mutex<Weak<Member>>,
+    /// Few workers ever have a second member. This one is found without a lock.
+    pub(super) first_member: OnceLock<Arc<Member>>,
 }
 
 #[inline]

@@ -15,6 +15,7 @@ use futures::future::{Either, LocalBoxFuture};
 
 use super::Error;
 use crate::{
+    actor::Place,
     arg::Arg,
     entity::{class::EntityClass, entity_of},
     Handle, Runtime,
@@ -92,6 +93,10 @@ thread_local! {
     static FOUND: RefCell<BTreeMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 
+fn is_alive<H: Handle>(handle: &H) -> bool {
+    matches!(handle.raw().place(), Ok(Place::Here(cell)) if cell.is_in_service()) || !handle.raw().is_dead()
+}
+
 impl<H: Handle> FromRequest for Named<H> {
     type Error = Error;
     type Future = Either<Ready<Result<Self, Error>>, LocalBoxFuture<'static, Result<Self, Error>>>;
@@ -103,7 +108,7 @@ impl<H: Handle> FromRequest for Named<H> {
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
         let kept = FOUND.with_borrow(|found| found.get(&class)?.get(name)?.downcast_ref::<H>().cloned());
-        if let Some(handle) = kept.filter(|handle| !handle.raw().is_dead()) {
+        if let Some(handle) = kept.filter(is_alive) {
             return Either::Left(future::ready(Ok(Self(handle))));
         }
         let name = name.to_owned();

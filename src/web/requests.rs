@@ -84,7 +84,7 @@ where
         Services::of(&self.node).accepted.requests.lock().push(open.clone());
         let (id, accepted, timers) = (context::next_child(&self.node).1, Cell::new(0), RefCell::default());
         let thread = Rc::new(ServerThread { id, accepted, open, timers });
-        future::ready(Ok(RequestsService { service, settings: self.clone(), thread }))
+        future::ready(Ok(RequestsService { service: Rc::new(service), settings: self.clone(), thread }))
     }
 }
 
@@ -109,7 +109,7 @@ async fn start_in_rounds() {
 
 /// The service of [`Requests`] on one thread of a server.
 pub struct RequestsService<S> {
-    service: S,
+    service: Rc<S>,
     settings: Requests,
     thread: Rc<ServerThread>,
 }
@@ -171,7 +171,9 @@ impl Drop for Accepted {
 
 #[inline]
 fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
-    Duration::try_from_secs_f64(request.headers().get(&TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
+    // A request has few headers, so this is faster than the hash of the name.
+    let (_, seconds) = request.headers().iter().find(|(name, _)| **name == TIMEOUT_HEADER)?;
+    Duration::try_from_secs_f64(seconds.to_str().ok()?.parse().ok()?).ok()
 }
 
 impl<S> Service<ServiceRequest> for RequestsService<S>
@@ -180,7 +182,7 @@ where
 {
     type Response = S::Response;
     type Error = actix_web::Error;
-    type Future = RequestFuture<S::Future>;
+    type Future = RequestFuture<S>;
 
     fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.service.poll_ready(cx)
@@ -192,36 +194,40 @@ where
         thread.open.fetch_add(1, Ordering::SeqCst);
         thread.accepted.set(thread.accepted.get() + 1);
         let caller = Callback::new(thread.id.child(thread.accepted.get()));
-        let mut accepted = Accepted { thread: Some(thread.clone()), caller, timer: None };
-        if node.actors.port.is_draining() || node.is_down() {
-            return RequestFuture { handler: None, accepted, timeout: None };
-        }
+        let accepted = Accepted { thread: Some(thread.clone()), caller, timer: None };
         let timeout = self.settings.timeout.into_iter().chain(requested_timeout(&request)).min();
-        let handler = Some(accepted.run(|| self.service.call(request)));
-        RequestFuture { handler, accepted, timeout }
+        let is_refused = node.actors.port.is_draining() || node.is_down();
+        let unstarted = (!is_refused).then(|| (self.service.clone(), request));
+        RequestFuture { unstarted, handler: None, accepted, timeout }
     }
 }
 
 pin_project_lite::pin_project! {
     /// The response to one request.
-    pub struct RequestFuture<F> {
-        // `None` if the request is refused.
+    pub struct RequestFuture<S: Service<ServiceRequest>> {
+        // The first poll starts the handler, so that both need one frame. A refused request has neither field.
+        unstarted: Option<(Rc<S>, ServiceRequest)>,
         #[pin]
-        handler: Option<F>,
+        handler: Option<S::Future>,
         accepted: Accepted,
         timeout: Option<Duration>,
     }
 }
 
-impl<R, F: Future<Output = Result<R, actix_web::Error>>> Future for RequestFuture<F> {
-    type Output = F::Output;
+impl<S: Service<ServiceRequest, Error = actix_web::Error>> Future for RequestFuture<S> {
+    type Output = Result<S::Response, actix_web::Error>;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let polled = match this.handler.as_mut().as_pin_mut() {
-            Some(handler) => this.accepted.run(|| handler.poll(cx)),
-            None => Poll::Ready(Err(Error::from(refused_by_drain()).into())),
-        };
+        let polled = this.accepted.run(|| {
+            if let Some((service, request)) = this.unstarted.take() {
+                this.handler.set(Some(service.call(request)));
+            }
+            match this.handler.as_mut().as_pin_mut() {
+                Some(handler) => handler.poll(cx),
+                None => Poll::Ready(Err(Error::from(refused_by_drain()).into())),
+            }
+        });
         let response = match (polled, *this.timeout) {
             (Poll::Ready(response), _) => response,
             (Poll::Pending, None) => return Poll::Pending,

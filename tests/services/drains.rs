@@ -369,3 +369,33 @@ both! {
         drop((class, plain));
     }
 }
+
+#[remote(entity)]
+struct Sensor;
+
+#[remote]
+impl Sensor {
+    fn new(_number: u64) -> Self {
+        Self
+    }
+
+    fn read(&mut self) {}
+}
+
+both! {
+    fn refused_calls_do_not_delay_a_drain(rt: Runtime) {
+        let (sensor, calling) = (Sensor::of(1), rt.clone());
+        sensor.read().get().unwrap();
+        std::thread::scope(|threads| {
+            threads.spawn(|| {
+                let _entered = calling.enter();
+                while !calling.has_ended() {
+                    drop(sensor.read().get());
+                    // Limits the rate of calls, so that other tests get a CPU.
+                    std::thread::sleep(Duration::from_micros(100));
+                }
+            });
+            assert!(rt.drain(PATIENCE));
+        });
+    }
+}

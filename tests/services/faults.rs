@@ -15,7 +15,7 @@ use crate::{
     append,
     durable::{Account, OPENING_BALANCE},
     in_folder, lines, on_cluster,
-    processes::{let_go, parent_of, signal},
+    processes::{has_ended, let_go, parent_of, signal},
     wait_until,
 };
 
@@ -191,7 +191,7 @@ fn direct_calls_and_requests_run_once_and_in_order_through_moves() {
     files.iter().for_each(|file| assert_eq!(lines(file), expected));
 }
 
-/// Appends its number and the id of its activation to a file at each call. Its key contains the file.
+/// Appends its number and the id of its activation to a file at each call, and when it stops. Its key contains the file.
 #[remote(durable)]
 #[derive(Serialize, Deserialize)]
 struct Witness {
@@ -212,10 +212,25 @@ impl Witness {
     }
 
     fn testify(&mut self) -> u64 {
-        append(&self.key.0.join("calls"), &format!("{} {}", self.key.1, self.activation));
+        self.report();
         append(&self.key.0.join("processes"), &std::process::id().to_string());
         self.count += 1;
         self.count
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        // The last hooks run after the end of the test.
+        if self.key.0.exists() && !self.key.0.join("go").exists() {
+            self.report();
+            append(&self.key.0.join("stops"), &std::process::id().to_string());
+        }
+    }
+}
+
+impl Witness {
+    fn report(&self) {
+        append(&self.key.0.join("calls"), &format!("{} {}", self.key.1, self.activation));
     }
 }
 
@@ -293,6 +308,28 @@ fn no_entity_runs_twice_while_nodes_are_paused_and_killed() {
     all_answer(folder);
     let_go(folder);
     assert!(check(folder) as u64 > WITNESSES);
+}
+
+#[test]
+fn a_resumed_host_runs_no_hook_of_a_replaced_entity() {
+    let (cluster, folder) = (Cluster::local(3).unwrap(), tempfile::tempdir().unwrap());
+    let (rt, folder, node) = (on_cluster(&cluster), folder.path(), cluster.pids()[1]);
+    examines
+        .options()
+        .scheduling_strategy(SchedulingStrategy::NodeAffinity { node: rt.node_id(), soft: false })
+        .remote(folder.to_owned());
+    all_hosts_answer(folder);
+    let host = hosts().into_iter().find(|host| parent_of(*host) == node).unwrap();
+    let stops = || lines(&folder.join("stops")).into_iter().filter(|process| *process == host.to_string()).count();
+    [node, host].into_iter().for_each(|process| signal("-STOP", process));
+    wait_until("the node is declared dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));
+    wait_until("its partitions have moved", || !hosts().contains(&host));
+    all_answer(folder);
+    let stops_before = stops();
+    [host, node].into_iter().for_each(|process| signal("-CONT", process));
+    wait_until("the old host ends", || has_ended(host));
+    assert_eq!(stops(), stops_before);
+    let_go(folder);
 }
 
 #[cfg(target_os = "linux")]

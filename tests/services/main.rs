@@ -15,6 +15,7 @@ mod ends;
 mod entities;
 mod faults;
 mod held_resources;
+mod inline;
 mod model;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]

@@ -294,7 +294,7 @@ impl RemoteActor {
 
     /// Submits a call that the task `caller` made. `ready` tells whether its arguments are available.
     pub fn call(self: &Arc<Self>, task: Arc<dyn Task>, caller: TaskId, ready: bool) {
-        actor_timers::on_call(self.id(), caller, &task);
+        actor_timers::on_call(self.id(), caller, || Arc::downgrade(&task));
         self.submit(PendingCall { task, caller, actor: self.clone(), is_claimed: false }, ready);
     }
 

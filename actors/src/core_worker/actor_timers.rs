@@ -41,11 +41,12 @@ thread_local! {
 }
 
 /// The task or thread `caller` calls an actor.
-pub fn on_call(actor: ActorId, caller: TaskId, call: &Arc<dyn Task>) {
+#[inline]
+pub fn on_call(actor: ActorId, caller: TaskId, call: impl FnOnce() -> Weak<dyn Task>) {
     let _ = CALLS.try_with(|calls| {
         let mut calls = calls.borrow_mut();
         if let Some(of_tick) = calls.as_mut().filter(|of_tick| (of_tick.actor, of_tick.caller) == (actor, caller)) {
-            of_tick.calls.push(Arc::downgrade(call));
+            of_tick.calls.push(call());
         }
     });
 }

@@ -62,6 +62,9 @@ pub type ActorImporter = fn(&Arc<CoreWorker>, HostActor) -> Result<(), TaskError
 /// Decodes a received call of one method and offers it to the actor.
 pub type CallImporter = fn(ReceivedArgs<'_>, Arc<dyn AnyActor>, RunTask) -> Result<ReceivedTask, TaskError>;
 
+/// Decodes a received call that bypasses the mailbox of the actor to which it was sent, and offers it to another actor.
+pub type DirectImporter = fn(ReceivedArgs<'_>, ActorId, &RunTask) -> Result<ReceivedTask, TaskError>;
+
 /// Encodes the state of an actor of one class for a move.
 pub type StateSaver = fn(Arc<dyn AnyActor>) -> Result<Parts, String>;
 
@@ -72,6 +75,8 @@ pub struct Classes {
     pub actors: std::collections::BTreeMap<FunctionId, ActorImporter>,
     /// By method.
     pub methods: std::collections::BTreeMap<FunctionId, CallImporter>,
+    /// The function of direct calls to entities.
+    pub direct: Option<(FunctionId, DirectImporter)>,
 }
 
 /// The object id by which the handles to an actor are counted.
@@ -624,17 +629,23 @@ impl CoreWorker {
             return;
         }
         let Some(node) = self.engine() else { return };
-        let (id, function) = (run.id, run.function);
-        let imported = match (node.actors.get(actor), self.hosted.classes.methods.get(&function)) {
-            (Some(cell), Some(import)) => import(args, cell, run),
-            (None, _) => {
-                let (actor, method) = (actor.to_string(), "a call".to_owned());
-                let reason = "it is no longer in this worker".to_owned();
-                Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
-            }
-            (_, None) => Err(super::dispatch::unknown_function(&node)),
+        let (id, function, classes) = (run.id, run.function, &self.hosted.classes);
+        let direct = classes.direct.filter(|(direct, _)| *direct == function);
+        let imported = match direct {
+            Some((_, import)) => import(args, actor, &run),
+            None => match (node.actors.get(actor), classes.methods.get(&function)) {
+                (Some(cell), Some(import)) => import(args, cell, run),
+                (None, _) => {
+                    let (actor, method) = (actor.to_string(), "a call".to_owned());
+                    let reason = "it is no longer in this worker".to_owned();
+                    Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
+                }
+                (_, None) => Err(super::dispatch::unknown_function(&node)),
+            },
         };
         match imported {
+            // It is in a mailbox already, and has neither large arguments nor checkpoints.
+            Ok(imported) if direct.is_some() => self.answer_when_done(from, ReplyTo::Call(actor), imported),
             Ok(imported) => {
                 self.objects.check_inputs(&imported.task, &inputs);
                 let call = imported.task.clone();

@@ -177,7 +177,7 @@ impl CoreWorker {
             || port.has_side_work();
         // There is no connection to the host of an actor that was never called.
         let known = [self.peers.processes(), self.actors.hosts_of_owned()].concat();
-        WorkReport { is_busy, submitted: stats.tasks_submitted + stats.actor_calls, known }
+        WorkReport { is_busy, submitted: stats.tasks_submitted, known }
     }
 
     /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have

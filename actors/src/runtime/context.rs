@@ -8,6 +8,7 @@
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
 mod cpu;
+pub mod lazy_call;
 
 use std::{
     cell::{Cell, RefCell},
@@ -49,6 +50,8 @@ pub struct Frame {
     children: u64,
     puts: u32,
     groups: u64,
+    /// Whether it belongs to a [lazy call](lazy_call) that has no task yet.
+    is_lazy: bool,
 }
 
 impl Frame {
@@ -56,7 +59,7 @@ impl Frame {
     #[must_use]
     #[inline]
     pub fn of_callback(id: TaskId, name: &'static str) -> Self {
-        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0 }
+        Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, is_lazy: false }
     }
 
     /// A frame for a new run of `task`.
@@ -65,7 +68,7 @@ impl Frame {
     pub fn of(task: Arc<dyn Task>, gpus: Option<Arc<[u32]>>) -> Self {
         let head = task.head();
         let (id, name, seed) = (head.id, head.function(), head.seed());
-        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0 }
+        Self { id, name, seed, task: Some(task), gpus, children: 0, puts: 0, groups: 0, is_lazy: false }
     }
 }
 
@@ -467,7 +470,7 @@ pub fn depth() -> usize {
 /// The current task, if there is one.
 #[must_use]
 pub fn current_task() -> Option<Arc<dyn Task>> {
-    with_stack(|stack| stack.last().and_then(|frame| frame.task.clone()))
+    with_stack(|stack| stack.last_mut()?.needed_task().cloned())
 }
 
 /// Whether the current task was cancelled. `false` outside of tasks.
@@ -542,7 +545,7 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
 #[inline]
 pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
-        let parent = stack.last().and_then(|frame| frame.task.as_ref());
+        let parent = stack.last_mut().and_then(Frame::needed_task);
         if let Some(parent) =
             parent.filter(|parent| child.kind() == TaskKind::Function || !parent.head().is_cancelled())
         {

@@ -232,7 +232,10 @@ impl Engine {
     pub fn register_weak(&self, head: &TaskHead, task: Weak<dyn Task>, thread: &context::ThreadState) {
         task_registry::enter(self.tag, head.live(), task);
         context::add_child(head);
-        thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
+        // A drain ends only when this count stands still.
+        if !thread.is_refused_by(self, head.parent) {
+            thread.counters.add(crate::runtime::counters::Count::TasksSubmitted, 1);
+        }
         self.observer.statistics.record(head);
     }
 

@@ -95,6 +95,8 @@ pub struct Observer {
     pub(super) statistics: TaskStatistics,
     starts: Budget,
     failures: Budget,
+    /// Whether the task graph is recorded, or this process is a worker. A worker needs each task for its log label and its lease.
+    wants_all_tasks: bool,
     has_timer: AtomicBool,
     events: Mutex<Vec<TaskRow>>,
     /// For threads without counters of their own.
@@ -127,6 +129,8 @@ impl Observer {
             statistics: TaskStatistics::new(config.record_graph),
             failures: Budget::new(starts.max.min(FAILURES_MAX)),
             starts,
+            wants_all_tasks: config.record_graph.is_some()
+                || config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver()),
             has_timer: AtomicBool::new(false),
             events: Mutex::default(),
             shared_counters: Mutex::default(),
@@ -140,6 +144,21 @@ impl Observer {
     #[inline]
     pub fn on_start(&self, head: &TaskHead) {
         head.set_run_mark(if self.starts.take() { self.stamp() } else { RunMark::Untimed });
+    }
+
+    /// Whether the next call needs its task from the start: for an event, or because all do.
+    #[inline]
+    pub(super) fn wants_task(&self) -> bool {
+        self.starts.left.load(Relaxed) > 0 || self.wants_all_tasks
+    }
+
+    /// A [lazy call](context::lazy_call) of this method has returned a value, and has no task.
+    #[inline]
+    pub fn on_lazy_end(&self, thread: &context::ThreadState, method: &'static str) {
+        thread.counters.add(Count::TasksFinished, 1);
+        let tallies = thread.counters.functions.of(method);
+        tallies.add(Tally::Finished, 1);
+        tallies.add(Tally::Dropped, 1);
     }
 
     #[inline(never)]

@@ -103,6 +103,7 @@ impl ServicePort {
 
     /// Whether the shutdown has begun.
     #[must_use]
+    #[inline]
     pub fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::SeqCst)
     }

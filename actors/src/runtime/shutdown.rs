@@ -72,6 +72,12 @@ fn unfinished(node: &Engine) -> Vec<Arc<dyn Task>> {
     all
 }
 
+/// Whether another thread runs a lazy call. Check it before [`unfinished`], which then contains the children of the ended ones.
+fn has_lazy_call(node: &Engine) -> bool {
+    let own = context::with_thread(|thread| thread.counters.clone());
+    node.observer.statistics.has_lazy_call(own.as_deref().ok())
+}
+
 fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let head = task.head();
     let (begun, mut needs) = (head.has_begun(), Vec::new());
@@ -91,7 +97,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
     let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
     let mut running: Option<BTreeSet<TaskId>> = None;
     wait_until(Some(until), || {
-        let mut tasks = unfinished(node);
+        let (has_lazy_call, mut tasks) = (has_lazy_call(node), unfinished(node));
         // Actors end later, with their remaining calls.
         tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
@@ -105,7 +111,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         }
         let now = running_of(&views, &own);
         let running = running.get_or_insert_with(|| now.clone());
-        now.is_disjoint(running)
+        now.is_disjoint(running) && !has_lazy_call
     });
 }
 
@@ -133,9 +139,9 @@ pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
     wait_until(until, || {
         let has_side_work = || node.actors.port.has_side_work() && !callback::is_running();
         let have_ended = || {
-            let mut tasks = unfinished(node);
+            let (has_lazy_call, mut tasks) = (has_lazy_call(node), unfinished(node));
             tasks.retain(|task| !own.contains(&task.head().id));
-            if !tasks.iter().all(|task| lacks_resources(task.head())) {
+            if has_lazy_call || !tasks.iter().all(|task| lacks_resources(task.head())) {
                 busy_at.set(Instant::now());
                 return false;
             }

@@ -54,7 +54,7 @@ pub trait RemoteStream {
 }
 
 /// A task of any function.
-pub trait Task: Send + Sync {
+pub trait Task: std::any::Any + Send + Sync {
     fn head(&self) -> &TaskHead;
 
     /// Executes the task. The caller has claimed it.

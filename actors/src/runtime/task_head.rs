@@ -338,6 +338,12 @@ impl TaskHead {
         self.exchange(TaskState::Waiting, TaskState::Queued)
     }
 
+    /// As [`TaskHead::claim`], for a task that no other thread can reach yet.
+    #[inline]
+    pub fn claim_new(&self) {
+        self.state.store(TaskState::Running as u8, Ordering::Release);
+    }
+
     /// Returns the claim, because the task has not started.
     pub fn unclaim(&self) {
         self.state.store(TaskState::Queued as u8, Ordering::Release);

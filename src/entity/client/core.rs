@@ -83,6 +83,11 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         self.calls.len() + self.direct
     }
 
+    /// The latest route. It stays the same while a direct call has no outcome.
+    pub(crate) fn route(&self) -> Option<&R> {
+        self.route.as_ref()
+    }
+
     /// The floor to send with a request.
     pub(crate) fn floor(&self, number: u64) -> Floor {
         Floor::of(number, self.repeatable.iter().map(|open| (*open, open + STUCK_AFTER < number)))

@@ -9,6 +9,7 @@ mod call_log;
 mod checkpoints;
 mod constructor;
 mod hooks;
+mod inline;
 mod life;
 mod running;
 mod turn;
@@ -86,6 +87,9 @@ pub enum Ran {
     /// The call panicked. Its result is still open.
     Crashed(Panic),
 }
+
+/// A call that has panicked.
+pub type Crash<A> = Box<(Arc<dyn Call<A>>, Panic)>;
 
 /// The state of an actor. `None` while it is not built.
 pub type StateLock<A> = Arc<RwLock<Option<A>>>;
@@ -363,6 +367,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     #[must_use]
     pub fn node(&self) -> &Arc<Engine> {
         &self.node
+    }
+
+    /// Whether the actor has a handle, and its life goes on. Unlike [`AnyActor::is_ending`], it takes no lock, and may be a moment late.
+    #[must_use]
+    #[inline]
+    pub fn is_in_service(&self) -> bool {
+        self.signals.is_held() && !self.signals.is_taken_down()
     }
 
     /// The index of the concurrency group of a method.

@@ -42,6 +42,8 @@ impl<A> Hooks<A> {
 pub trait Companion: Any + Send + Sync {
     /// The actor is dead, and none of its code runs any more. This may be called several times.
     fn on_gone(self: Arc<Self>);
+    /// Whether the hook `stopping` may run now. It can block.
+    fn allows_stopping(&self) -> bool;
 }
 
 /// What an actor has beside its constructor and methods. Few actors have any of it.

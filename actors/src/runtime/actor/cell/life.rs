@@ -243,6 +243,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let Some(mut state) = self.state.write().take() else { return };
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
         let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
+        let stopping = stopping.filter(|_| self.companion().is_none_or(|companion| companion.allows_stopping()));
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         let end = || {
             if let Some(stopping) = stopping {

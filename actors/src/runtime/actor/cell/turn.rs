@@ -19,6 +19,7 @@ use crate::{
     data::codec::Parts,
     error::TaskErrorKind,
     log_rate::LogRateLimit,
+    panics::Panic,
     protocol::{CheckpointHeader, StateUpdate},
     runtime::{
         actor::{
@@ -59,41 +60,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         call.state() == TaskState::Done
     }
 
-    /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs. The method must not block.
-    ///
-    /// It is compiled for each such method. Between two system calls of a server no code is cached, so each virtual call counts.
     #[inline]
-    pub fn offer_inline<C: Call<A> + 'static>(self: &Arc<Self>, call: Arc<C>, thread: &context::ThreadState) {
-        let (head, method) = (call.head(), call.method());
-        let (group, access) = (self.group_of(method), self.rules.access_of(method));
-        let is_own_thread = Arc::ptr_eq(&thread.node, &self.node);
-        let may_run = is_own_thread && context::depth() < 64 && !self.signals.callers.has_precedence();
-        let mut inner = self.inner.lock();
-        let Some((sequence, access)) = may_run.then(|| inner.core.start_inline(group, access)).flatten() else {
-            drop(inner);
-            return self.offer(call, true, Some(thread));
-        };
-        head.mark_queued();
-        head.sequence.store(sequence, Ordering::Relaxed);
-        if access != Access::Exclusive {
-            self.running.add(head.id, access, group);
-        }
-        drop(inner);
-        let any: Arc<dyn Call<A>> = call.clone();
-        context::with_io(&self.node, || match access {
-            Access::Exclusive => {
-                let ran = self.run_alone(&any, head, |state| call.clone().run(state));
-                self.end_turn_of_one(&any, &ran, group);
-            }
-            _ => self.drive_from(Some(Start::Call(any, access, group)), Some(head)),
-        });
-    }
-
-    #[inline]
-    fn drive_until(self: &Arc<Self>, start: Option<Start<Arc<dyn Call<A>>>>, until: &TaskHead) {
+    pub(super) fn drive_until(self: &Arc<Self>, start: Option<Start<Arc<dyn Call<A>>>>, until: &TaskHead) {
         match start {
             Some(Start::Call(call, Access::Exclusive, group)) if call.head().id == until.id => {
-                self.end_turn_of_one(&call, &self.run_one(&call), group);
+                match self.run_one(&call) {
+                    Ran::Done => self.end_turn_of_one(None, group),
+                    Ran::Crashed(panic) => self.end_turn_of_one(Some((&call, &panic)), group),
+                }
             }
             start => self.drive_from(start, Some(until)),
         }
@@ -101,13 +75,13 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Ends a turn with one exclusive call. It locks the mailbox once.
     #[inline]
-    fn end_turn_of_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>, ran: &Ran, group: usize) {
+    pub(super) fn end_turn_of_one(self: &Arc<Self>, crash: Option<(&Arc<dyn Call<A>>, &Panic)>, group: usize) {
         self.running.clear_only();
-        if let Ran::Crashed(panic) = ran {
+        if let Some((call, panic)) = crash {
             self.on_crash(call, panic, Access::Exclusive, group);
         }
         let mut inner = self.inner.lock();
-        if matches!(ran, Ran::Done) {
+        if crash.is_none() {
             inner.core.done(Access::Exclusive, group);
         }
         let wake = inner.core.end_turn();
@@ -268,13 +242,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         start
     }
 
+    /// Runs an exclusive call.
     pub(super) fn run_one(self: &Arc<Self>, call: &Arc<dyn Call<A>>) -> Ran {
-        self.run_alone(call, call.head(), |state| call.clone().run(state))
-    }
-
-    /// Runs an exclusive call with this head. `run` calls its method.
-    #[inline]
-    fn run_alone(&self, call: &Arc<dyn Call<A>>, head: &TaskHead, run: impl FnOnce(&mut A) -> Ran) -> Ran {
+        let head = call.head();
         if !head.claim() {
             return Ran::Done;
         }
@@ -285,7 +255,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             return Ran::Done;
         };
         self.log_start(call);
-        let ran = self.framed(call.clone(), || run(state));
+        let ran = self.framed(call.clone(), || call.clone().run(state));
         if matches!(ran, Ran::Done) && self.checkpoints.is_some() {
             self.count_and_checkpoint(head, Some(state));
         }
@@ -350,12 +320,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     }
 
     /// The CPUs that the actor has for its life. A method lends them while it waits.
-    fn cpu(&self) -> Cpu {
+    #[inline]
+    pub(super) fn cpu(&self) -> Cpu {
         let with_cpus =
             self.head.grant().filter(|grant| grant.id == Grant::ELSEWHERE || !self.options.demand.of(CPU).is_zero());
         with_cpus.map_or(Cpu::None, |grant| Cpu::Granted(grant.id))
     }
 
+    #[inline]
     pub(super) fn gpus(&self) -> Option<Arc<[u32]>> {
         self.head.grant().map(|grant| grant.gpus.clone())
     }

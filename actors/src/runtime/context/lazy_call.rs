@@ -1,0 +1,83 @@
+//! *Lazy calls*: inline calls that run in a frame without a task.
+//!
+//! Most inline calls return a value at once, and no other thread learns of them. Their task would be half of their cost. So it is created
+//! when code in the frame first needs it: to submit a child, to wait, to fail, or to defer its reply. This is lazy task creation (Mohr,
+//! Kranz and Halstead, *Lazy Task Creation*, 1991).
+//!
+//! Invariants:
+//! - A thread runs at most one lazy call.
+//! - The parent of a lazy call is no task. So nothing can cancel the call before its task exists.
+//! - No lazy call begins during a drain or a shutdown. Both wait for the running ones.
+
+use std::{cell::RefCell, sync::Arc};
+
+use actinic_gcs::TaskId;
+
+use super::{push_new_frame, with_stack, Frame, ThreadState, STACK};
+use crate::runtime::{actor::AnyActor, task::Task};
+
+/// The parts of the task of a lazy call.
+pub struct LazyCall {
+    pub id: TaskId,
+    pub parent: TaskId,
+    pub actor: Arc<dyn AnyActor>,
+    /// See [`TaskHead::sequence`](crate::runtime::task::TaskHead::sequence).
+    pub sequence: u64,
+    pub create_task: CreateTask,
+}
+
+/// Returns the running and registered task of a call. It must not use the frames of the thread.
+pub type CreateTask = fn(LazyCall) -> Arc<dyn Task>;
+
+thread_local! {
+    /// `None` once the call has its task.
+    static CALL: RefCell<Option<LazyCall>> = const { RefCell::new(None) };
+}
+
+/// Whether this thread runs no task and no lazy call, and makes no essential calls.
+#[must_use]
+#[inline]
+pub fn is_allowed(thread: &ThreadState) -> bool {
+    let is_outside_of_tasks = |stack: &[Frame]| matches!(stack, [] | [Frame { task: None, is_lazy: false, .. }]);
+    thread.essential_parent.get().is_none()
+        && STACK.try_with(|stack| is_outside_of_tasks(&stack.borrow())).unwrap_or(false)
+        && CALL.try_with(|_| ()).is_ok()
+}
+
+/// Pushes the frame of a lazy call, if that [is allowed](is_allowed). [`end`] must follow.
+#[inline]
+pub fn begin(call: LazyCall, name: &'static str, gpus: Option<Arc<[u32]>>) {
+    push_new_frame(|| Frame { is_lazy: true, gpus, ..Frame::of_callback(call.id, name) });
+    CALL.with_borrow_mut(|own| *own = Some(call));
+}
+
+/// Pops the frame of a lazy call.
+#[inline]
+pub fn end() {
+    super::end_task();
+    drop(CALL.with_borrow_mut(Option::take));
+}
+
+/// Whether the current frame has a task. It creates none.
+#[must_use]
+#[inline]
+pub fn has_task() -> bool {
+    with_stack(|stack| stack.last().is_some_and(|frame| frame.task.is_some()))
+}
+
+impl Frame {
+    /// The task of the frame, which is created if the frame is that of a lazy call.
+    #[inline]
+    pub(super) fn needed_task(&mut self) -> Option<&Arc<dyn Task>> {
+        if self.is_lazy {
+            self.create_task();
+        }
+        self.task.as_ref()
+    }
+
+    #[cold]
+    fn create_task(&mut self) {
+        self.is_lazy = false;
+        self.task = CALL.take().map(|call| (call.create_task)(call));
+    }
+}
