@@ -1,6 +1,6 @@
 //! *Lazy calls*: inline calls that run in a frame without a task.
 //!
-//! Most inline calls return a value at once, and no other thread learns of them. Their task would be half of their cost. So it is created
+//! Most inline calls return a value at once, and no other thread learns of them. So their task is created only
 //! when code in the frame first needs it: to submit a child, to wait, to fail, or to defer its reply. This is lazy task creation (Mohr,
 //! Kranz and Halstead, *Lazy Task Creation*, 1991).
 //!
