@@ -318,8 +318,7 @@ impl LocalActors {
     pub(crate) fn settle(&self, node: &Engine, forwarders: &Forwarders, until: Option<Instant>) {
         // A probe can continue a future of a context, which submits its next task.
         let progress = |all: &[Arc<Lives>]| {
-            let submitted =
-                (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted + stats.actor_calls);
+            let submitted = (!all.is_empty()).then(|| node.stats()).map(|stats| stats.tasks_submitted);
             (all.iter().map(|lives| lives.taken.load(Ordering::Acquire)).sum::<u64>(), submitted)
         };
         let probe = |all: &[Arc<Lives>]| {

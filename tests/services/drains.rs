@@ -6,7 +6,7 @@ use actinic::{prelude::*, spawn_remote_actor, supervision::Backoff, ActorRef, Sp
 use actix::{Actor, Context, Handler, Message, Supervised};
 use serde::{Deserialize, Serialize};
 
-use crate::{append, both, lines, processes::PATIENCE};
+use crate::{append, both, lines, processes::PATIENCE, Notes};
 
 const ITEMS: u64 = 1_000;
 
@@ -370,6 +370,14 @@ both! {
     }
 }
 
+struct Idle;
+
+impl Actor for Idle {
+    type Context = Context<Self>;
+}
+
+impl Supervised for Idle {}
+
 #[remote(entity)]
 struct Sensor;
 
@@ -384,18 +392,52 @@ impl Sensor {
 
 both! {
     fn refused_calls_do_not_delay_a_drain(rt: Runtime) {
-        let (sensor, calling) = (Sensor::of(1), rt.clone());
+        let (sensor, calling, bystander) = (Sensor::of(1), rt.clone(), Notes::remote());
+        let _idle = actinic::spawn_actor(|| Idle).unwrap();
         sensor.read().get().unwrap();
         std::thread::scope(|threads| {
             threads.spawn(|| {
                 let _entered = calling.enter();
                 while !calling.has_ended() {
-                    drop(sensor.read().get());
+                    drop((sensor.read().get(), bystander.add("refused").get()));
                     // Limits the rate of calls, so that other tests get a CPU.
                     std::thread::sleep(Duration::from_micros(100));
                 }
             });
-            assert!(rt.drain(PATIENCE));
+            let began = std::time::Instant::now();
+            assert!(rt.drain(PATIENCE) && began.elapsed() < PATIENCE / 4);
         });
     }
+}
+
+#[remote]
+async fn takes(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+/// Its hook waits for a task of so many seconds.
+#[remote(entity)]
+struct SlowHook(PathBuf, u64);
+
+#[remote]
+impl SlowHook {
+    fn new(key: (PathBuf, u64)) -> Self {
+        Self(key.0, key.1)
+    }
+
+    fn ping(&self) {}
+
+    #[hook]
+    fn stopping(&mut self) {
+        append(&self.0, &format!("{:?}", takes.remote(self.1).get()));
+    }
+}
+
+#[test]
+fn a_hook_waits_longer_while_a_drain_makes_progress() {
+    let (rt, folder) = (crate::embedded(), tempfile::tempdir().unwrap());
+    let log = folder.path().join("log");
+    rt.get([5, 11].map(|seconds| SlowHook::of((log.clone(), seconds)).ping())).unwrap();
+    assert!(rt.drain(PATIENCE));
+    assert_eq!(lines(&log), ["Ok(())"; 2]);
 }

@@ -241,8 +241,10 @@ pub fn wait_ready(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option
 
 /// Sleeps until `object` is ready.
 fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
+    if let Some(longest) = actor::wait_max().filter(|_| deadline.is_none()) {
+        return block_in_hook(node, object, longest);
+    }
     let began = Instant::now();
-    let deadline = deadline.or_else(|| actor::wait_max().map(|longest| began + longest));
     let signal = Latch::after(1);
     let Some(key) = object.register(Waiter::Latch(signal.clone())) else { return Ok(()) };
     cancel::on_wait(object);
@@ -283,6 +285,20 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
     }
     polling::on_not_ready(std::slice::from_ref(object), polling::WAIT_COST);
     Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into())
+}
+
+/// Waits in the hook `stopping` of an entity, for at most `longest`. A drain starts all hooks at once, and their calls queue. So there the
+/// time starts again while other hooks end.
+#[cold]
+fn block_in_hook(node: &Arc<Engine>, object: &Arc<dyn Object>, longest: Duration) -> Result<(), TaskError> {
+    let ended = || node.actors.ended_hooks.load(Ordering::Relaxed);
+    loop {
+        let before = ended();
+        match block_on_object(node, object, Some(Instant::now() + longest)) {
+            Err(error) if error.is_timeout() && node.actors.port.is_draining() && ended() != before => {}
+            waited => return waited,
+        }
+    }
 }
 
 /// These calls belong to an actor that has just died. Their waits get the limit [`DEAD_ACTOR_WAIT_MAX`].

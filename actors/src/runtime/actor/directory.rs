@@ -46,6 +46,8 @@ pub struct Directory {
     pub(super) open_watches: Mutex<FxHashMap<ActorId, usize>>,
     /// The number of actors with CPUs that drop their state at present.
     pub(crate) drops_with_cpus: AtomicUsize,
+    /// The number of `stopping` hooks that have ended.
+    pub(crate) ended_hooks: AtomicUsize,
     /// The services that build on the actors.
     pub port: ServicePort,
 }

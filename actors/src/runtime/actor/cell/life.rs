@@ -247,7 +247,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let has_successor = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         let end = || {
             if let Some(stopping) = stopping {
-                if let Err(Panic { message, location }) = panics::catch(|| stopping(&mut state)) {
+                let ran = panics::catch(|| stopping(&mut state));
+                self.node.actors.ended_hooks.fetch_add(1, Ordering::Relaxed);
+                if let Err(Panic { message, location }) = ran {
                     tracing::error!(actor = %self.label(), message, location, "the hook `stopping` panicked");
                     // No caller gets this error, and the events of a worker have no subscriber.
                     if !tracing::dispatcher::has_been_set() {
