@@ -49,6 +49,9 @@ use crate::{
 /// The time for which a failure to open the storage is returned without a new attempt.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
+/// The maximum number of `stopping` hooks that a drain runs at once.
+const HOOKS_MAX: usize = 512;
+
 /// How long a failing request to the storage is repeated.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The first and the longest wait between two attempts.
@@ -510,7 +513,17 @@ impl Host {
         if self.is_sending() {
             return false;
         }
-        self.partitions.iter().flat_map(Partition::activations).for_each(|activation| _ = activation.close_if_idle());
+        let activations = self.partitions.iter().flat_map(Partition::activations);
+        let (with_hook, others): (Vec<_>, Vec<_>) =
+            activations.partition(|activation| activation.class.has_stopping_hook);
+        others.iter().for_each(|activation| _ = activation.close_if_idle());
+        // A hook that waits keeps its thread, and the calls for which it waits need other threads.
+        let hooks_max = self.engine().map_or(1, |node| (node.config.pool.threads_max / 4).clamp(1, HOOKS_MAX));
+        let (closed, open): (Vec<_>, Vec<_>) = with_hook.iter().partition(|activation| activation.is_closed());
+        open.iter()
+            .filter(|activation| activation.close_if_idle())
+            .take(hooks_max.saturating_sub(closed.len()))
+            .for_each(drop);
         self.partitions.iter().all(Partition::is_empty) && !self.is_sending()
     }
 

@@ -287,7 +287,7 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
     Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into())
 }
 
-/// Waits in the hook `stopping` of an entity, for at most `longest`. A drain starts all hooks at once, and their calls queue. So there the
+/// Waits in the hook `stopping` of an entity, for at most `longest`. A drain starts many hooks at once, and their calls queue. So there the
 /// time starts again while other hooks end.
 #[cold]
 fn block_in_hook(node: &Arc<Engine>, object: &Arc<dyn Object>, longest: Duration) -> Result<(), TaskError> {
