@@ -67,6 +67,7 @@ mod ledger;
 mod member;
 mod own_timer;
 mod parking;
+mod passivation;
 mod remote_call;
 pub(crate) mod rows;
 pub(crate) mod system;
@@ -81,7 +82,7 @@ use std::{
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
-    runtime::{context, slot::Stored as Value},
+    runtime::{context, slot::Stored as Value, task::TaskKind},
 };
 use serde::de::DeserializeOwned;
 
@@ -133,7 +134,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     }
 
     /// A sender for a message that is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
-    /// with this name is replaced. A name has at most 255 bytes.
+    /// with this name is replaced, including a due tick that has not started. A name has at most 255 bytes.
     fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
         Self::Actor::sender(Sender { to: address_of(self), reminder: Some((name.to_owned(), due_after(delay), 0)) })
     }
@@ -155,7 +156,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
         })
     }
 
-    /// Cancels the reminder with this name, if there is one. A message that it has already sent still arrives.
+    /// Cancels the reminder with this name, if there is one. A tick that is due, but has not started, does not run.
     fn cancel_reminder(&self, name: &str) -> ObjectRef<()> {
         let action = checked(name).map(|name| Action::CancelReminder { name });
         address_of(self).and_then(|to| Ok(Message { to, action: action? })).map_or_else(ObjectRef::failed, post)
@@ -201,7 +202,12 @@ impl Sender {
             };
             let message = stored(&Message { to: to.clone(), action })?;
             let action = match self.reminder {
-                Some((name, due, period_ms)) => Action::Remind { name: checked(&name)?, due, period_ms, message },
+                Some((name, due, period_ms)) => {
+                    // A constructor or the hook `started` may run because of a tick.
+                    let keeps_ticks =
+                        context::current_task().is_some_and(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
+                    Action::Remind { name: checked(&name)?, due, period_ms, message, keeps_ticks }
+                }
                 None => Action::Post(message),
             };
             Ok(Message { to, action })
@@ -334,6 +340,6 @@ impl<'a> Stored<'a> {
 #[doc(hidden)]
 pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
     let entity: Result<Arc<EntityRef>, TaskError> =
-        key.resolve().and_then(|key| EntityRef::new(A::entity_type(), &stored(&key)?));
+        key.resolve().and_then(|key| Ok(EntityRef::new(A::entity_type(), Address::of_key(A::entity_type(), &key)?)));
     A::Handle::from_raw(ActorHandle::at(entity.map(Place::Entity)))
 }

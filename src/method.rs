@@ -295,16 +295,36 @@ fn call_as_task<M: Method>(
     actor: &Arc<ActorCell<M::Actor>>,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
-    let kind = TaskKind::Method(actor.id());
-    let cell = TaskCell::<MethodCall<M>>::new(thread, &M::INFO.name, kind, args, None, |parent| MethodCall {
+    let cell = new_call::<M>(thread, actor, args);
+    let refs = M::Out::refs(&cell);
+    offer(thread, actor, cell);
+    refs
+}
+
+#[inline]
+pub(crate) fn new_call<M: Method>(
+    thread: &ThreadState,
+    actor: &Arc<ActorCell<M::Actor>>,
+    args: M::Args,
+) -> Arc<TaskCell<MethodCall<M>>> {
+    TaskCell::new(thread, &M::INFO.name, TaskKind::Method(actor.id()), args, None, |parent| MethodCall {
         actor: actor.clone(),
         holds_actor: AtomicBool::new(false),
         caller: thread.caller(parent),
         method: PhantomData,
-    });
-    let refs = M::Out::refs(&cell);
-    offer(thread, actor, cell);
-    refs
+    })
+}
+
+/// Registers a new call. Returns `false` if a drain has refused it.
+#[inline]
+pub(crate) fn register<K: Invoke>(thread: &ThreadState, node: &Arc<Engine>, cell: &Arc<TaskCell<K>>) -> bool {
+    node.register_weak(&cell.head, Arc::downgrade(cell) as Weak<dyn Task>, thread);
+    thread.counters.add(Count::ActorCalls, 1);
+    let is_refused = thread.is_refused_by(node, cell.head.parent);
+    if is_refused {
+        cell.fail(refused_by_drain());
+    }
+    !is_refused
 }
 
 /// Registers a new call, and adds it to the mailbox of its actor.
@@ -315,11 +335,10 @@ where
     K: Invoke,
     TaskCell<K>: Call<A>,
 {
-    actor.node().register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
-    thread.counters.add(Count::ActorCalls, 1);
-    if thread.is_refused_by(actor.node(), cell.head.parent) {
-        cell.fail(refused_by_drain());
-    } else if cell.head.dependencies().is_some() {
+    if !register(thread, actor.node(), &cell) {
+        return;
+    }
+    if cell.head.dependencies().is_some() {
         // The call is added to the mailbox before its arguments are registered, so that an argument that becomes ready finds it
         // there.
         actor.offer(cell.clone(), false, Some(thread));

@@ -606,6 +606,8 @@ impl Runtime {
     /// Running tasks and calls have two seconds to end, together with the tasks that they have submitted or wait for. After that
     /// their error is `WorkerLost` or `ActorUnavailable`, since they may have run in part. Tasks and calls that have not started
     /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two.
+    ///
+    /// On a cluster, it does not wait for `stopping` hooks. Use [`Runtime::drain`] if they must complete.
     pub fn shutdown(self) {
         if let Some(running) = running(&self.node) {
             running.shut_down();

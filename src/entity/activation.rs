@@ -34,6 +34,7 @@ use super::{
     class::{Durability, EntityType},
     host::Host,
     ledger::core::{Receipt, Seen},
+    passivation::core::Cause,
     rows::{self, Change, STATE},
     tenure::{Tenure, Transaction},
     wire::Message,
@@ -102,7 +103,7 @@ impl Drop for Entered<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.0.callers.fetch_sub(1, Ordering::AcqRel) == CLOSED + 1 {
-            self.0.stop();
+            self.0.cell.clone().stop();
         }
     }
 }
@@ -170,44 +171,56 @@ impl Activation {
     }
 
     /// Passivates the entity after the accepted calls. Later calls go to the next activation.
-    pub(super) fn close(&self) {
+    pub(super) fn close(&self, cause: Cause) {
+        self.report_closed(cause);
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         let callers = self.callers.fetch_or(CLOSED, Ordering::AcqRel);
         drop(partition);
         if callers == 0 {
-            self.stop();
+            self.cell.clone().stop();
         }
     }
 
-    /// Stops the actor of a closed activation.
-    fn stop(&self) {
-        if self.host.is_on_cluster() {
-            let mut stopping = self.host.stopping.lock();
+    /// Must precede the stop of the actor.
+    fn report_closed(&self, cause: Cause) {
+        if self.host.is_on_cluster() || self.class.has_stopping_hook {
+            let mut passivations = self.host.passivations.lock();
             // Checked under the lock, so that `on_gone` removes the entry afterwards.
             if !self.gone.is_ready() {
-                stopping.insert(self.cell.id(), self.address.partition());
+                passivations.on_closed(
+                    self.cell.id(),
+                    self.address.partition(),
+                    self.class.has_stopping_hook.then_some(cause),
+                );
             }
         }
-        self.cell.clone().stop();
+    }
+
+    /// Whether the limit of hooks allows its passivation now.
+    pub(super) fn has_room(&self, cause: Cause) -> bool {
+        !self.class.has_stopping_hook || self.host.passivations.lock().has_room(cause)
     }
 
     /// As [`Activation::close`], unless a call waits or runs. Returns whether the activation is closed.
-    pub(super) fn close_if_idle(&self) -> bool {
+    pub(super) fn close_if_idle(&self, cause: Cause) -> bool {
         // A caller that cannot enter looks again under this lock, so it never acts on the first step alone.
         let no_successor = self.host.partitions[usize::from(self.address.partition())].lock();
         if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
             return callers & CLOSED != 0;
         }
-        if self.cell.load() != (0, 0) {
+        // The mailbox decides, since a caller with a cached activation does not enter.
+        if !self.cell.close_if_idle() {
             self.callers.store(0, Ordering::Release);
             return false;
         }
         drop(no_successor);
-        self.stop();
+        self.report_closed(cause);
+        self.cell.clone().stop();
         true
     }
 
     /// Without the lock of the partition, it can also be true during a check for idleness.
+    #[inline]
     pub(super) fn is_closed(&self) -> bool {
         self.callers.load(Ordering::Acquire) & CLOSED != 0
     }
@@ -227,7 +240,7 @@ impl Activation {
         struct CloseUnlessBuilt<'a>(Option<&'a Activation>);
         impl Drop for CloseUnlessBuilt<'_> {
             fn drop(&mut self) {
-                self.0.iter().for_each(|activation| activation.close());
+                self.0.iter().for_each(|activation| activation.close(Cause::Forced));
             }
         }
         let mut guard = CloseUnlessBuilt(Some(self));
@@ -365,7 +378,10 @@ impl Companion for Activation {
         let (Some(node), ticket) = (self.host.engine(), self.saved.lock().ticket) else { return };
         self.host.clone().journal.after(&node, ticket, move |_| {
             self.gone.fill(Ok(Stored::Live(())));
-            self.host.stopping.lock().remove(&self.cell.id());
+            let has_waiter = self.host.passivations.lock().on_gone(self.cell.id());
+            if has_waiter {
+                self.host.clock.wake_at(0);
+            }
             self.host.remove(&self);
         });
     }

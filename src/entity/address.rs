@@ -34,12 +34,14 @@ use super::{
     remote_call::Target,
     rows::PARTITIONS,
     system,
-    wire::{Action, Message},
+    wire::{to_stored, Action, Message},
 };
 use crate::object_ref::ObjectRef;
 
 /// The maximum size of an encoded key.
 const KEY_BYTES_MAX: usize = 512;
+/// Room for the lengths and a short key, so that most addresses need no second allocation.
+const KEY_BYTES_USUAL: usize = 24;
 
 /// The class and the key of an entity, as [stored](super::rows).
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,14 +49,30 @@ const KEY_BYTES_MAX: usize = 512;
 pub(crate) struct Address(Bytes);
 
 impl Address {
-    /// `key` is encoded.
-    pub(crate) fn new(class: &EntityType, key: &[u8]) -> Result<Self, TaskError> {
-        if key.len() > KEY_BYTES_MAX {
-            let what = format!("the encoded key of a {} has {} bytes", class.name, key.len());
+    /// Runs user code.
+    pub(crate) fn of_key(class: &EntityType, key: &impl Serialize) -> Result<Self, TaskError> {
+        Self::new(class, |bytes| to_stored(key, bytes))
+    }
+
+    /// `append_key` appends the encoded key.
+    #[inline]
+    fn new(
+        class: &EntityType,
+        append_key: impl FnOnce(&mut Vec<u8>) -> Result<(), TaskError>,
+    ) -> Result<Self, TaskError> {
+        let mut bytes = Vec::with_capacity(class.name.len() + KEY_BYTES_USUAL);
+        bytes.push(class.name.len() as u8);
+        bytes.extend_from_slice(class.name.as_bytes());
+        bytes.extend_from_slice(&[0; 2]);
+        let start = bytes.len();
+        append_key(&mut bytes)?;
+        let key_len = bytes.len() - start;
+        if key_len > KEY_BYTES_MAX {
+            let what = format!("the encoded key of a {} has {key_len} bytes", class.name);
             return Err(TaskErrorKind::LimitExceeded { what, limit: KEY_BYTES_MAX }.into());
         }
-        let lengths = (class.name.len() as u8, (key.len() as u16).to_be_bytes());
-        Ok(Self([&[lengths.0], class.name.as_bytes(), &lengths.1, key].concat().into()))
+        bytes[start - 2..start].copy_from_slice(&(key_len as u16).to_be_bytes());
+        Ok(Self(bytes.into()))
     }
 
     /// The address with these [bytes](Address::as_bytes).
@@ -195,15 +213,20 @@ impl Drop for HandleTimers {
 }
 
 impl EntityRef {
-    pub(crate) fn new(class: &'static EntityType, key: &[u8]) -> Result<Arc<Self>, TaskError> {
-        let (address, timers) = (Address::new(class, key)?, TimerOwner::Handle(OnceLock::new()));
-        Ok(Arc::new(Self { class, address, cached: OnceLock::new(), target: OnceLock::new(), timers }))
+    pub(crate) fn new(class: &'static EntityType, address: Address) -> Arc<Self> {
+        let timers = TimerOwner::Handle(OnceLock::new());
+        Arc::new(Self { class, address, cached: OnceLock::new(), target: OnceLock::new(), timers })
     }
 
     /// The reference in a decoded handle of class `A`.
     pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Arc<Self>, TaskError> {
         let other = || TaskErrorKind::codec(std::any::type_name::<A>(), "it is no class of entities".to_owned());
-        Self::new(class::of_type(TypeId::of::<A>()).ok_or_else(other)?, key)
+        let class = class::of_type(TypeId::of::<A>()).ok_or_else(other)?;
+        let append_key = |bytes: &mut Vec<u8>| {
+            bytes.extend_from_slice(key);
+            Ok(())
+        };
+        Ok(Self::new(class, Address::new(class, append_key)?))
     }
 
     /// The entity of which `cell` is an activation.

@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     marker::PhantomData,
-    sync::{Arc, Weak},
+    sync::{atomic::Ordering, Arc, Weak},
 };
 
 use actinic_actors::{
@@ -39,7 +39,7 @@ use super::{
 use crate::{
     actor::{remote::own_name, ActorHandle, Place},
     arg::ArgSet,
-    method::{call_on, offer, Method},
+    method::{call_on, new_call, offer, register, Method, MethodCall},
     output::Output,
     reply::DeferredCall,
     task_cell::{Body, Given, Invoke, TaskCell},
@@ -59,13 +59,11 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
         _ => return crate::method::call::<M>(handle, args),
     };
     let called = context::with_thread(|thread| {
+        let mut args = args;
         if let Some(activation) = entity.cached.get() {
-            let actor = activation.actor::<M::Actor>();
-            if let Some(_entered) = Arc::ptr_eq(actor.node(), &thread.node).then(|| activation.enter()).flatten() {
-                return match activation.class.is_durable() {
-                    true => call_as_attempt::<M>(thread, activation, args),
-                    false => call_on::<M>(thread, actor, args),
-                };
+            match call_cached::<M>(thread, activation, args) {
+                Ok(refs) => return refs,
+                Err(unused) => args = unused,
             }
         } else if let Some(to) = entity.target.get().filter(|to| to.client.calls_from_outside(&thread.node)) {
             return remote_call::submit::<M>(thread, to.clone(), Origin::default(), args);
@@ -73,6 +71,55 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
         call_uncached::<M>(thread, entity, args).unwrap_or_else(|error| M::Out::failed(error, None))
     });
     called.unwrap_or_else(|error| M::Out::failed(error, None))
+}
+
+/// Calls the activation that a handle has kept. Returns the arguments if it is closed, or belongs to another runtime.
+#[inline]
+fn call_cached<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    args: M::Args,
+) -> Result<Refs<M>, M::Args> {
+    let actor = activation.actor::<M::Actor>();
+    if !Arc::ptr_eq(actor.node(), &thread.node) || activation.is_closed() {
+        return Err(args);
+    }
+    if M::IS_INLINE || activation.class.is_durable() || args.dependencies().is_some() {
+        return enter_and_call::<M>(thread, activation, args);
+    }
+    // To enter would cost two atomic operations. A mailbox that closes meanwhile returns the call instead.
+    activation.is_used.store(true, Ordering::Relaxed);
+    let cell = new_call::<M>(thread, actor, args);
+    let refs = M::Out::refs(&cell);
+    match register(thread, &thread.node, &cell).then(|| actor.offer_if_open(cell, thread)).flatten() {
+        None => Ok(refs),
+        Some(call) => enter_and_offer::<M>(thread, activation, call).map(|()| refs),
+    }
+}
+
+#[inline(never)]
+fn enter_and_call<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    args: M::Args,
+) -> Result<Refs<M>, M::Args> {
+    let Some(_entered) = activation.enter() else { return Err(args) };
+    Ok(call_activation::<M>(thread, activation, args))
+}
+
+/// Offers a call that a full or closed mailbox has returned. Returns its arguments if the activation is closed.
+#[cold]
+fn enter_and_offer<M: Method>(
+    thread: &ThreadState,
+    activation: &Activation,
+    call: Arc<dyn Call<M::Actor>>,
+) -> Result<(), M::Args> {
+    if let Some(_entered) = activation.enter() {
+        activation.actor::<M::Actor>().offer(call, true, Some(thread));
+        return Ok(());
+    }
+    let cell = (call as Arc<dyn Any + Send + Sync>).downcast::<TaskCell<MethodCall<M>>>().ok();
+    cell.expect("invariant: `call_cached` has created this call").withdraw().map_or(Ok(()), Err)
 }
 
 #[inline(never)]

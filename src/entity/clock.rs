@@ -16,6 +16,7 @@ use super::{
     activation::Activation,
     host::{Host, Partition},
     ledger::core::UnixMs,
+    passivation::core::Cause,
     tenure::{now_ms, warn},
 };
 
@@ -31,14 +32,14 @@ const STOP_CHECK_MAX: Duration = Duration::from_millis(50);
 
 /// Why an activation is checked.
 #[derive(Clone, Copy)]
-enum Check {
+pub(super) enum Check {
     /// For its `idle_timeout`, with the number of idle checks in a row.
     Idle(u32),
     /// For a requested stop, with the time since the last check.
-    Stop(Duration),
+    Stop(Duration, Cause),
 }
 
-type Watched = (Weak<Activation>, Check);
+pub(super) type Watched = (Weak<Activation>, Check);
 
 /// By the time of the next check, and a number that makes the key unique.
 type IdleChecks = BTreeMap<(Instant, u64), Watched>;
@@ -68,9 +69,13 @@ impl Clock {
     }
 
     /// Passivates the activation as soon as no call waits or runs. An accepted call may wait for a later one, so none is held back.
-    pub(super) fn stop_when_idle(&self, activation: &Arc<Activation>) {
-        if !activation.close_if_idle() && !activation.must_stop.swap(true, Ordering::Relaxed) {
-            self.check_later(activation, Check::Stop(Duration::ZERO));
+    pub(super) fn stop_when_idle(&self, activation: &Arc<Activation>, cause: Cause) {
+        if activation.has_room(cause) && activation.close_if_idle(cause) {
+            return;
+        }
+        // An earlier stop may wait for room.
+        if !activation.must_stop.swap(true, Ordering::Relaxed) || cause == Cause::Forced {
+            self.check_later(activation, Check::Stop(Duration::ZERO, cause));
         }
     }
 
@@ -78,7 +83,7 @@ impl Clock {
         let period = match (check, activation.class.settings().idle_timeout) {
             (Check::Idle(_), None) => return,
             (Check::Idle(_), Some(timeout)) => timeout / IDLE_CHECKS,
-            (Check::Stop(period), _) => period,
+            (Check::Stop(period, _), _) => period,
         };
         let period = period.max(Duration::from_millis(1));
         let Some(at) = Instant::now().checked_add(period) else { return };
@@ -91,18 +96,21 @@ impl Clock {
     }
 
     /// Makes the due checks. Returns the time until the next one.
-    fn check_idle(&self) -> Option<Duration> {
+    fn check_idle(&self, host: &Host) -> Option<Duration> {
         let now = Instant::now();
         let due = {
             let checks = &mut self.idle_checks.lock().0;
             let later = checks.split_off(&(now, u64::MAX));
             std::mem::replace(checks, later)
         };
-        for (activation, check) in due.into_values() {
+        let waiting = std::iter::from_fn(|| host.passivations.lock().next_with_room());
+        for (activation, check) in waiting.chain(due.into_values()) {
             // Only `close_if_idle` can tell whether it is closed: a concurrent attempt sets that mark for a moment.
             let Some(activation) = activation.upgrade() else { continue };
             let next = match check {
-                Check::Stop(period) => Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX)),
+                Check::Stop(period, cause) => {
+                    Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX), cause)
+                }
                 Check::Idle(checks) => {
                     // A call that runs now counts as a use at the next check, since it ends later.
                     let is_busy = !activation.is_idle();
@@ -113,7 +121,12 @@ impl Clock {
                     })
                 }
             };
-            if matches!(next, Check::Idle(..IDLE_CHECKS)) || !activation.close_if_idle() {
+            let cause = if let Check::Stop(_, cause) = next { cause } else { Cause::Idle };
+            let must_wait = || {
+                activation.class.has_stopping_hook
+                    && !host.passivations.lock().admit(cause, (Arc::downgrade(&activation), next))
+            };
+            if matches!(next, Check::Idle(..IDLE_CHECKS)) || !(must_wait() || activation.close_if_idle(cause)) {
                 self.check_later(&activation, next);
             }
         }
@@ -133,7 +146,7 @@ impl Clock {
             }
             let now = now_ms();
             let mut next = self
-                .check_idle()
+                .check_idle(host)
                 .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
             for tenure in host.partitions.iter().filter_map(Partition::tenure) {
                 tenure.resume();

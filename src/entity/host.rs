@@ -34,9 +34,10 @@ use super::{
     address::Address,
     class::{self, EntityType},
     client::Client,
-    clock::Clock,
+    clock::{Clock, Watched},
     journal::Journal,
     ledger::core::{Receipt, Seen},
+    passivation::core::{Cause, PassivationCore},
     rows::PARTITIONS,
     tenure::{warn, Tenure, Transaction},
     wire::{Action, Delivery, Message, OnOutcome, Outcome},
@@ -48,9 +49,6 @@ use crate::{
 
 /// The time for which a failure to open the storage is returned without a new attempt.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
-
-/// The maximum number of `stopping` hooks that a drain runs at once.
-const HOOKS_MAX: usize = 512;
 
 /// How long a failing request to the storage is repeated.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -68,6 +66,10 @@ pub(super) struct Partition {
 impl Partition {
     pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
         self.activations.read().values().cloned().collect()
+    }
+
+    pub(super) fn addresses(&self) -> Vec<Address> {
+        self.activations.read().keys().cloned().collect()
     }
 
     /// The latest activation of the entity with this address.
@@ -134,8 +136,7 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     /// On a cluster: the way to all hosts, and the lease.
     pub(super) cluster: Option<(Arc<Client>, Lease)>,
-    /// On a cluster: the partitions of the activations that stop. Their actors leave the directory before their hooks run.
-    pub(super) stopping: Mutex<HashMap<ActorId, u16>>,
+    pub(super) passivations: Mutex<PassivationCore<Watched>>,
     is_closed: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -180,7 +181,7 @@ impl Host {
             journal: Journal::default(),
             clock: Clock::default(),
             cluster: client.map(|client| (client, Lease::default())),
-            stopping: Mutex::default(),
+            passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_closed: AtomicBool::new(false),
             threads: Mutex::default(),
         });
@@ -333,7 +334,8 @@ impl Host {
             }
             Action::Passivate => {
                 let (activation, waiter) = (self.find(&message.to), Arc::new(Passivation(delivery.clone())));
-                activation.iter().for_each(|activation| self.clock.stop_when_idle(activation));
+                let cause = if delivery.urgency.is_essential { Cause::Forced } else { Cause::Stop };
+                activation.iter().for_each(|activation| self.clock.stop_when_idle(activation, cause));
                 if activation
                     .and_then(|activation| activation.gone.register(Waiter::Dependent(waiter.clone())))
                     .is_none()
@@ -513,17 +515,11 @@ impl Host {
         if self.is_sending() {
             return false;
         }
-        let activations = self.partitions.iter().flat_map(Partition::activations);
-        let (with_hook, others): (Vec<_>, Vec<_>) =
-            activations.partition(|activation| activation.class.has_stopping_hook);
-        others.iter().for_each(|activation| _ = activation.close_if_idle());
-        // A hook that waits keeps its thread, and the calls for which it waits need other threads.
-        let hooks_max = self.engine().map_or(1, |node| (node.config.pool.threads_max / 4).clamp(1, HOOKS_MAX));
-        let (closed, open): (Vec<_>, Vec<_>) = with_hook.iter().partition(|activation| activation.is_closed());
-        open.iter()
-            .filter(|activation| activation.close_if_idle())
-            .take(hooks_max.saturating_sub(closed.len()))
-            .for_each(drop);
+        // Without room the search ends, so that its cost does not grow with the number of entities.
+        let with_room = self.partitions.iter().take_while(|_| self.passivations.lock().has_room(Cause::Release));
+        for activation in with_room.flat_map(Partition::activations) {
+            let _ = activation.has_room(Cause::Release) && activation.close_if_idle(Cause::Release);
+        }
         self.partitions.iter().all(Partition::is_empty) && !self.is_sending()
     }
 
@@ -544,7 +540,7 @@ impl Host {
                 if !self.has_lease() {
                     activation.cell.on_moved();
                 }
-                activation.close();
+                activation.close(Cause::Forced);
                 activation.cell.kill(reason);
             }
         }

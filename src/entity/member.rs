@@ -13,7 +13,7 @@
 //! within a call.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::{atomic::Ordering, Arc, Weak},
     time::{Duration, Instant},
 };
@@ -44,6 +44,7 @@ use super::{
     keeper::class_names,
     ledger::core::Receipt,
     parking::{Parking, ParkingStep},
+    passivation::core::Cause,
     rows::PARTITIONS,
     system::{self, Access},
     tenure::warn,
@@ -93,6 +94,8 @@ struct Gate {
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
     parked: Option<Vec<Arrival>>,
+    /// See [`Parking::slow`].
+    slow: Option<HashSet<Address>>,
 }
 
 /// See [`Request::id`].
@@ -311,8 +314,9 @@ impl Member {
         self.gates[usize::from(partition)].lock()
     }
 
-    pub(super) fn is_parking(&self, partition: u16) -> bool {
-        self.gate(partition).parked.is_some()
+    pub(super) fn is_parking(&self, entity: &Address) -> bool {
+        let gate = self.gate(entity.partition());
+        gate.parked.is_some() && gate.slow.as_ref().is_none_or(|slow| slow.contains(entity))
     }
 
     fn park(&self, partition: u16) {
@@ -322,7 +326,7 @@ impl Member {
     /// Ends the parking. The parked requests run or are rejected, in their order.
     fn set_generation(&self, partition: u16, generation: Option<u64>) {
         let mut gate = self.gate(partition);
-        (gate.generation, gate.latest) = (generation, LatestTarget::default());
+        (gate.generation, gate.latest, gate.slow) = (generation, LatestTarget::default(), None);
         for arrival in gate.parked.take().unwrap_or_default() {
             self.admit(&mut gate, arrival);
         }
@@ -389,12 +393,20 @@ impl Member {
     }
 
     /// Advances the release of the partitions that are meant for other hosts. Returns those that the host has given up.
-    fn step_moves(&self, directory: &Directory, moves: &mut BTreeMap<u16, Parking>, now: Duration) -> Vec<u16> {
+    fn step_moves(
+        &self,
+        directory: &Directory,
+        moves: &mut BTreeMap<u16, Parking<Address>>,
+        now: Duration,
+    ) -> Vec<u16> {
         let (assignment, mut released) = (directory.assignment(), Vec::new());
         let is_moving = |partition: u16| {
             let owner = directory.owners.get(&partition).map(|owner| owner.actor);
             assignment.get(usize::from(partition)).is_some_and(|next| *next != owner)
         };
+        // The hook of a closed activation may not have started yet.
+        let is_busy =
+            |entity: &Address| self.host.find(entity).is_some_and(|found| found.is_closed() || !found.is_idle());
         for partition in 0..PARTITIONS {
             let Some(generation) = self.gate(partition).generation else { continue };
             if assignment[usize::from(partition)] == Some(self.actor) {
@@ -402,20 +414,21 @@ impl Member {
                 continue;
             }
             let parking = moves.entry(partition).or_default();
-            if parking.begin(now) {
+            if parking.begin(now, is_busy) {
                 self.park(partition);
             }
-            if parking.is_active() && self.passivate(partition) {
+            if parking.is_in_window() && self.passivate(partition) {
                 self.host.disown(partition);
                 moves.remove(&partition);
                 released.push(partition);
             } else if parking.is_active() {
-                match parking.on_busy(now) {
+                match parking.on_busy(now, || self.host.partitions[usize::from(partition)].addresses(), is_busy) {
                     ParkingStep::Keep => {}
                     ParkingStep::RunOfMoving => self.run_parked(partition, is_moving),
                     ParkingStep::RunOfEntities => self.run_parked(partition, |_| true),
                     ParkingStep::GiveUp => self.set_generation(partition, Some(generation)),
                 }
+                self.park_only(partition, parking.slow());
             }
         }
         released
@@ -426,7 +439,8 @@ impl Member {
         let partition = &self.host.partitions[usize::from(partition)];
         let activations = partition.activations();
         if activations.iter().all(|activation| activation.is_idle()) {
-            activations.iter().for_each(|activation| activation.close());
+            let with_room = activations.iter().filter(|activation| activation.has_room(Cause::Release));
+            with_room.for_each(|activation| activation.close(Cause::Release));
         }
         activations.is_empty()
             && partition.tenure().is_none_or(|tenure| self.host.journal.is_decided(tenure.last_ticket()))
@@ -442,6 +456,19 @@ impl Member {
         let mut places = 0..;
         let is_due = |arrival: &mut Arrival| places.next() <= last_calls.get(&arrival.message.to).copied();
         parked.extract_if(.., is_due).for_each(|arrival| self.admit(&mut gate, arrival));
+        gate.parked = Some(parked);
+    }
+
+    /// Runs the parked requests for all other entities than the `slow` ones, if there are any.
+    fn park_only(&self, partition: u16, slow: Option<&HashSet<Address>>) {
+        let mut gate = self.gate(partition);
+        let Some((slow, mut parked)) = slow.and_then(|slow| Some((slow, gate.parked.take()?))) else {
+            gate.slow = None;
+            return;
+        };
+        gate.slow = Some(slow.clone());
+        let due = parked.extract_if(.., |arrival| !slow.contains(&arrival.message.to));
+        due.for_each(|arrival| self.admit(&mut gate, arrival));
         gate.parked = Some(parked);
     }
 

@@ -32,7 +32,7 @@ pub(super) fn bind(activation: &Arc<Activation>, tick: Tick) -> Tick {
             let Some(own) = activation.upgrade().filter(|own| !own.is_closed()) else { return false };
             LATEST.set(Some((context::current_id(&thread.node), activation.clone(), own.address.clone())));
             let member = Services::of(&thread.node).entities.member.lock().upgrade();
-            !member.is_some_and(|member| member.is_parking(own.address.partition()))
+            !member.is_some_and(|member| member.is_parking(&own.address))
         };
         !context::with_thread(begin).unwrap_or(false) || tick()
     })

@@ -1,19 +1,24 @@
 //! `Parking`: decides which requests wait during the release of a partition.
 //!
-//! A release needs a moment in which no entity of the partition is active, so it parks new requests. But a running call or a hook can
-//! wait for a parked request, also of another partition. So an attempt has three phases:
+//! A release needs a moment in which no entity of the partition is active. An attempt alternates between two stages:
 //!
-//! | part of the attempt | parked calls that run |
+//! 1. In a *window*, all new requests are parked, and idle entities are passivated. The entities that are busy at its end are *slow*.
+//! 2. While a slow entity is busy, only the requests for slow entities are parked. So a long call or hook does not delay the others.
+//!
+//! A running call or a hook can wait for a parked request, also of another partition. So each window has three phases. The second stage
+//! has the same ones, within the time of the attempt.
+//!
+//! | part of the time | parked calls that run |
 //! |---|---|
 //! | the first half | those from partitions that move; every [`UNBLOCK_EVERY`], those from any entity |
 //! | the third quarter | those from partitions that move |
 //! | the last quarter | none, since entities can call each other for ever |
 //!
-//! If the attempt fails, all requests run for a while. The next attempt has twice the time.
+//! If the attempt fails, all requests run for the time of a window. The next attempt has four times as long. Windows double after every two failures.
 
-use std::time::Duration;
+use std::{collections::HashSet, hash::Hash, time::Duration};
 
-/// The time of the first and of the longest attempt.
+/// The shortest and the longest time of an attempt or a window.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
 
 /// The interval of [`ParkingStep::RunOfEntities`]. A moving entity can wait for one that stays, which waits for a parked call.
@@ -32,47 +37,97 @@ pub(super) enum ParkingStep {
     GiveUp,
 }
 
-/// The attempts to release one partition. Times count from any fixed moment.
-pub(super) struct Parking {
+/// The attempts to release one partition. Times count from any fixed moment. `E` identifies an entity.
+pub(super) struct Parking<E> {
     /// The start of the current or next attempt.
     since: Duration,
     patience: Duration,
-    /// The latest [`ParkingStep::RunOfEntities`], or the start of the attempt.
+    /// The latest [`ParkingStep::RunOfEntities`], or the start of the attempt or window.
     unblocked_at: Duration,
     is_active: bool,
+    /// The start of the current window.
+    window: Option<Duration>,
+    failed_windows: u32,
+    slow: HashSet<E>,
 }
 
-impl Default for Parking {
+impl<E> Default for Parking<E> {
     fn default() -> Self {
-        Self { since: Duration::ZERO, patience: PATIENCE.0, unblocked_at: Duration::ZERO, is_active: false }
+        Self {
+            since: Duration::ZERO,
+            patience: PATIENCE.0,
+            unblocked_at: Duration::ZERO,
+            is_active: false,
+            window: None,
+            failed_windows: 0,
+            slow: HashSet::new(),
+        }
     }
 }
 
-impl Parking {
+impl<E: Eq + Hash> Parking<E> {
     /// Whether requests are parked.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }
 
+    /// Whether the requests of all entities are parked.
+    pub(super) fn is_in_window(&self) -> bool {
+        self.window.is_some()
+    }
+
+    /// In the second stage: the only entities with parked requests.
+    pub(super) fn slow(&self) -> Option<&HashSet<E>> {
+        (self.is_active && !self.is_in_window()).then_some(&self.slow)
+    }
+
     /// Begins the next attempt if it is due. Returns whether it has done so.
-    pub(super) fn begin(&mut self, now: Duration) -> bool {
+    pub(super) fn begin(&mut self, now: Duration, is_busy: impl Fn(&E) -> bool) -> bool {
         let is_due = !self.is_active && now >= self.since;
         if is_due {
+            self.slow.retain(is_busy);
             (self.is_active, self.since, self.unblocked_at) = (true, now, now);
+            self.window = self.slow.is_empty().then_some(now);
         }
         is_due
     }
 
-    /// The partition still has active entities, during an attempt.
-    pub(super) fn on_busy(&mut self, now: Duration) -> ParkingStep {
-        let elapsed = now.saturating_sub(self.since);
-        if elapsed >= self.patience {
-            (self.is_active, self.since) = (false, now + self.patience);
-            self.patience = (2 * self.patience).min(PATIENCE.1);
-            ParkingStep::GiveUp
-        } else if elapsed >= self.patience * 3 / 4 {
+    /// The partition is not released yet, during an attempt. `active` lists its entities.
+    pub(super) fn on_busy(
+        &mut self,
+        now: Duration,
+        active: impl FnOnce() -> Vec<E>,
+        is_busy: impl Fn(&E) -> bool,
+    ) -> ParkingStep {
+        let (elapsed, window_len) = (now.saturating_sub(self.since), self.window_len());
+        match self.window {
+            Some(start) if now < start + window_len => return self.phase(now, now.saturating_sub(start), window_len),
+            Some(_) => {
+                (self.window, self.failed_windows) = (None, self.failed_windows + 1);
+                self.slow.extend(active().into_iter().filter(&is_busy));
+            }
+            None if !self.slow.iter().any(&is_busy) => {
+                (self.window, self.unblocked_at) = (Some(now), now);
+                return ParkingStep::Keep;
+            }
+            None => {}
+        }
+        if elapsed < self.patience && !self.slow.is_empty() {
+            return self.phase(now, elapsed, self.patience);
+        }
+        (self.is_active, self.since) = (false, now + window_len);
+        self.patience = (4 * self.patience).min(PATIENCE.1);
+        ParkingStep::GiveUp
+    }
+
+    fn window_len(&self) -> Duration {
+        PATIENCE.0.saturating_mul(2_u32.saturating_pow(self.failed_windows / 2)).min(PATIENCE.1)
+    }
+
+    fn phase(&mut self, now: Duration, elapsed: Duration, total: Duration) -> ParkingStep {
+        if elapsed >= total * 3 / 4 {
             ParkingStep::Keep
-        } else if elapsed < self.patience / 2 && now >= self.unblocked_at + UNBLOCK_EVERY {
+        } else if elapsed < total / 2 && now >= self.unblocked_at + UNBLOCK_EVERY {
             self.unblocked_at = now;
             ParkingStep::RunOfEntities
         } else {
@@ -89,20 +144,42 @@ mod tests {
         Duration::from_millis(count)
     }
 
+    impl Parking<char> {
+        fn step(&mut self, at_ms: u64, busy: &str) -> ParkingStep {
+            self.on_busy(ms(at_ms), || vec!['a', 'b', 'c'], |entity| busy.contains(*entity))
+        }
+    }
+
     #[test]
     fn an_attempt_runs_fewer_calls_in_each_phase() {
         let mut parking = Parking::default();
-        assert!(parking.begin(ms(1_000)) && !parking.begin(ms(1_001)));
-        let steps = [5, 100, 105, 200, 300, 375, 500].map(|at| parking.on_busy(ms(1_000 + at)));
+        assert!(parking.begin(ms(1_000), |_| true) && !parking.begin(ms(1_001), |_| true));
+        let steps = [5, 100, 105, 200, 300, 375, 500].map(|at| parking.step(1_000 + at, "a"));
         assert_eq!(steps, [RunOfMoving, RunOfEntities, RunOfMoving, RunOfEntities, RunOfMoving, Keep, GiveUp]);
     }
 
     #[test]
-    fn a_failed_attempt_is_repeated_later_with_twice_the_time() {
+    fn a_failed_attempt_is_repeated_later_with_more_time() {
         let mut parking = Parking::default();
-        assert!(parking.begin(ms(0)));
-        assert_eq!(parking.on_busy(ms(500)), GiveUp);
-        assert!(!parking.is_active() && !parking.begin(ms(999)) && parking.begin(ms(1_000)));
-        assert_eq!([1_999, 2_000].map(|at| parking.on_busy(ms(at))), [Keep, GiveUp]);
+        assert!(parking.begin(ms(0), |_| true));
+        assert_eq!(parking.step(500, "a"), GiveUp);
+        assert!(!parking.is_active() && !parking.begin(ms(999), |_| true) && parking.begin(ms(1_000), |_| true));
+        assert_eq!([2_999, 3_000].map(|at| parking.step(at, "a")), [Keep, GiveUp]);
+    }
+
+    #[test]
+    fn only_slow_entities_are_parked_while_one_of_them_is_busy() {
+        let mut parking = Parking::default();
+        assert!(parking.begin(ms(0), |_| true) && parking.is_in_window());
+        assert_eq!(parking.step(500, "a"), GiveUp);
+        assert!(parking.begin(ms(1_000), |_| true));
+        parking.step(1_005, "abc");
+        assert_eq!(parking.slow(), Some(&HashSet::from(['a'])));
+        parking.step(1_100, "bc");
+        assert!(parking.is_in_window() && parking.slow().is_none());
+        parking.step(1_600, "b");
+        assert_eq!(parking.slow(), Some(&HashSet::from(['a', 'b'])));
+        parking.step(2_900, "");
+        assert_eq!([3_899, 3_900].map(|at| parking.step(at, "c")), [Keep, GiveUp]);
     }
 }

@@ -169,9 +169,23 @@ impl Sent {
 #[derive(Default)]
 pub(super) struct Origin {
     /// See [`Urgency::origin`].
-    partition: Option<u16>,
+    pub(super) partition: Option<u16>,
     /// Its actor, if it calls itself. With this id, a method that waits for the call gets the error `Deadlock`.
     own_actor: Option<ActorId>,
+}
+
+impl Origin {
+    /// The origin of a call to `to` by the code that runs on this thread.
+    pub(super) fn current(thread: &ThreadState, to: &Address) -> Self {
+        let own = match context::current_task().map(|task| task.head().kind()) {
+            Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
+            _ => None,
+        };
+        let of_hook =
+            dropping_here().and_then(|actor| system::local_host(&thread.node)?.passivations.lock().partition_of(actor));
+        let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
+        Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
+    }
 }
 
 pub(super) fn call<M: Method>(
@@ -180,15 +194,7 @@ pub(super) fn call<M: Method>(
     entity: &EntityRef,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
-    let own = match context::current_task().map(|task| task.head().kind()) {
-        Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
-        _ => None,
-    };
-    let of_hook =
-        dropping_here().and_then(|actor| system::local_host(&thread.node)?.stopping.lock().get(&actor).copied());
-    let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
-    let own_actor = own.filter(|own| own.address == entity.address).map(|own| own.cell.id());
-    submit::<M>(thread, Target::of(entity, client), Origin { partition, own_actor }, args)
+    submit::<M>(thread, Target::of(entity, client), Origin::current(thread, &entity.address), args)
 }
 
 pub(super) fn submit<M: Method>(

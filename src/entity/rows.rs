@@ -7,6 +7,7 @@
 //! | `1` address position | version, name of the method, arguments: an event after the snapshot |
 //! | `2 1` sender number | floor, answer: a receipt |
 //! | `2 2` number | partition, message: an entry of the outbox |
+//! | `2 2` address name number | the same, for the tick of a reminder |
 //! | `2 3` address name | due time, period, message: a reminder |
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.

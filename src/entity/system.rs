@@ -9,7 +9,9 @@ use std::{
 use actinic_actors::{
     error::TaskError,
     protocol::DrainStep,
-    runtime::{context, engine::Engine, services::refused_by_drain, shutdown::let_all_end, slot::Stored},
+    runtime::{
+        actor::dropping_here, context, engine::Engine, services::refused_by_drain, shutdown::let_all_end, slot::Stored,
+    },
     state::rows::EntityRow,
 };
 use parking_lot::Mutex;
@@ -20,8 +22,8 @@ use super::{
     host::{Host, Partition},
     keeper::Keeper,
     member::Member,
-    remote_call::submit_in_order,
-    wire::{Action, Delivery, Message, Outcome},
+    remote_call::{submit_in_order, Origin},
+    wire::{Action, Delivery, Message, Outcome, Urgency},
 };
 use crate::{
     data::Data,
@@ -111,15 +113,21 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
         let filled = object.clone();
         let on_outcome =
             move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(|_| Stored::Live(value)));
-        match access(&thread.node)? {
+        let access = access(&thread.node)?;
+        // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
+        let origin =
+            matches!(access, Access::Cluster(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
+        let urgency = Urgency { is_essential: dropping_here().is_some(), origin };
+        let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
+        match access {
             Access::Embedded(host) => {
                 host.wait_for_room();
-                host.accept(message, Delivery::new(None, on_outcome));
+                host.accept(message, delivery);
             }
             Access::Cluster(client) if matches!(message.action, Action::Passivate) => {
-                submit_in_order(client, thread.caller(parent), message, Delivery::new(None, on_outcome));
+                submit_in_order(client, thread.caller(parent), message, delivery);
             }
-            Access::Cluster(client) => drop(client.submit(message, Delivery::new(None, on_outcome), true)),
+            Access::Cluster(client) => drop(client.submit(message, delivery, true)),
         }
         Ok(ObjectRef::of(object))
     });

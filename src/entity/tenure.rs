@@ -190,10 +190,16 @@ impl Tenure {
             for step in steps {
                 match step {
                     Step::Post(partition, message) => ledger.post(partition, message, changes),
-                    Step::Remind { name, due, period_ms, message } => {
+                    Step::Remind { name, due, period_ms, message, keeps_ticks } => {
+                        if !keeps_ticks {
+                            ledger.withdraw_ticks(&name, now_ms(), changes);
+                        }
                         ledger.remind(name, due, period_ms, message, changes)
                     }
-                    Step::Cancel(name) => ledger.cancel_reminder(&name, changes),
+                    Step::Cancel(name) => {
+                        ledger.withdraw_ticks(&name, now_ms(), changes);
+                        ledger.cancel_reminder(&name, changes);
+                    }
                 }
             }
             if let Some((receipt, answer)) = receipt {
@@ -302,7 +308,7 @@ impl Tenure {
 /// What a ledger does for a message.
 enum Step {
     Post(u16, Bytes),
-    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes },
+    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes, keeps_ticks: bool },
     Cancel(Bytes),
 }
 
@@ -312,8 +318,8 @@ impl Step {
             (message.to.partition(), |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat()));
         Ok(match &message.action {
             Action::Post(inner) => Self::Post(partition, inner.clone()),
-            Action::Remind { name, due, period_ms, message } if partition == own_partition => {
-                Self::Remind { name: name_of(name), due: *due, period_ms: *period_ms, message: message.clone() }
+            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks } if partition == own_partition => {
+                Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks }
             }
             Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
             _ => Self::Post(partition, stored(&message)?),

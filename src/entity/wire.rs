@@ -57,6 +57,9 @@ pub(crate) enum Action {
         due: UnixMs,
         period_ms: u64,
         message: Bytes,
+        /// Whether the ticks of the replaced reminder still run, if they are due.
+        #[serde(default)]
+        keeps_ticks: bool,
     },
     CancelReminder {
         name: String,
@@ -118,7 +121,7 @@ pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 /// The properties of a call that let it pass a full mailbox or a parked partition.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Urgency {
-    /// Whether a full mailbox accepts the call.
+    /// Whether a full mailbox accepts the call. For a stop: whether it passes the limit of hooks.
     pub(crate) is_essential: bool,
     /// The partition of the entity that has made the call, in a method or a hook. A move may wait for that code.
     pub(crate) origin: Option<u16>,

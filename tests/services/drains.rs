@@ -441,13 +441,3 @@ fn a_hook_waits_longer_while_a_drain_makes_progress() {
     assert!(rt.drain(PATIENCE));
     assert_eq!(lines(&log), ["Ok(())"; 2]);
 }
-
-#[test]
-fn waiting_hooks_leave_threads_for_their_calls() {
-    let rt = Runtime::builder().num_cpus(2).worker_threads_max(16).storage("control-store").init().unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let logs: Vec<_> = (0..100).map(|number| folder.path().join(number.to_string())).collect();
-    rt.get(logs.iter().map(|log| SlowHook::of((log.clone(), 0)).ping()).collect::<Vec<_>>()).unwrap();
-    assert!(rt.drain(PATIENCE));
-    assert!(logs.iter().all(|log| lines(log) == ["Ok(())"]));
-}

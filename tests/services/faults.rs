@@ -95,7 +95,7 @@ fn hosts() -> BTreeSet<u32> {
 }
 
 /// Sets the flag, also after a panic.
-struct Raise<'a>(&'a AtomicBool);
+pub(crate) struct Raise<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Raise<'_> {
     fn drop(&mut self) {

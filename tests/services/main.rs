@@ -21,8 +21,10 @@ mod model;
 #[allow(dead_code, unused_imports)]
 #[path = "../cluster/hosts/network.rs"]
 mod network;
+mod passivations;
 #[path = "../support/processes.rs"]
 mod processes;
+mod reminders;
 #[path = "../support/skips.rs"]
 mod skips;
 mod stores;

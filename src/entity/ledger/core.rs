@@ -15,6 +15,7 @@
 //! - Numbers grow from one epoch to the next.
 //! - The stored receipts of a sender always include one with all its closed numbers.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
+//! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
 mod floor;
 
@@ -85,6 +86,8 @@ struct Sender {
 struct Message {
     partition: u16,
     message: Bytes,
+    /// The reminder of which it is a tick. Empty for other messages.
+    reminder: Bytes,
     attempts: u32,
     /// Whether it has failed, or waits behind one that has.
     is_delayed: bool,
@@ -109,6 +112,8 @@ struct Outbox {
     released: u64,
     messages: BTreeMap<u64, Message>,
     by_partition: BTreeSet<(u16, u64)>,
+    /// The ticks that can be withdrawn, by their reminder.
+    ticks: BTreeSet<(Bytes, u64)>,
     retries: BTreeSet<(UnixMs, u64)>,
     /// The number of delayed messages.
     delayed: usize,
@@ -158,9 +163,11 @@ impl LedgerCore {
             sender.floor.merge(&floor);
             sender.seen_at = now;
             sender.receipts.insert(number, Some(Bytes::copy_from_slice(answer)));
-        } else if key.starts_with(OUTBOX) {
+        } else if let Some(key) = key.strip_prefix(OUTBOX) {
+            let (reminder, number) = key.split_last_chunk()?;
             let (partition, message) = value.split_first_chunk()?;
-            self.outbox.insert(rows::number_of(key)?, u16::from_be_bytes(*partition), Bytes::copy_from_slice(message));
+            let [reminder, message] = [reminder, message].map(Bytes::copy_from_slice);
+            self.outbox.insert(u64::from_be_bytes(*number), u16::from_be_bytes(*partition), reminder, message);
         } else {
             let (due, value) = value.split_first_chunk()?;
             let (period, message) = value.split_first_chunk()?;
@@ -224,11 +231,7 @@ impl LedgerCore {
 
     /// Adds a message for an entity of `partition`.
     pub(crate) fn post(&mut self, partition: u16, message: Bytes, changes: &mut Vec<Change>) {
-        let number = self.outbox.next;
-        self.outbox.next += 1;
-        changes
-            .push(Change::Put(rows::numbered(OUTBOX, &[], number), [&partition.to_be_bytes()[..], &message].concat()));
-        self.outbox.insert(number, partition, message);
+        self.outbox.post(partition, Bytes::new(), message, changes);
     }
 
     /// The number of the next message, for [`LedgerCore::release`].
@@ -278,7 +281,8 @@ impl LedgerCore {
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
             self.outbox.delayed -= usize::from(message.is_delayed);
-            changes.push(Change::delete(rows::numbered(OUTBOX, &[], number)));
+            changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
+            self.outbox.ticks.remove(&(message.reminder, number));
         }
         released.into_iter().filter_map(|number| self.outgoing(number)).collect()
     }
@@ -349,6 +353,21 @@ impl LedgerCore {
         }
     }
 
+    /// The ticks of a reminder that have not begun to run never do so.
+    pub(crate) fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
+        let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
+        for tick in ticks {
+            let receipt = Receipt { sender: self.partition.into(), number: tick.1, floor: Floor::default() };
+            match self.begin(&receipt, now) {
+                Seen::Never => self.record(&receipt, Bytes::new(), changes),
+                // It is sent again if it fails.
+                Seen::Running => continue,
+                Seen::Done(_) => {}
+            }
+            self.outbox.ticks.remove(&tick);
+        }
+    }
+
     // --- time ------------------------------------------------------------------------------------------------------
 
     /// The time of the next [`LedgerCore::on_time`].
@@ -372,7 +391,7 @@ impl LedgerCore {
             // A tick is skipped while the last one is not delivered.
             if !self.outbox.messages.contains_key(&last_tick) {
                 last_tick = self.outbox.next;
-                self.post(self.partition, message.clone(), changes);
+                self.outbox.post(self.partition, name.clone(), message.clone(), changes);
             }
             let Some(missed) = (now - due).checked_div(period_ms) else {
                 changes.push(Change::delete([REMINDER, &name].concat()));
@@ -406,9 +425,18 @@ impl LedgerCore {
 }
 
 impl Outbox {
-    fn insert(&mut self, number: u64, partition: u16, message: Bytes) {
+    fn post(&mut self, partition: u16, reminder: Bytes, message: Bytes, changes: &mut Vec<Change>) {
+        let number = self.next;
+        self.next += 1;
+        let value = [&partition.to_be_bytes()[..], &message].concat();
+        changes.push(Change::Put(rows::numbered(OUTBOX, &reminder, number), value));
+        self.insert(number, partition, reminder, message);
+    }
+
+    fn insert(&mut self, number: u64, partition: u16, reminder: Bytes, message: Bytes) {
+        self.ticks.extend((!reminder.is_empty()).then(|| (reminder.clone(), number)));
         self.by_partition.insert((partition, number));
-        self.messages.insert(number, Message { partition, message, attempts: 0, is_delayed: false });
+        self.messages.insert(number, Message { partition, message, reminder, attempts: 0, is_delayed: false });
     }
 
     fn mark_delayed(&mut self, number: u64) {

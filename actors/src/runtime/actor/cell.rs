@@ -194,6 +194,8 @@ pub trait AnyActor: Timed {
     fn handle_gone(self: Arc<Self>);
     /// Refuses further calls. The actor ends once it has answered the waiting ones, whatever its handles and its restart policy.
     fn stop(self: Arc<Self>);
+    /// Refuses further calls, unless one waits or runs. Returns whether it does so; [`AnyActor::stop`] must then follow.
+    fn close_if_idle(&self) -> bool;
     /// Adds `change` to the backlog: the accepted messages that wait outside of the mailbox. A stop waits for them.
     fn change_backlog(self: Arc<Self>, change: i32);
     /// A stop no longer waits for the backlog, since no life will run it.
@@ -428,18 +430,46 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             && !call.head().is_essential()
             && self.cycle_through_mailbox().is_none()
             && !self.inner.lock().core.may_exceed_limit(call.caller(), ready);
-        let refused = if waits { Some(call) } else { self.try_offer(call, ready, thread) };
+        let refused = if waits { Some(call) } else { self.offer_unless_full(call, ready, thread) };
         if let Some(call) = refused {
             self.on_full(call, ready);
         }
     }
 
+    /// As [`ActorCell::offer`] for a ready call. Returns the call if the mailbox is full or closed.
+    #[inline]
+    pub fn offer_if_open(
+        self: &Arc<Self>,
+        call: Arc<dyn Call<A>>,
+        thread: &context::ThreadState,
+    ) -> Option<Arc<dyn Call<A>>> {
+        match self.signals.callers.has_precedence() {
+            true => Some(call),
+            false => self.try_offer(call, true, Some(thread), |call, _| Some(call)),
+        }
+    }
+
     /// As [`ActorCell::offer`]. Returns the call if the mailbox is full.
+    fn offer_unless_full(
+        self: &Arc<Self>,
+        call: Arc<dyn Call<A>>,
+        ready: bool,
+        thread: Option<&context::ThreadState>,
+    ) -> Option<Arc<dyn Call<A>>> {
+        self.try_offer(call, ready, thread, |call, reason| {
+            self.fail_dead(call.as_ref(), &reason);
+            None
+        })
+    }
+
+    /// Returns the call if the mailbox is full, and the result of `on_closed` if it is closed.
+    #[inline]
     fn try_offer(
         self: &Arc<Self>,
         call: Arc<dyn Call<A>>,
         ready: bool,
         thread: Option<&context::ThreadState>,
+        on_closed: impl FnOnce(Arc<dyn Call<A>>, String) -> Option<Arc<dyn Call<A>>>,
     ) -> Option<Arc<dyn Call<A>>> {
         if ready {
             call.head().mark_queued();
@@ -451,12 +481,16 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let _cancelled;
         let mut inner = self.inner.lock();
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
-        // Set before the call becomes visible. A refused call has no number.
+        // Set before the call becomes visible.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
         let offered = match call.head().is_essential() {
             true => inner.core.offer_essential(call, caller, group, access, ready),
             false => inner.core.offer(call, caller, group, access, ready),
         };
+        if let Offer::Full(call) | Offer::Dead(call) = &offered {
+            // The next call gets the number. A cancel of this one must not find that call.
+            call.head().sequence.store(0, Ordering::Relaxed);
+        }
         match offered {
             Offer::Accepted { wake } => {
                 drop(inner);
@@ -475,7 +509,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             Offer::Dead(call) => {
                 let reason = inner.died_of().unwrap_or(STOPPED).to_owned();
                 drop(inner);
-                self.fail_dead(call.as_ref(), &reason);
+                return on_closed(call, reason);
             }
         }
         None
@@ -493,7 +527,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         blocking::blocked(&self.node, || {
             self.signals.callers.wait(blocking::deadline_after(longest), || {
                 if self.has_room(caller, ready) {
-                    refused = refused.take().and_then(|call| self.try_offer(call, ready, None));
+                    refused = refused.take().and_then(|call| self.offer_unless_full(call, ready, None));
                 }
                 refused.is_none()
             });
@@ -523,8 +557,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// A call of this actor was cancelled, perhaps before it started.
     pub fn on_cancelled_call(self: &Arc<Self>, call: &dyn Call<A>) {
         self.signals.on_cancelled();
-        let (group, sequence) = (self.group_of(call.method()), call.head().sequence.load(Ordering::Relaxed));
-        if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence, call.caller(), group) {
+        // The number is read under the lock, since a refused call has one for a moment.
+        let (group, sequence) = (self.group_of(call.method()), || call.head().sequence.load(Ordering::Relaxed));
+        if !self.node.is_down() && self.inner.lock().core.on_cancelled(sequence(), call.caller(), group) {
             self.queue_turn(None);
         }
     }

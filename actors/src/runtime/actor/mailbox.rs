@@ -648,6 +648,13 @@ impl<C> MailboxCore<C> {
         self.holders.stopped = true;
     }
 
+    /// Closes the mailbox unless a call waits or runs. Returns whether none does.
+    pub fn close_if_idle(&mut self) -> bool {
+        let is_idle = self.pending == 0 && self.running() == 0;
+        self.holders.stopped |= is_idle;
+        is_idle
+    }
+
     /// Whether the actor is dead or [closed](MailboxCore::close).
     #[must_use]
     pub fn refuses_calls(&self) -> bool {

@@ -214,3 +214,22 @@ fn messages_wait_in_order_for_an_unavailable_entity() {
     assert_eq!(texts(&core.on_time(RETRY_MS.1, &mut Vec::new())), ["a1"]);
     assert_eq!(texts(&core.on_delivered(first[0].receipt.number, &mut Vec::new())), ["a2", "a3"]);
 }
+
+#[test]
+fn a_tick_is_withdrawn_also_after_a_crash() {
+    let (mut core, mut disk, mut changes) = (loaded(0, 1, &Rows::new()), Rows::new(), Vec::new());
+    ["running", "waiting"].into_iter().for_each(|name| core.remind(name.into(), 5, 0, name.into(), &mut changes));
+    core.on_time(5, &mut changes);
+    apply(&mut disk, std::mem::take(&mut changes));
+    let mut core = loaded(0, 2, &disk);
+    let ticks = core.release(core.outbox_end());
+    assert_eq!(core.begin(&ticks[0].receipt, 5), Seen::Never);
+    ticks.iter().for_each(|tick| core.withdraw_ticks(&tick.message, 5, &mut changes));
+    apply(&mut disk, std::mem::take(&mut changes));
+    let mut core = loaded(0, 3, &disk);
+    let seen: Vec<_> = ticks.iter().map(|tick| core.begin(&tick.receipt, 5)).collect();
+    assert_eq!(seen, [Seen::Never, Seen::Done(Bytes::new())]);
+    ticks.iter().for_each(|tick| drop(core.on_delivered(tick.receipt.number, &mut changes)));
+    apply(&mut disk, changes);
+    assert!(core.outbox.ticks.is_empty() && disk.keys().all(|key| key.starts_with(RECEIPT)));
+}

@@ -680,6 +680,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.end_if_drained();
     }
 
+    fn close_if_idle(&self) -> bool {
+        self.inner.lock().core.close_if_idle()
+    }
+
     fn change_backlog(self: Arc<Self>, change: i32) {
         self.inner.lock().core.change_backlog(change);
         self.end_if_drained();

@@ -1,0 +1,97 @@
+//! `PassivationCore`: limits the `stopping` hooks that run at once in a process.
+//!
+//! A hook that waits keeps its thread, and the calls for which it waits need other threads. So an activation stays open until there is
+//! room for its hook. A closed one would delay the calls to its entity, for which the running hooks may wait.
+
+use std::collections::{btree_map::Entry, BTreeMap, VecDeque};
+
+use actinic_gcs::ActorId;
+
+/// The limit for each [`Cause`], unless the process has few threads.
+const HOOKS_MAX: usize = 512;
+
+/// Why an entity is passivated. Each cause has a limit of its own, so that none starves another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Idle,
+    Stop,
+    /// A move or a drain.
+    Release,
+    /// A stop by a hook, which may wait for it; a failed start; the end of the host. It has no limit.
+    Forced,
+}
+
+struct Share<W> {
+    hooks: usize,
+    waiting: VecDeque<W>,
+}
+
+/// `W` is an activation that waits for room.
+pub(crate) struct PassivationCore<W> {
+    hooks_max: usize,
+    /// The closed activations that are not gone: the partition of each, and the cause if it has a hook.
+    stopping: BTreeMap<ActorId, (u16, Option<Cause>)>,
+    /// By cause.
+    shares: [Share<W>; 4],
+}
+
+impl<W> PassivationCore<W> {
+    /// The three limits together leave half of `threads_max` to other work.
+    pub(crate) fn new(threads_max: usize) -> Self {
+        let shares = std::array::from_fn(|_| Share { hooks: 0, waiting: VecDeque::new() });
+        Self { hooks_max: (threads_max / 6).clamp(1, HOOKS_MAX), stopping: BTreeMap::new(), shares }
+    }
+
+    pub(crate) fn has_room(&self, cause: Cause) -> bool {
+        cause == Cause::Forced || self.shares[cause as usize].hooks < self.hooks_max
+    }
+
+    /// Returns whether there is room. Otherwise `waiter` waits for [`PassivationCore::next_with_room`].
+    pub(crate) fn admit(&mut self, cause: Cause, waiter: W) -> bool {
+        let has_room = self.has_room(cause);
+        self.shares[cause as usize].waiting.extend((!has_room).then_some(waiter));
+        has_room
+    }
+
+    pub(crate) fn next_with_room(&mut self) -> Option<W> {
+        self.shares.iter_mut().filter(|share| share.hooks < self.hooks_max).find_map(|share| share.waiting.pop_front())
+    }
+
+    /// `hook` is the cause, if the entity has a hook. Only the first report counts.
+    pub(crate) fn on_closed(&mut self, actor: ActorId, partition: u16, hook: Option<Cause>) {
+        if let Entry::Vacant(entry) = self.stopping.entry(actor) {
+            entry.insert((partition, hook));
+            hook.into_iter().for_each(|cause| self.shares[cause as usize].hooks += 1);
+        }
+    }
+
+    /// Returns whether a waiting activation has room now.
+    pub(crate) fn on_gone(&mut self, actor: ActorId) -> bool {
+        let Some((_, Some(cause))) = self.stopping.remove(&actor) else { return false };
+        self.shares[cause as usize].hooks -= 1;
+        self.has_room(cause) && !self.shares[cause as usize].waiting.is_empty()
+    }
+
+    /// The partition of a closed activation. Its actor leaves the directory before its hook runs.
+    pub(crate) fn partition_of(&self, actor: ActorId) -> Option<u16> {
+        self.stopping.get(&actor).map(|(partition, _)| *partition)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Cause::*, *};
+
+    #[test]
+    fn each_cause_has_a_limit_of_its_own() {
+        let mut core = PassivationCore::new(6);
+        for (actor, hook) in [(0, None), (1, Some(Idle)), (1, Some(Release)), (2, Some(Stop)), (3, Some(Forced))] {
+            core.on_closed(ActorId(actor), 0, hook);
+        }
+        assert_eq!([Idle, Stop, Release, Forced].map(|cause| core.admit(cause, cause)), [false, false, true, true]);
+        assert_eq!([0, 2, 2].map(|actor| core.on_gone(ActorId(actor))), [false, true, false]);
+        assert_eq!([core.next_with_room(), core.next_with_room()], [Some(Stop), None]);
+        assert!(core.on_gone(ActorId(1)));
+        assert_eq!(core.next_with_room(), Some(Idle));
+    }
+}

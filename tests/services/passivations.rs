@@ -1,0 +1,173 @@
+//! Random load on entities that flush in their hook `stopping`, while idle timeouts, stops, moves and a drain passivate them.
+//!
+//! The model: each call succeeds, its effect is flushed once, and the hooks stay within their limit.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
+use serde::{Deserialize, Serialize};
+
+use crate::{folder_url, model::seeds, processes::PATIENCE, wait_until};
+
+const CALLERS: u64 = 3;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Flushed {
+    visits: u64,
+    /// The largest number of hooks that have run at once in a process.
+    hooks_max: u64,
+}
+
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Archive(Flushed);
+
+#[remote]
+impl Archive {
+    fn new(_seed: u64) -> Self {
+        Self(Flushed::default())
+    }
+
+    fn add(&mut self, visits: u64, hooks: u64) -> Flushed {
+        self.0 = Flushed { visits: self.0.visits + visits, hooks_max: self.0.hooks_max.max(hooks) };
+        self.0
+    }
+}
+
+#[remote(entity, idle_timeout = Duration::from_millis(200))]
+struct Shopper {
+    seed: u64,
+    visits: u64,
+}
+
+#[remote]
+impl Shopper {
+    fn new(key: (u64, u64)) -> Self {
+        Self { seed: key.0, visits: 0 }
+    }
+
+    fn visit(&mut self) {
+        self.visits += 1;
+    }
+
+    #[hook]
+    fn stopping(&mut self) {
+        static RUNNING: AtomicU64 = AtomicU64::new(0);
+        let hooks = RUNNING.fetch_add(1, Ordering::Relaxed) + 1;
+        let archive = Archive::of(self.seed);
+        let flushed = match self.visits % 2 {
+            0 => archive.add(self.visits, hooks).get().map(drop),
+            _ => archive.tell().add(self.visits, hooks).get(),
+        };
+        RUNNING.fetch_sub(1, Ordering::Relaxed);
+        if flushed.is_err() {
+            // A call that has timed out may still take effect, and would hide the failure.
+            archive.tell().add(0, u64::MAX);
+        }
+    }
+}
+
+/// Calls and stops a few entities until `is_over`. A handle serves several calls, so some meet the end of their activation.
+fn call_randomly(seed: u64, mut random: fastrand::Rng, is_over: &AtomicBool) -> u64 {
+    let mut visits = 0;
+    while visits < 300 || !is_over.load(Ordering::Relaxed) {
+        let shopper = Shopper::of((seed, random.u64(..8)));
+        if random.u8(..4) == 0 {
+            shopper.stop();
+        }
+        for _ in 0..random.u8(..20) {
+            shopper.visit().get().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            visits += 1;
+        }
+    }
+    visits
+}
+
+/// One round with so many entities. `meanwhile` runs under the load.
+fn run(builder: &RuntimeBuilder, (seed, count): (u64, u64), hooks_max: u64, meanwhile: impl FnOnce()) {
+    let (rt, mut random) = (builder.clone().init().unwrap(), fastrand::Rng::with_seed(seed));
+    let shoppers: Vec<_> = (0..count).map(|number| Shopper::of((seed, number))).collect();
+    let visit_all = || rt.get(shoppers.iter().map(ShopperHandle::visit).collect::<Vec<_>>()).unwrap().len() as u64;
+    let (is_over, mut visits) = (AtomicBool::new(false), visit_all());
+    std::thread::scope(|threads| {
+        let spawn = |_| {
+            let (rt, random, is_over) = (&rt, random.fork(), &is_over);
+            threads.spawn(move || {
+                let _entered = rt.enter();
+                call_randomly(seed, random, is_over)
+            })
+        };
+        let (callers, over): (Vec<_>, _) = ((0..CALLERS).map(spawn).collect(), crate::faults::Raise(&is_over));
+        meanwhile();
+        drop(over);
+        visits += callers.into_iter().map(|caller| caller.join().unwrap()).sum::<u64>();
+    });
+    visits += visit_all();
+    let read = || Archive::of(seed).add(0, 0).get().unwrap();
+    match seed % 3 {
+        0 => wait_until("the idle entities have flushed", || read().visits >= visits),
+        1 => drop(rt.get(shoppers.iter().map(|shopper| shopper.stop()).collect::<Vec<_>>()).unwrap()),
+        _ => {}
+    }
+    assert!(rt.drain(PATIENCE), "seed {seed}");
+    let _rt = builder.clone().init().unwrap();
+    let flushed = read();
+    // Each thread that passivates can exceed the limit by one.
+    assert!(
+        flushed.visits == visits && flushed.hooks_max <= hooks_max + CALLERS + 2,
+        "seed {seed}, {visits}: {flushed:?}"
+    );
+}
+
+#[test]
+fn passivations_under_load_agree_with_the_model() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Runtime::builder().num_cpus(2).worker_threads_max(32).storage(folder_url(folder.path()));
+    seeds(9).for_each(|seed| run(&builder, (seed, 300), 3 * (32 / 6), || {}));
+}
+
+#[test]
+fn passivations_and_moves_under_load_agree_with_the_model() {
+    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let builder = Runtime::builder().address(cluster.address()).storage(folder_url(folder.path()));
+    for seed in seeds(3) {
+        cluster.add_node(&[("CPU", 1.0)]).unwrap();
+        let last = cluster.nodes().last_mut().unwrap();
+        run(&builder, (seed, 3_000), 3 * 512, || last.drain(PATIENCE).unwrap());
+    }
+}
+
+#[remote]
+fn nothing() {}
+
+/// Its hook waits for the stop of the next one.
+#[remote(entity)]
+struct Domino(u64);
+
+#[remote]
+impl Domino {
+    fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    fn stand(&self) {}
+
+    fn stand_after(&self, _event: ()) {}
+
+    #[hook]
+    fn stopping(&mut self) {
+        if let Some(next) = self.0.checked_sub(1).map(Domino::of) {
+            // The stop finds every other one busy.
+            self.0.is_multiple_of(2).then(|| next.stand_after(nothing.remote()));
+            next.stop().get().unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_stop_by_a_hook_passes_the_limit_of_hooks() {
+    let rt = Runtime::builder().num_cpus(2).worker_threads_max(16).storage("control-store").init().unwrap();
+    rt.get((0..9).map(|number| Domino::of(number).stand()).collect::<Vec<_>>()).unwrap();
+    // A hook would give up after ten seconds.
+    rt.get_timeout(Domino::of(8).stop(), Duration::from_secs(9)).unwrap();
+}

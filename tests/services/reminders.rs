@@ -1,0 +1,86 @@
+//! Reminders that are replaced or cancelled when they are due.
+
+use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::{both, model::seeds, wait_until};
+
+/// Each bid replaces or cancels the reminder that closes it.
+#[remote(durable)]
+#[derive(Default, Serialize, Deserialize)]
+struct Auction {
+    bids: u64,
+    /// The bid for which a reminder is set.
+    open: Option<u64>,
+    /// The ticks of replaced and cancelled reminders.
+    stale: u64,
+}
+
+#[remote]
+impl Auction {
+    fn new(_key: (u64, u64)) -> Self {
+        Self::default()
+    }
+
+    fn bid(&mut self, ends_in_ms: Option<u64>) {
+        let me = AuctionHandle::current().unwrap();
+        self.bids += 1;
+        self.open = ends_in_ms.map(|_| self.bids);
+        match ends_in_ms {
+            Some(delay) => me.remind("end", Duration::from_millis(delay)).close(self.bids),
+            None => me.cancel_reminder("end"),
+        };
+    }
+
+    fn close(&mut self, bid: u64) {
+        self.stale += u64::from(self.open.take_if(|open| *open == bid).is_none());
+    }
+
+    /// `None` while a reminder is set.
+    fn stale(&self) -> Option<u64> {
+        self.open.is_none().then_some(self.stale)
+    }
+}
+
+/// Each tick activates it, and each activation sets the reminder anew.
+#[remote(durable, idle_timeout = Duration::from_millis(1))]
+#[derive(Serialize, Deserialize)]
+struct Poller;
+
+#[remote]
+impl Poller {
+    fn new(_notes: std::path::PathBuf) -> Self {
+        Self
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        PollerHandle::current().unwrap().remind_every("poll", Duration::from_millis(200)).poll();
+    }
+
+    fn poll(&self) {
+        crate::append(&PollerHandle::current().unwrap().key().unwrap(), "tick");
+    }
+}
+
+both! {
+    fn a_replaced_or_cancelled_reminder_never_fires(rt: Runtime) {
+        for seed in seeds(2) {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let auctions: Vec<_> = (0..20).map(|number| Auction::of((seed, number))).collect();
+            for _ in 0..40 {
+                let bid = |_| auctions[random.usize(..auctions.len())].bid(Some(random.u64(..6)).filter(|ms| *ms < 5));
+                rt.get((0..100).map(bid).collect::<Vec<_>>()).unwrap();
+            }
+            let read = || rt.get(auctions.iter().map(AuctionHandle::stale).collect::<Vec<_>>()).unwrap();
+            wait_until("the last reminders fire", || read().iter().all(Option::is_some));
+            assert_eq!(read(), [Some(0); 20], "seed {seed}");
+        }
+    }
+
+    fn the_hook_started_keeps_the_tick_that_has_caused_it(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        rt.get(Poller::of(file.path().to_owned()).poll()).unwrap();
+        wait_until("the reminder ticks", || crate::lines(file.path()).len() > 3);
+    }
+}
