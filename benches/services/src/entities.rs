@@ -4,7 +4,13 @@ use std::time::Instant;
 
 use actinic::{cluster::Cluster, prelude::*};
 
-use crate::{compare, compare_rounds, resident_bytes, Outcome, Scale};
+use crate::{compare, resident_bytes, Outcome, Scale};
+
+const PAIRS: u64 = 300;
+const RECEIVERS: u64 = 4;
+
+/// Calls the receiver with this index.
+type Call<'a> = dyn Fn(usize) -> ObjectRef<u64> + 'a;
 
 #[remote(entity)]
 struct Device(u64);
@@ -73,25 +79,28 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
 
 pub(crate) fn calls(scale: Scale) -> Outcome {
     let cluster = Cluster::local(1)?;
-    for (place, count) in [("embedded", 50_000), ("cluster", 10_000)] {
+    for (place, count) in [("embedded", 10_000), ("cluster", 3_000)] {
         let builder = Runtime::builder().storage("control-store");
         let _rt = if place == "cluster" { builder.address(cluster.address()) } else { builder }.init()?;
-        let (device, counter, count) = (Device::of(1), Counter::remote(), scale.of(count));
-        actinic::get([device.add(), counter.add()])?;
+        let count = scale.of(count);
+        // The calls take turns among several of each. The place of a single one in memory can change its rate by some percent.
+        let devices: Vec<_> = (0..RECEIVERS).map(Device::of).collect();
+        let [counters, controls] = [(); 2].map(|()| devices.iter().map(|_| Counter::remote()).collect::<Vec<_>>());
         for window in [1, 1_000] {
-            let [kept, by_key, floor, with_args, floor_with_args] = scale.in_rounds(
-                61,
-                [
-                    &mut || rate(count, window, || device.add()),
-                    &mut || rate(count, window, || Device::of(1).add()),
-                    &mut || rate(count, window, || counter.add()),
-                    &mut || rate(count, window, || device.record("temperature", 21_u64)),
-                    &mut || rate(count, window, || counter.record("temperature", 21_u64)),
-                ],
-            )?;
-            compare_rounds(&format!("call an entity, {place}, {window} at a time"), &kept, "an actor", &floor);
-            compare_rounds("  with `of(key)` for each call", &by_key, "an actor", &floor);
-            compare_rounds("  with two arguments", &with_args, "an actor", &floor_with_args);
+            let compare = |row: &str, call: &Call<'_>, floor: &Call<'_>| {
+                let measure = |call: &Call<'_>| {
+                    let at = fastrand::usize(..devices.len());
+                    rate(window, window, || call(at))?;
+                    rate(count, window, || call(at))
+                };
+                scale.compare_pairs(PAIRS, (row, &|| measure(call)), ("an actor", &|| measure(floor)))
+            };
+            let floor = |at: usize| counters[at].add();
+            compare(&format!("call an entity, {place}, {window} at a time"), &|at| devices[at].add(), &floor)?;
+            compare("  with `of(key)` for each call", &|at| Device::of(at as u64).add(), &floor)?;
+            let with_args = |at: usize| counters[at].record("temperature", 21_u64);
+            compare("  with two arguments", &|at| devices[at].record("temperature", 21_u64), &with_args)?;
+            compare("  control: another actor", &|at| controls[at].add(), &floor)?;
         }
     }
     Ok(())

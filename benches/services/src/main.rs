@@ -26,34 +26,34 @@ impl Scale {
         }
     }
 
-    /// Measures each once a round, in a random order. Returns the figures of each, by round.
-    fn in_rounds<const N: usize>(
-        self,
-        rounds: usize,
-        measures: [&mut dyn FnMut() -> Outcome<f64>; N],
-    ) -> Outcome<[Vec<f64>; N]> {
-        let mut figures = [const { Vec::new() }; N];
-        let mut order: [usize; N] = std::array::from_fn(|at| at);
-        for _ in 0..if self.is_quick { 1 } else { rounds } {
+    /// Measures a rate and its floor in `pairs` adjacent pairs, since the speed of a machine changes within seconds.
+    ///
+    /// Prints the median of the ratios with its 95 % confidence interval. The interval comes from order statistics, so it assumes no
+    /// distribution (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
+    fn compare_pairs(self, pairs: u64, (row, rate): Measure<'_>, (floor, floor_rate): Measure<'_>) -> Outcome {
+        let (measures, mut rates) = ([rate, floor_rate], [Vec::new(), Vec::new()]);
+        for _ in 0..self.of(pairs) {
             // A measurement changes the caches and the heap for the next one.
-            fastrand::shuffle(&mut order);
-            for at in order {
-                figures[at].push(measures[at]()?);
+            let first = fastrand::usize(..2);
+            for at in [first, 1 - first] {
+                rates[at].push(measures[at]()?);
             }
         }
-        Ok(figures)
+        let [low, ratio, high] = median(rates[0].iter().zip(&rates[1]).map(|(rate, floor)| rate / floor).collect());
+        let [[_, rate, _], [_, floor_rate, _]] = rates.map(median);
+        println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
+        Ok(())
     }
 }
 
-/// Prints the median rate, and the quartiles of its ratios to the floor in the same round. The speed of a machine changes between rounds.
-fn compare_rounds(row: &str, rates: &[f64], floor: &str, floor_rates: &[f64]) {
-    let quartiles = |mut figures: Vec<f64>| {
-        figures.sort_by(f64::total_cmp);
-        [1, 2, 3].map(|quarters| figures[figures.len() * quarters / 4])
-    };
-    let [low, ratio, high] = quartiles(rates.iter().zip(floor_rates).map(|(rate, floor)| rate / floor).collect());
-    let [[_, rate, _], [_, floor_rate, _]] = [rates, floor_rates].map(|rates| quartiles(rates.to_vec()));
-    println!("{row:<52} {rate:>10.0}/s   {ratio:.2} × {floor} ({floor_rate:.0}/s); quartiles {low:.2}, {high:.2}");
+/// A name, and a function that measures a rate.
+type Measure<'a> = (&'a str, &'a dyn Fn() -> Outcome<f64>);
+
+/// The median, between the ends of its 95 % confidence interval.
+fn median(mut figures: Vec<f64>) -> [f64; 3] {
+    figures.sort_by(f64::total_cmp);
+    let (middle, ranks) = (figures.len() / 2, (0.98 * (figures.len() as f64).sqrt()).ceil() as usize);
+    [middle.saturating_sub(ranks), middle, (middle + ranks).min(figures.len() - 1)].map(|at| figures[at])
 }
 
 /// Prints a rate beside that of its floor.

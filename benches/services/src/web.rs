@@ -1,7 +1,7 @@
 //! A counter behind an Actix-web handler, as an actor and behind a `Mutex`, under the load of `wrk`.
 //!
-//! On a shared machine, one second of `wrk` can differ from the next by a third. So each server has a `wrk` of its own for the whole run,
-//! and the servers take short turns. A paused server blocks its thread, and its `wrk` waits.
+//! On a shared machine, one second of `wrk` can differ from the next by a third. So a server and its floor each have a `wrk` of their own,
+//! and they take short turns. A paused server blocks its thread, and its `wrk` waits.
 
 use std::{
     net::TcpListener,
@@ -19,13 +19,12 @@ use actix_web::{
     App, HttpServer, Route,
 };
 
-use crate::{compare_rounds, Outcome, Scale};
+use crate::{Outcome, Scale};
 
-const ROUNDS: u64 = 150;
+const PAIRS: u64 = 200;
 const TURN: Duration = Duration::from_millis(60);
 /// The part of a turn that is not measured. Threads of the previous turn still run in it.
 const WARM_UP: Duration = Duration::from_millis(15);
-const SERVERS: u32 = 6;
 
 #[remote]
 struct Hits(u64);
@@ -124,7 +123,7 @@ macro_rules! serve {
                 $app
             };
             std::thread::spawn(move || {
-                let server = async { HttpServer::new(app).workers(1).listen(listener)?.run().await };
+                let server = async { HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run().await };
                 actix_web::rt::System::new().block_on(server)
             });
             let mut wrk = Command::new("wrk");
@@ -161,9 +160,9 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     }
     let rt = Runtime::builder().storage("control-store").init()?;
     let (hits, requests) = (Hits::options().name("hits").remote(), Requests::new(&rt).timeout(Duration::from_secs(10)));
-    let (mutex, rounds) = (Data::new(Mutex::new(0_u64)), scale.of(ROUNDS));
+    let mutex = Data::new(Mutex::new(0_u64));
     // A turn lasts a little longer than its timer.
-    let seconds = (TURN * SERVERS * rounds as u32).mul_f64(1.1).as_secs() + 1;
+    let seconds = (TURN * 2 * scale.of(PAIRS) as u32).mul_f64(1.1).as_secs() + 1;
     let with_actor = |path: &'static str, route: fn() -> Route| {
         let (hits, requests) = (hits.clone(), requests.clone());
         serve!(seconds, App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
@@ -174,22 +173,19 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
         serve!(seconds, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
     };
     let peer = start_actix_hits(mutex.clone())?;
-    let servers: [Loaded; SERVERS as usize] = [
-        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?,
-        with_mutex("/hits")?,
-        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?,
-        with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?,
-        with_mutex("/{name}")?,
-        serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))?,
-    ];
     let count = || Ok(hits.inline().get()? + *lock(&mutex));
-    let mut turns = servers.each_ref().map(|server| || server.turn(&count));
-    let [inline, floor, queued, named, named_floor, peer] =
-        scale.in_rounds(rounds as usize, turns.each_mut().map(|turn| turn as _))?;
-    servers.into_iter().try_for_each(Loaded::finish)?;
-    compare_rounds("requests to an actor, inline method", &inline, "a Mutex", &floor);
-    compare_rounds("requests to an actor by name, inline method", &named, "a Mutex", &named_floor);
-    compare_rounds("requests to an actor, ordinary method", &queued, "a Mutex", &floor);
-    compare_rounds("requests to a plain Actix actor, without Actinic", &peer, "a Mutex", &floor);
-    Ok(())
+    let compare = |row: &str, server: Loaded, floor_path: &'static str| {
+        let floor = with_mutex(floor_path)?;
+        scale.compare_pairs(PAIRS, (row, &|| server.turn(&count)), ("a Mutex", &|| floor.turn(&count)))?;
+        [server, floor].into_iter().try_for_each(Loaded::finish)
+    };
+    let inline = with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?;
+    compare("requests to an actor, inline method", inline, "/hits")?;
+    let named = with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?;
+    compare("requests to an actor by name, inline method", named, "/{name}")?;
+    let queued = with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?;
+    compare("requests to an actor, ordinary method", queued, "/hits")?;
+    let plain = serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))?;
+    compare("requests to a plain Actix actor, without Actinic", plain, "/hits")?;
+    compare("control: requests to another Mutex", with_mutex("/hits")?, "/hits")
 }
