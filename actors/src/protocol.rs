@@ -40,7 +40,7 @@ pub use self::{
         LOG_BYTES_MAX,
     },
     checkpoint::CheckpointHeader,
-    hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE},
+    hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},
     node::{
         Adoption, ClusterStatus, DrainMessage, GcsStatus, InheritedPriority, NodeLoad, NodeStatus, NodeToNode,
         SpilledDemand,

@@ -19,8 +19,7 @@ use crate::{
     error::{Error, Result},
 };
 
-/// The namespace of the directories, and of the names of the hosts.
-pub(super) const NAMESPACE: &str = "actinic.entities";
+pub(super) const NAMESPACE: &str = actinic_actors::protocol::ENTITY_NAMESPACE;
 /// How often a change is repeated if others change the row at the same time.
 const UPDATES_MAX: usize = 64;
 

@@ -2,12 +2,15 @@
 //!
 //! The model: each call succeeds, its effect is flushed once, and the hooks stay within their limit.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{
+    path::PathBuf,
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+};
 
 use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
 use serde::{Deserialize, Serialize};
 
-use crate::{folder_url, model::seeds, processes::PATIENCE, wait_until};
+use crate::{append, folder_url, lines, model::seeds, processes::PATIENCE, wait_until};
 
 const CALLERS: u64 = 3;
 
@@ -170,4 +173,33 @@ fn the_stop_by_a_hook_passes_the_limit_of_hooks() {
     rt.get((0..9).map(|number| Domino::of(number).stand()).collect::<Vec<_>>()).unwrap();
     // A hook would give up after ten seconds.
     rt.get_timeout(Domino::of(8).stop(), Duration::from_secs(9)).unwrap();
+}
+
+/// Its call runs while the file of its key exists.
+#[remote(entity)]
+struct Upload(PathBuf);
+
+#[remote]
+impl Upload {
+    fn new(key: (PathBuf, u64)) -> Self {
+        Self(key.0)
+    }
+
+    fn run(&mut self) {
+        append(&self.0, "begun");
+        wait_until("the file is removed", || !self.0.exists());
+    }
+}
+
+#[test]
+fn a_drain_of_a_node_reports_its_busy_entities() {
+    let (mut cluster, file) = (Cluster::local(2).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let rt = crate::on_cluster(&cluster);
+    let uploads: Vec<_> = (0..24).map(|number| Upload::of((file.path().to_owned(), number)).run()).collect();
+    wait_until("all have begun", || lines(file.path()).len() == uploads.len());
+    let mut drain = || cluster.nodes()[1].drain(Duration::from_secs(1)).unwrap_err().to_string();
+    wait_until("they are reported", || drain().contains("the entities of 'job"));
+    drop(file);
+    rt.get(uploads).unwrap();
+    cluster.nodes()[1].drain(PATIENCE).unwrap();
 }

@@ -7,6 +7,9 @@ use super::*;
 /// The namespace of an embedded runtime that names none.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
+/// The namespace of the directories of entities, and of the names of their hosts.
+pub const ENTITY_NAMESPACE: &str = "actinic.entities";
+
 /// Prefix of the generated namespaces.
 const ANONYMOUS: &str = "anonymous-";
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
 use crate::{
     options::SchedulingStrategy,
-    protocol::{checkpoint_bytes_max, ActorNotice, LeaseId, ProcessId, StateUpdate},
+    protocol::{checkpoint_bytes_max, ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
 };
 
 /// The time limit of the first round, and the pause after it.
@@ -116,7 +116,12 @@ impl ActorManagerCore {
         let Some(record) = self.actors.get_mut(&actor) else { return };
         if let Some(obstacle) = record.immobility().or(lacks_target.then_some(NO_TARGET)).or(obstacle.as_deref()) {
             let name = record.new.spec.name.as_ref().map(|name| format!(" '{name}'")).unwrap_or_default();
-            let text = format!("actor {}{name} cannot move: {obstacle}", record.new.spec.class_name);
+            let text = match &*record.new.spec.namespace {
+                ENTITY_NAMESPACE => {
+                    format!("the entities of{name} still move; their running calls and hooks must end first")
+                }
+                _ => format!("actor {}{name} cannot move: {obstacle}", record.new.spec.class_name),
+            };
             effects.push(ActorManagerEffect::Stays(lease, text));
             if record.binding().is_none() && record.watchers.contains(&record.declared_by) {
                 effects.push(ActorManagerEffect::Notify(
