@@ -6,7 +6,6 @@ use actinic::{cluster::Cluster, prelude::*};
 
 use crate::{compare, resident_bytes, Outcome, Scale};
 
-const PAIRS: u64 = 300;
 const RECEIVERS: u64 = 4;
 
 /// Calls the receiver with this index.
@@ -93,7 +92,7 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
                     rate(window, window, || call(at))?;
                     rate(count, window, || call(at))
                 };
-                scale.compare_pairs(PAIRS, (row, &|| measure(call)), ("an actor", &|| measure(floor)))
+                scale.compare_blocks(row, "an actor", || scale.block([&|| measure(call), &|| measure(floor)]))
             };
             let floor = |at: usize| counters[at].add();
             compare(&format!("call an entity, {place}, {window} at a time"), &|at| devices[at].add(), &floor)?;

@@ -11,6 +11,10 @@ use std::time::Duration;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
+/// The pairs of measurements in a block, and the blocks of a row.
+const PAIRS: u64 = 15;
+const BLOCKS: u64 = 21;
+
 /// The size of the runs.
 #[derive(Clone, Copy)]
 struct Scale {
@@ -26,28 +30,40 @@ impl Scale {
         }
     }
 
-    /// Measures a rate and its floor in `pairs` adjacent pairs, since the speed of a machine changes within seconds.
-    ///
-    /// Prints the median of the ratios with its 95 % confidence interval. The interval comes from order statistics, so it assumes no
-    /// distribution (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
-    fn compare_pairs(self, pairs: u64, (row, rate): Measure<'_>, (floor, floor_rate): Measure<'_>) -> Outcome {
-        let (measures, mut rates) = ([rate, floor_rate], [Vec::new(), Vec::new()]);
-        for _ in 0..self.of(pairs) {
+    /// Measures a rate and its floor in adjacent pairs, since the speed of a machine changes within seconds.
+    fn block(self, measures: [&dyn Fn() -> Outcome<f64>; 2]) -> Outcome<Block> {
+        let mut rates = [Vec::new(), Vec::new()];
+        for _ in 0..self.of(PAIRS) {
             // A measurement changes the caches and the heap for the next one.
             let first = fastrand::usize(..2);
             for at in [first, 1 - first] {
                 rates[at].push(measures[at]()?);
             }
         }
-        let [low, ratio, high] = median(rates[0].iter().zip(&rates[1]).map(|(rate, floor)| rate / floor).collect());
+        let [_, ratio, _] = median(rates[0].iter().zip(&rates[1]).map(|(rate, floor)| rate / floor).collect());
         let [[_, rate, _], [_, floor_rate, _]] = rates.map(median);
+        Ok(Block { ratio, rate, floor_rate })
+    }
+
+    /// Prints the median ratio of several blocks, with its 95 % confidence interval. The pairs within a block are not independent.
+    ///
+    /// The interval comes from order statistics (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
+    fn compare_blocks(self, row: &str, floor: &str, block: impl Fn() -> Outcome<Block>) -> Outcome {
+        let blocks: Vec<Block> = (0..self.of(BLOCKS)).map(|_| block()).collect::<Outcome<_>>()?;
+        let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
+        let [low, ratio, high] = of(|block| block.ratio);
+        let (rate, floor_rate) = (of(|block| block.rate)[1], of(|block| block.floor_rate)[1]);
         println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
         Ok(())
     }
 }
 
-/// A name, and a function that measures a rate.
-type Measure<'a> = (&'a str, &'a dyn Fn() -> Outcome<f64>);
+/// The medians of [`PAIRS`] pairs of measurements.
+struct Block {
+    ratio: f64,
+    rate: f64,
+    floor_rate: f64,
+}
 
 /// The median, between the ends of its 95 % confidence interval.
 fn median(mut figures: Vec<f64>) -> [f64; 3] {

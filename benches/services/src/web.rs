@@ -2,6 +2,7 @@
 //!
 //! On a shared machine, one second of `wrk` can differ from the next by a third. So a server and its floor each have a `wrk` of their own,
 //! and they take short turns. A paused server blocks its thread, and its `wrk` waits.
+//! The placement of a server on the cores can last for seconds, so each block of turns has new servers.
 
 use std::{
     net::TcpListener,
@@ -15,13 +16,13 @@ use actinic::{
     web::{self, Actor, Named, Requests},
 };
 use actix_web::{
+    dev::ServerHandle,
     web::{get, Data, Json},
     App, HttpServer, Route,
 };
 
-use crate::{Outcome, Scale};
+use crate::{Outcome, Scale, PAIRS};
 
-const PAIRS: u64 = 200;
 const TURN: Duration = Duration::from_millis(60);
 /// The part of a turn that is not measured. Threads of the previous turn still run in it.
 const WARM_UP: Duration = Duration::from_millis(15);
@@ -111,6 +112,7 @@ async fn take_turns(turns: Arc<Mutex<Turns>>) {
 struct Loaded {
     turns: mpsc::Sender<mpsc::Sender<()>>,
     wrk: Child,
+    server: ServerHandle,
 }
 
 macro_rules! serve {
@@ -122,13 +124,12 @@ macro_rules! serve {
                 actix_web::rt::spawn(take_turns(of_server.clone()));
                 $app
             };
-            std::thread::spawn(move || {
-                let server = async { HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run().await };
-                actix_web::rt::System::new().block_on(server)
-            });
+            let server = HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run();
+            let handle = server.handle();
+            std::thread::spawn(move || actix_web::rt::System::new().block_on(server));
             let mut wrk = Command::new("wrk");
             wrk.args(["-t1", "-c64", &format!("-d{}", $seconds), &url]).stdout(Stdio::piped());
-            Ok(Loaded { turns, wrk: wrk.spawn()? })
+            Ok(Loaded { turns, wrk: wrk.spawn()?, server: handle })
         })
     };
 }
@@ -149,6 +150,7 @@ impl Loaded {
     fn finish(self) -> Outcome {
         drop(self.turns);
         let text = String::from_utf8(self.wrk.wait_with_output()?.stdout)?;
+        drop(self.server.stop(false));
         Ok((text.contains("Requests/sec:") && !text.contains("Non-2xx")).then_some(()).ok_or(text)?)
     }
 }
@@ -174,18 +176,25 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     };
     let peer = start_actix_hits(mutex.clone())?;
     let count = || Ok(hits.inline().get()? + *lock(&mutex));
-    let compare = |row: &str, server: Loaded, floor_path: &'static str| {
-        let floor = with_mutex(floor_path)?;
-        scale.compare_pairs(PAIRS, (row, &|| server.turn(&count)), ("a Mutex", &|| floor.turn(&count)))?;
-        [server, floor].into_iter().try_for_each(Loaded::finish)
+    let compare = |row: &str, floor_path: &'static str, start: &dyn Fn() -> std::io::Result<Loaded>| {
+        scale.compare_blocks(row, "a Mutex", || {
+            let (server, floor) = (start()?, with_mutex(floor_path)?);
+            let block = scale.block([&|| server.turn(&count), &|| floor.turn(&count)])?;
+            [server, floor].into_iter().try_for_each(Loaded::finish).map(|()| block)
+        })
     };
-    let inline = with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))?;
-    compare("requests to an actor, inline method", inline, "/hits")?;
-    let named = with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))?;
-    compare("requests to an actor by name, inline method", named, "/{name}")?;
-    let queued = with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))?;
-    compare("requests to an actor, ordinary method", queued, "/hits")?;
-    let plain = serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))?;
-    compare("requests to a plain Actix actor, without Actinic", plain, "/hits")?;
-    compare("control: requests to another Mutex", with_mutex("/hits")?, "/hits")
+    compare("requests to an actor, inline method", "/hits", &|| {
+        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))
+    })?;
+    compare("requests to an actor by name, inline method", "/{name}", &|| {
+        with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))
+    })?;
+    compare("requests to an actor, ordinary method", "/hits", &|| {
+        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))
+    })?;
+    compare("requests to a plain Actix actor, without Actinic", "/hits", &|| {
+        let peer = peer.clone();
+        serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))
+    })?;
+    compare("control: requests to another Mutex", "/hits", &|| with_mutex("/hits"))
 }
