@@ -14,7 +14,7 @@
 //! | the third quarter | those from partitions that move |
 //! | the last quarter | none, since entities can call each other for ever |
 //!
-//! If the attempt fails, all requests run for the time of a window. The next attempt has four times as long. Windows double after every two failures.
+//! If the attempt fails, all requests run for as long as it has lasted. The next attempt has four times as long. Windows double after every two failures.
 
 use std::{collections::HashSet, hash::Hash, time::Duration};
 
@@ -115,7 +115,8 @@ impl<E: Eq + Hash> Parking<E> {
         if elapsed < self.patience && !self.slow.is_empty() {
             return self.phase(now, elapsed, self.patience);
         }
-        (self.is_active, self.since) = (false, now + window_len);
+        // After a shorter pause, a slow entity could still be busy with the requests that this attempt has parked.
+        (self.is_active, self.since) = (false, now + self.patience.min(elapsed));
         self.patience = (4 * self.patience).min(PATIENCE.1);
         ParkingStep::GiveUp
     }
@@ -165,6 +166,7 @@ mod tests {
         assert_eq!(parking.step(500, "a"), GiveUp);
         assert!(!parking.is_active() && !parking.begin(ms(999), |_| true) && parking.begin(ms(1_000), |_| true));
         assert_eq!([2_999, 3_000].map(|at| parking.step(at, "a")), [Keep, GiveUp]);
+        assert!(!parking.begin(ms(4_999), |_| true) && parking.begin(ms(5_000), |_| true));
     }
 
     #[test]
