@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc,
+        Arc, OnceLock,
     },
     time::{Duration, Instant},
 };
@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
+    services::Services,
     storage::{Role, StorageUrl},
 };
 
@@ -49,6 +50,8 @@ struct Started {
 pub(super) struct Keeper {
     url: StorageUrl,
     hosts: Mutex<BTreeMap<NodeId, Started>>,
+    /// In a drain: the time until which the requests of this process delay a move to another job. `None` has no limit.
+    requests_until: OnceLock<Option<Instant>>,
     is_closed: AtomicBool,
 }
 
@@ -82,7 +85,12 @@ impl Keeper {
     }
 
     pub(super) fn start(node: &Arc<Engine>, url: StorageUrl) -> Result<Arc<Self>, TaskError> {
-        let keeper = Arc::new(Self { url, hosts: Mutex::default(), is_closed: AtomicBool::new(false) });
+        let keeper = Arc::new(Self {
+            url,
+            hosts: Mutex::default(),
+            requests_until: OnceLock::new(),
+            is_closed: AtomicBool::new(false),
+        });
         let own = keeper.clone();
         spawn(node, "keeper", move |node| own.run(node))?;
         Ok(keeper)
@@ -95,6 +103,10 @@ impl Keeper {
             is_recorded = is_recorded || directory::update(node, |directory| directory.keep(node.config.job)).is_ok();
             // After a failure, such as an election in the control store, the next tick tries again.
             let _ = self.tick(node);
+            // Another job can start during a drain.
+            if self.requests_until.get().is_some() && self.may_hand_over(node) && Self::has_successor(node) {
+                self.hand_over(node);
+            }
             std::thread::sleep(TICK);
         }
     }
@@ -145,15 +157,12 @@ impl Keeper {
 
     /// If another job stays, the partitions move to its hosts: its calls would keep the hosts of this job busy. A move drops
     /// kept replies, so the requests of this process get half of the time first.
-    pub(super) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>, has_requests: impl Fn() -> bool) {
-        let stays = |member: &Member| {
-            member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
-        };
-        if directory::read(node).is_ok_and(|directory| directory.members.iter().any(stays)) {
-            let now = Instant::now();
-            wait_until(until.map(|until| now + until.saturating_duration_since(now) / 2), || !has_requests());
-            self.is_closed.store(true, Ordering::Release);
-            self.leave(node);
+    pub(super) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
+        let now = Instant::now();
+        self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
+        if Self::has_successor(node) {
+            wait_until(None, || self.may_hand_over(node));
+            self.hand_over(node);
         }
         // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
         let hosts = self.hosts();
@@ -161,6 +170,24 @@ impl Keeper {
             hosts.iter().for_each(|host| drop(host.ping()));
             node.config.cluster.iter().for_each(|cluster| cluster.flush());
         });
+    }
+
+    /// Whether another job of the namespace has a host that stays.
+    fn has_successor(node: &Arc<Engine>) -> bool {
+        let stays = |member: &Member| {
+            member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
+        };
+        directory::read(node).is_ok_and(|directory| directory.members.iter().any(stays))
+    }
+
+    fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
+        let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
+        is_late || !Services::of(node).entities.has_requests()
+    }
+
+    fn hand_over(&self, node: &Engine) {
+        self.is_closed.store(true, Ordering::Release);
+        self.leave(node);
     }
 
     fn hosts(&self) -> Vec<EntityHostHandle> {

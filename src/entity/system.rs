@@ -167,7 +167,7 @@ impl EntitySystem {
 
     pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
         if let Some(Ok(keeper)) = self.keeper.get() {
-            keeper.begin_drain(node, until, || self.has_requests());
+            keeper.begin_drain(node, until);
         }
     }
 
@@ -186,7 +186,7 @@ impl EntitySystem {
             || self.has_requests()
     }
 
-    fn has_requests(&self) -> bool {
+    pub(super) fn has_requests(&self) -> bool {
         matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if client.has_requests())
     }
 

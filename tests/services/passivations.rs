@@ -203,3 +203,40 @@ fn a_drain_of_a_node_reports_its_busy_entities() {
     rt.get(uploads).unwrap();
     cluster.nodes()[1].drain(PATIENCE).unwrap();
 }
+
+/// Keeps its replies.
+#[remote(entity)]
+struct LongPoll(Vec<Reply<()>>);
+
+#[remote]
+impl LongPoll {
+    fn new(_number: u64) -> Self {
+        Self(Vec::new())
+    }
+
+    fn wait(&mut self, reply: Reply<()>) {
+        self.0.push(reply);
+    }
+
+    fn ping(&self) {}
+}
+
+#[test]
+fn a_job_that_starts_during_a_drain_takes_over() {
+    let (cluster, file) = (Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let old = crate::on_cluster(&cluster);
+    let _upload = Upload::of((file.path().to_owned(), 0)).run();
+    wait_until("it has begun", || !lines(file.path()).is_empty());
+    let draining = old.clone();
+    let drain = std::thread::spawn(move || draining.drain(PATIENCE));
+    wait_until("the drain has begun", || old.is_draining());
+    let new = crate::on_cluster(&cluster);
+    let _entered = new.enter();
+    let ping_all = || new.get((0..64).map(|number| LongPoll::of(number).ping()).collect::<Vec<_>>()).unwrap();
+    // These calls keep the old host busy until its partitions move.
+    let _polls: Vec<_> = (0..64).map(|number| LongPoll::of(number).wait()).collect();
+    ping_all();
+    drop(file);
+    assert!(drain.join().unwrap());
+    ping_all();
+}
