@@ -48,7 +48,7 @@ use self::{create::typed, timers::LatestCall};
 use crate::{
     arg::ArgSet,
     data::Data,
-    entity::address::EntityRef,
+    entity::address::{EntityRef, TypedEntity},
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
     runtime::Runtime,
@@ -186,7 +186,7 @@ pub(crate) enum Place<A: Send + Sync + 'static> {
     /// Another process of the cluster.
     There(Arc<RemoteActor>),
     /// Wherever the entity is activated.
-    Entity(Arc<EntityRef>),
+    Entity(Arc<TypedEntity<A>>),
 }
 
 struct Shared<A: Send + Sync + 'static> {
@@ -230,7 +230,7 @@ pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace<A>);
 enum WeakPlace<A: Send + Sync + 'static> {
     Here(Weak<ActorCell<A>>),
     There(WeakRemoteActor),
-    Entity(Arc<EntityRef>),
+    Entity(Arc<TypedEntity<A>>),
     /// The actor could not be created.
     Nowhere,
 }
@@ -290,7 +290,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
         let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
         if let Some(entity) = EntityRef::of_cell(&*cell) {
-            return Some(Self::at(Ok(Place::Entity(entity))));
+            return Some(Self::at(Ok(Place::Entity(entity.typed()))));
         }
         let handle = Self::to(&cell, true)?;
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
@@ -301,6 +301,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         Some(handle)
     }
 
+    #[inline]
     pub(crate) fn place(&self) -> Result<&Place<A>, TaskError> {
         self.shared.place.as_ref().map_err(Clone::clone)
     }
@@ -327,7 +328,8 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     fn set_link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>, is_linked: bool) -> Result<()> {
         let ids = (self.id()?, other.id()?);
         let core = match (self.place()?, other.place()?) {
-            (Place::Entity(entity), _) | (_, Place::Entity(entity)) => return Err(entity.unsupported("a link").into()),
+            (Place::Entity(entity), _) => return Err(entity.unsupported("a link").into()),
+            (_, Place::Entity(entity)) => return Err(entity.unsupported("a link").into()),
             (Place::Here(cell), Place::Here(_))
                 if [ids.0, ids.1].iter().all(|id| cell.node().managing_worker(*id).is_none()) =>
             {
@@ -573,7 +575,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         WeakHandle(match self.place() {
             Ok(Place::Here(cell)) => WeakPlace::Here(Arc::downgrade(cell)),
             Ok(Place::There(remote)) => WeakPlace::There(remote.downgrade()),
-            Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers()),
+            Ok(Place::Entity(entity)) => WeakPlace::Entity(entity.without_timers().typed()),
             Err(_) => WeakPlace::Nowhere,
         })
     }

@@ -70,15 +70,13 @@ mod parking;
 mod passivation;
 mod remote_call;
 pub(crate) mod rows;
+mod short_bytes;
 pub(crate) mod system;
 mod tenure;
 mod upcast;
 mod wire;
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
@@ -125,7 +123,7 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// # Errors
     /// If the key could not be encoded or decoded.
     fn key(&self) -> Result<<Self::Actor as EntityClass>::Key, TaskError> {
-        from_stored(&address_of(self)?.key())
+        from_stored(address_of(self)?.key())
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -244,10 +242,11 @@ fn post(message: Message) -> ObjectRef<()> {
     }
 }
 
-/// Whether a method of a durable entity runs on this thread, or is replayed.
+/// Whether a method, the constructor or a hook of a durable entity runs on this thread, or a call is replayed.
 #[cfg(feature = "topics")]
-pub(crate) fn is_in_transaction() -> bool {
-    crate::is_replaying() || Activation::current().is_some_and(|(activation, _)| activation.class.is_durable())
+pub(crate) fn is_in_durable_code() -> bool {
+    let entity = || context::with_thread(|thread| system::running_entity(&thread.node)).ok().flatten();
+    crate::is_replaying() || entity().is_some_and(|entity| entity.is_durable())
 }
 
 /// Within a method on `&mut self` of a durable entity: deletes the stored state when that method returns. The entity then restarts without
@@ -339,7 +338,7 @@ impl<'a> Stored<'a> {
 /// The handle to the entity of class `A` with this key. For generated code.
 #[doc(hidden)]
 pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
-    let entity: Result<Arc<EntityRef>, TaskError> =
-        key.resolve().and_then(|key| Ok(EntityRef::new(A::entity_type(), Address::of_key(A::entity_type(), &key)?)));
+    let address = key.resolve().and_then(|key| Address::of_key(A::entity_type(), &key));
+    let entity = address.map(|address| EntityRef::new(A::entity_type(), address).typed());
     A::Handle::from_raw(ActorHandle::at(entity.map(Place::Entity)))
 }

@@ -1,6 +1,6 @@
 //! Methods of actors: how a call reaches its actor, in this process or another one.
 
-mod inline;
+pub(crate) mod inline;
 
 use std::{
     marker::PhantomData,

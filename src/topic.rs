@@ -101,7 +101,7 @@ impl<T: Data> Topic<T> {
     /// Publishes a message without waiting for subscribers. One that is too far behind gets [`TopicError::Lagged`].
     pub fn publish(&self, message: T) -> ObjectRef<()> {
         match Opaque::of(&message) {
-            Ok(message) if entity::is_in_transaction() => self.topic.tell().publish(message, self.capacity),
+            Ok(message) if entity::is_in_durable_code() => self.topic.tell().publish(message, self.capacity),
             Ok(message) => self.topic.publish(message, self.capacity),
             Err(error) => entity::fail_message(error),
         }
@@ -187,7 +187,7 @@ impl<T: Data> DurableTopic<T> {
     /// Publishes a message. The result is ready when it is stored.
     pub fn publish(&self, message: T) -> ObjectRef<()> {
         match entity::stored(&message) {
-            Ok(message) if entity::is_in_transaction() => self.topic.tell().publish(message, self.capacity),
+            Ok(message) if entity::is_in_durable_code() => self.topic.tell().publish(message, self.capacity),
             Ok(message) => self.topic.publish(message, self.capacity),
             Err(error) => entity::fail_message(error),
         }
@@ -324,6 +324,8 @@ impl<T: Data> Subscription<T> {
     }
 
     /// As [`Subscription::recv`], but waits at most `timeout`.
+    ///
+    /// A subscription requests its messages on demand. If the timeout is shorter than that request, a later call returns them.
     ///
     /// # Errors
     /// [`TopicError`].

@@ -174,7 +174,7 @@ pub fn child_watcher<A: ActorClass>(parent: Arc<dyn AnyActor>, call: fn(&A::Hand
     let parent = parent.into_any().downcast::<ActorCell<A>>().ok().as_ref().map(Arc::downgrade).unwrap_or_default();
     Box::new(move |child, exit| {
         let handle_to = |cell: Arc<ActorCell<A>>| match EntityRef::of_cell(&*cell) {
-            Some(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity)))),
+            Some(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity.typed())))),
             None => ActorHandle::to(&cell, true),
         };
         if let Some(handle) = parent.upgrade().filter(|cell| !cell.is_ending()).and_then(handle_to) {

@@ -9,7 +9,7 @@
 use std::{
     any::Any,
     sync::{
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         Arc,
     },
 };
@@ -46,6 +46,8 @@ use crate::{
 
 /// Set in `Activation::callers` once no further call is accepted.
 const CLOSED: usize = 1 << (usize::BITS - 1);
+/// No call has this number, so the next check for idleness finds a use.
+const IN_USE: u64 = u64::MAX;
 /// Events are replaced by a snapshot when they are larger than the last one, and than this.
 const EVENT_BYTES_MIN: usize = 4 << 10;
 
@@ -85,8 +87,8 @@ pub(crate) struct Activation {
     typed_cell: Box<dyn Any + Send + Sync>,
     /// The number of threads that are adding a call, and [`CLOSED`].
     callers: AtomicUsize,
-    /// Whether a call has arrived since the last check for idleness.
-    pub(super) is_used: AtomicBool,
+    /// The number of the latest call at the last check for idleness, or [`IN_USE`].
+    checked_call: AtomicU64,
     /// Whether a stop was requested.
     pub(super) must_stop: AtomicBool,
     /// Ready when the actor is gone and its changes are decided.
@@ -129,7 +131,7 @@ impl Activation {
                 cell,
                 typed_cell,
                 callers: AtomicUsize::new(0),
-                is_used: AtomicBool::new(true),
+                checked_call: AtomicU64::new(IN_USE),
                 must_stop: AtomicBool::new(false),
                 gone: ObjectCell::pending(context::next_put(&thread.node).1),
                 earlier: Mutex::new(earlier),
@@ -145,8 +147,18 @@ impl Activation {
         Some((Self::of_actor(actor)?, task.head().id))
     }
 
-    pub(super) fn of_actor(actor: ActorId) -> Option<Arc<Self>> {
+    /// The activation of a method, a constructor or a hook `started`.
+    pub(super) fn of_task(kind: TaskKind) -> Option<Arc<Self>> {
+        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
+        Self::of_actor(actor)
+    }
+
+    fn of_actor(actor: ActorId) -> Option<Arc<Self>> {
         let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
+        Self::of_cell(&*cell)
+    }
+
+    pub(super) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
         (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast().ok()
     }
 
@@ -160,7 +172,6 @@ impl Activation {
     pub(super) fn enter(&self) -> Option<Entered<'_>> {
         let open = |callers: usize| (callers & CLOSED == 0).then_some(callers + 1);
         self.callers.fetch_update(Ordering::AcqRel, Ordering::Acquire, open).ok()?;
-        self.is_used.store(true, Ordering::Relaxed);
         Some(Entered(self))
     }
 
@@ -189,7 +200,7 @@ impl Activation {
             if !self.gone.is_ready() {
                 passivations.on_closed(
                     self.cell.id(),
-                    self.address.partition(),
+                    self.address.clone(),
                     self.class.has_stopping_hook.then_some(cause),
                 );
             }
@@ -208,7 +219,7 @@ impl Activation {
         if let Err(callers) = self.callers.compare_exchange(0, CLOSED, Ordering::AcqRel, Ordering::Acquire) {
             return callers & CLOSED != 0;
         }
-        // The mailbox decides, since a caller with a cached activation does not enter.
+        // The mailbox decides, since a handle that has kept the actor does not enter.
         if !self.cell.close_if_idle() {
             self.callers.store(0, Ordering::Release);
             return false;
@@ -228,6 +239,13 @@ impl Activation {
     /// Whether no call waits or runs, also in the earlier activations.
     pub(super) fn is_idle(&self) -> bool {
         self.cell.load() == (0, 0) && self.earlier.lock().iter().all(|earlier| earlier.cell.load() == (0, 0))
+    }
+
+    /// Whether a call has waited or run since the last check.
+    pub(super) fn check_use(&self) -> bool {
+        let (latest, is_busy) = (self.cell.latest_call(), !self.is_idle());
+        // A call that runs now counts as a use at the next check, since it ends later.
+        self.checked_call.swap(if is_busy { IN_USE } else { latest }, Ordering::Relaxed) != latest || is_busy
     }
 
     pub(super) fn is_or_follows(&self, actor: ActorId) -> bool {
@@ -256,7 +274,7 @@ impl Activation {
 
     fn new_state(&self) -> Result<Box<dyn Any>, TaskError> {
         self.cell.end_constructor_timers();
-        self.class.new_state(&self.address.key())
+        self.class.new_state(self.address.key())
     }
 
     fn load_error(&self, message: impl std::fmt::Display) -> TaskError {
@@ -331,6 +349,12 @@ impl Activation {
     #[cfg(feature = "topics")]
     pub(crate) fn log_key(&self, offset: u64) -> Vec<u8> {
         rows::numbered(rows::LOG, self.address.as_bytes(), offset)
+    }
+
+    /// The limit of the storage for the changes of one call.
+    #[cfg(feature = "topics")]
+    pub(crate) fn write_bytes_max(&self) -> usize {
+        self.saved.lock().tenure.as_ref().map_or(usize::MAX, |tenure| tenure.write_bytes_max)
     }
 
     /// The first rows of the entity's log from `offset` on, after its queued changes.

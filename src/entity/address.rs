@@ -1,10 +1,10 @@
 //! The address of an entity, and the reference that its handles contain.
 
 use std::{
-    any::{Any, TypeId},
+    any::TypeId,
     cell::Cell,
     fmt,
-    ops::RangeInclusive,
+    ops::{Deref, RangeInclusive},
     sync::{atomic::Ordering, Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -16,7 +16,7 @@ use actinic_actors::{
     runtime::{
         actor::{
             timer::{Tick, Timed, Timers},
-            AnyActor, TimerHandle,
+            ActorCell, AnyActor, TimerHandle,
         },
         context,
     },
@@ -33,6 +33,7 @@ use super::{
     own_timer,
     remote_call::Target,
     rows::PARTITIONS,
+    short_bytes::ShortBytes,
     system,
     wire::{to_stored, Action, Message},
 };
@@ -40,13 +41,11 @@ use crate::object_ref::ObjectRef;
 
 /// The maximum size of an encoded key.
 const KEY_BYTES_MAX: usize = 512;
-/// Room for the lengths and a short key, so that most addresses need no second allocation.
-const KEY_BYTES_USUAL: usize = 24;
 
 /// The class and the key of an entity, as [stored](super::rows).
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Address(Bytes);
+pub(crate) struct Address(ShortBytes);
 
 impl Address {
     /// Runs user code.
@@ -60,7 +59,12 @@ impl Address {
         class: &EntityType,
         append_key: impl FnOnce(&mut Vec<u8>) -> Result<(), TaskError>,
     ) -> Result<Self, TaskError> {
-        let mut bytes = Vec::with_capacity(class.name.len() + KEY_BYTES_USUAL);
+        thread_local! {
+            static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+        }
+        // Taken, since the encoding of a key can create another address.
+        let mut bytes = BUFFER.try_with(Cell::take).unwrap_or_default();
+        bytes.clear();
         bytes.push(class.name.len() as u8);
         bytes.extend_from_slice(class.name.as_bytes());
         bytes.extend_from_slice(&[0; 2]);
@@ -72,12 +76,15 @@ impl Address {
             return Err(TaskErrorKind::LimitExceeded { what, limit: KEY_BYTES_MAX }.into());
         }
         bytes[start - 2..start].copy_from_slice(&(key_len as u16).to_be_bytes());
-        Ok(Self(bytes.into()))
+        let address = Self::from_bytes(&bytes);
+        let _ = BUFFER.try_with(|buffer| buffer.set(bytes));
+        Ok(address)
     }
 
     /// The address with these [bytes](Address::as_bytes).
+    #[inline]
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
-        Self(Bytes::copy_from_slice(bytes))
+        Self(bytes.into())
     }
 
     fn class_end(&self) -> usize {
@@ -88,20 +95,25 @@ impl Address {
         self.0.get(1..self.class_end()).and_then(|name| std::str::from_utf8(name).ok()).unwrap_or_default()
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        class::named(self.class_name()).is_some_and(EntityType::is_durable)
+    }
+
     /// The encoded key.
-    pub(crate) fn key(&self) -> Bytes {
-        self.0.slice((self.class_end() + 2).min(self.0.len())..)
+    pub(crate) fn key(&self) -> &[u8] {
+        self.0.get(self.class_end() + 2..).unwrap_or_default()
     }
 
     /// The key as JSON, and a text without its quotes.
     pub(crate) fn key_text(&self) -> String {
-        match rmp_serde::from_slice(&self.key()) {
+        match rmp_serde::from_slice(self.key()) {
             Ok(serde_json::Value::String(text)) => text,
             Ok(key) => key.to_string(),
-            Err(_) => format!("{:02x?}", &self.key()[..]),
+            Err(_) => format!("{:02x?}", self.key()),
         }
     }
 
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -141,30 +153,39 @@ impl std::borrow::Borrow<[u8]> for Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match rmp_serde::from_slice::<serde_json::Value>(&self.key()) {
+        match rmp_serde::from_slice::<serde_json::Value>(self.key()) {
             Ok(key) => write!(f, "{}({key})", self.class_name()),
-            Err(_) => write!(f, "{}({:02x?})", self.class_name(), &self.key()[..]),
+            Err(_) => write!(f, "{}({:02x?})", self.class_name(), self.key()),
         }
     }
 }
 
-/// The content of a handle to an entity.
+/// The content of a handle to an entity of class `A`.
+pub(crate) struct TypedEntity<A> {
+    /// The actor of the first live activation that a call has found. While it lives, a call needs no lookup.
+    /// Only set in an embedded runtime, for a class that is not durable.
+    pub(super) actor: OnceLock<Arc<ActorCell<A>>>,
+    entity: EntityRef,
+}
+
+impl<A> Deref for TypedEntity<A> {
+    type Target = EntityRef;
+
+    fn deref(&self) -> &EntityRef {
+        &self.entity
+    }
+}
+
+/// The part of a [`TypedEntity`] that is the same for all classes.
 pub(crate) struct EntityRef {
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
-    /// The activation that the first call has found, in an embedded runtime. While it lives, a call needs no lookup.
-    pub(super) cached: OnceLock<Arc<Activation>>,
     /// On a cluster: the client, id and partition that the first call has found.
     pub(super) target: OnceLock<Arc<Target>>,
-    timers: TimerOwner,
-}
-
-/// What the timers of a handle end with.
-enum TimerOwner {
     /// The activation in which the handle was made.
-    Activation(Weak<Activation>),
-    /// The last clone of the handle.
-    Handle(OnceLock<Arc<HandleTimers>>),
+    made_in: Option<Weak<Activation>>,
+    /// The timers that were set from outside of the entity. They end with the last clone of the handle.
+    timers: OnceLock<Arc<HandleTimers>>,
 }
 
 struct HandleTimers {
@@ -213,56 +234,55 @@ impl Drop for HandleTimers {
 }
 
 impl EntityRef {
-    pub(crate) fn new(class: &'static EntityType, address: Address) -> Arc<Self> {
-        let timers = TimerOwner::Handle(OnceLock::new());
-        Arc::new(Self { class, address, cached: OnceLock::new(), target: OnceLock::new(), timers })
+    #[inline]
+    pub(crate) fn new(class: &'static EntityType, address: Address) -> Self {
+        Self { class, address, target: OnceLock::new(), made_in: None, timers: OnceLock::new() }
+    }
+
+    /// `A` must be the type of its class.
+    #[inline]
+    pub(crate) fn typed<A>(self) -> Arc<TypedEntity<A>> {
+        Arc::new(TypedEntity { actor: OnceLock::new(), entity: self })
     }
 
     /// The reference in a decoded handle of class `A`.
-    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Arc<Self>, TaskError> {
+    pub(crate) fn decoded<A: 'static>(key: &[u8]) -> Result<Arc<TypedEntity<A>>, TaskError> {
         let other = || TaskErrorKind::codec(std::any::type_name::<A>(), "it is no class of entities".to_owned());
         let class = class::of_type(TypeId::of::<A>()).ok_or_else(other)?;
         let append_key = |bytes: &mut Vec<u8>| {
             bytes.extend_from_slice(key);
             Ok(())
         };
-        Ok(Self::new(class, Address::new(class, append_key)?))
+        Ok(Self::new(class, Address::new(class, append_key)?).typed())
     }
 
     /// The entity of which `cell` is an activation.
-    pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {
-        let activation = (cell.companion()? as Arc<dyn Any + Send + Sync>).downcast::<Activation>().ok()?;
-        let timers = TimerOwner::Activation(Arc::downgrade(&activation));
-        Some(Arc::new(Self {
-            class: activation.class,
-            address: activation.address.clone(),
-            cached: OnceLock::new(),
-            target: OnceLock::new(),
-            timers,
-        }))
+    pub(crate) fn of_cell(cell: &dyn AnyActor) -> Option<Self> {
+        let activation = Activation::of_cell(cell)?;
+        let made_in = Some(Arc::downgrade(&activation));
+        Some(Self { made_in, ..Self::new(activation.class, activation.address.clone()) })
     }
 
     /// The key, for an encoded handle.
     pub(crate) fn encoded(&self) -> Bytes {
-        if matches!(&self.timers, TimerOwner::Handle(own) if own.get().is_some_and(|own| !own.timers.is_empty())) {
+        if self.timers.get().is_some_and(|own| !own.timers.is_empty()) {
             HAS_ENCODED_TIMERS.set(true);
         }
-        self.address.key()
+        Bytes::copy_from_slice(self.address.key())
     }
 
     /// A reference that keeps no timer alive, for the callback of a timer.
-    pub(crate) fn without_timers(&self) -> Arc<Self> {
-        let timers = match &self.timers {
-            TimerOwner::Activation(activation) => TimerOwner::Activation(activation.clone()),
-            TimerOwner::Handle(_) => TimerOwner::Handle(OnceLock::new()),
+    pub(crate) fn without_timers(&self) -> Self {
+        Self { made_in: self.own_activation(), ..Self::new(self.class, self.address.clone()) }
+    }
+
+    /// The activation of this entity to which the running code belongs.
+    fn own_activation(&self) -> Option<Weak<Activation>> {
+        let Some(task) = context::current_task() else {
+            // A callback, a spawned future or the hook `stopping`.
+            return self.made_in.clone().filter(|_| context::is_engine_thread());
         };
-        Arc::new(Self {
-            class: self.class,
-            address: self.address.clone(),
-            cached: OnceLock::new(),
-            target: OnceLock::new(),
-            timers,
-        })
+        Activation::of_task(task.head().kind()).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
     }
 
     pub(crate) fn id(&self) -> ActorId {
@@ -283,14 +303,13 @@ impl EntityRef {
 
     pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
         let tick = if repeat { self.repeating(tick) } else { tick };
-        let own = Activation::current().map(|(own, _)| own).filter(|own| own.address == self.address);
-        let own = own.map(|own| TimerOwner::Activation(Arc::downgrade(&own)));
-        let started = match own.as_ref().unwrap_or(&self.timers) {
-            TimerOwner::Activation(activation) => activation
+        let started = match self.own_activation() {
+            Some(activation) => activation
                 .upgrade()
                 .map(|own| own.cell.clone().start_timer(period, repeat, own_timer::bind(&own, tick))),
-            TimerOwner::Handle(timers) => {
-                let timers = timers
+            None => {
+                let timers = self
+                    .timers
                     .get_or_init(|| Arc::new(HandleTimers { timers: Arc::default(), entity: self.address.clone() }));
                 let owner = Arc::downgrade(timers) as Weak<dyn Timed>;
                 context::with_thread(|thread| timers.timers.start(&thread.node, owner, (period, repeat), tick)).ok()
@@ -313,7 +332,7 @@ impl EntityRef {
     }
 }
 
-impl fmt::Display for EntityRef {
+impl<A> fmt::Display for TypedEntity<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address.fmt(f)
     }

@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     marker::PhantomData,
-    sync::{atomic::Ordering, Arc, Weak},
+    sync::{Arc, Weak},
 };
 
 use actinic_actors::{
@@ -29,8 +29,9 @@ use serde::{
 
 use super::{
     activation::{Activation, Attempt, Skipped},
-    address::EntityRef,
+    address::TypedEntity,
     direct::{has_no_params, opaque_args, ReceivedCall},
+    host::Host,
     own_timer,
     remote_call::{self, Origin},
     system::{self, Access},
@@ -39,7 +40,7 @@ use super::{
 use crate::{
     actor::{remote::own_name, ActorHandle, Place},
     arg::ArgSet,
-    method::{call_on, new_call, offer, register, Method, MethodCall},
+    method::{call_on, inline, new_call, offer, register, Method, MethodCall},
     output::Output,
     reply::DeferredCall,
     task_cell::{Body, Given, Invoke, TaskCell},
@@ -60,8 +61,8 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
     };
     let called = context::with_thread(|thread| {
         let mut args = args;
-        if let Some(activation) = entity.cached.get() {
-            match call_cached::<M>(thread, activation, args) {
+        if let Some(actor) = entity.actor.get() {
+            match call_if_open::<M>(thread, actor, args) {
                 Ok(refs) => return refs,
                 Err(unused) => args = unused,
             }
@@ -73,57 +74,64 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
     called.unwrap_or_else(|error| M::Out::failed(error, None))
 }
 
-/// Calls the activation that a handle has kept. Returns the arguments if it is closed, or belongs to another runtime.
-#[inline]
-fn call_cached<M: Method>(
+/// Calls the actor of an activation that is not durable. Returns the arguments if it is closed, restarts, or belongs to another runtime.
+///
+/// The usual call does not enter the activation, so it costs as much as one to any actor. A mailbox that closes meanwhile returns it.
+#[inline(always)] // Otherwise the arguments and the results are copied once more.
+fn call_if_open<M: Method>(
     thread: &ThreadState,
-    activation: &Arc<Activation>,
+    actor: &Arc<ActorCell<M::Actor>>,
     args: M::Args,
 ) -> Result<Refs<M>, M::Args> {
-    let actor = activation.actor::<M::Actor>();
-    if !Arc::ptr_eq(actor.node(), &thread.node) || activation.is_closed() {
+    if !Arc::ptr_eq(actor.node(), &thread.node) || !actor.is_in_service() {
         return Err(args);
     }
-    if M::IS_INLINE || activation.class.is_durable() || args.dependencies().is_some() {
-        return enter_and_call::<M>(thread, activation, args);
+    if M::IS_INLINE {
+        return inline::try_call::<M>(thread, actor, args).or_else(|args| enter_and_call::<M>(thread, actor, args));
     }
-    // To enter would cost two atomic operations. A mailbox that closes meanwhile returns the call instead.
-    activation.is_used.store(true, Ordering::Relaxed);
+    if args.dependencies().is_some() {
+        return enter_and_call::<M>(thread, actor, args);
+    }
     let cell = new_call::<M>(thread, actor, args);
     let refs = M::Out::refs(&cell);
     match register(thread, &thread.node, &cell).then(|| actor.offer_if_open(cell, thread)).flatten() {
         None => Ok(refs),
-        Some(call) => enter_and_offer::<M>(thread, activation, call).map(|()| refs),
+        Some(call) => enter_and_offer::<M>(thread, actor, call).map(|()| refs),
     }
 }
 
 #[inline(never)]
 fn enter_and_call<M: Method>(
     thread: &ThreadState,
-    activation: &Arc<Activation>,
+    actor: &Arc<ActorCell<M::Actor>>,
     args: M::Args,
 ) -> Result<Refs<M>, M::Args> {
-    let Some(_entered) = activation.enter() else { return Err(args) };
-    Ok(call_activation::<M>(thread, activation, args))
+    let activation = Activation::of_cell(&**actor);
+    let Some(_entered) = activation.as_deref().and_then(Activation::enter) else { return Err(args) };
+    Ok(call_on::<M>(thread, actor, args))
 }
 
 /// Offers a call that a full or closed mailbox has returned. Returns its arguments if the activation is closed.
 #[cold]
 fn enter_and_offer<M: Method>(
     thread: &ThreadState,
-    activation: &Activation,
+    actor: &Arc<ActorCell<M::Actor>>,
     call: Arc<dyn Call<M::Actor>>,
 ) -> Result<(), M::Args> {
-    if let Some(_entered) = activation.enter() {
-        activation.actor::<M::Actor>().offer(call, true, Some(thread));
+    if let Some(_entered) = Activation::of_cell(&**actor).as_deref().and_then(Activation::enter) {
+        actor.offer(call, true, Some(thread));
         return Ok(());
     }
     let cell = (call as Arc<dyn Any + Send + Sync>).downcast::<TaskCell<MethodCall<M>>>().ok();
-    cell.expect("invariant: `call_cached` has created this call").withdraw().map_or(Ok(()), Err)
+    cell.expect("invariant: `call_if_open` has created this call").withdraw().map_or(Ok(()), Err)
 }
 
 #[inline(never)]
-fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::Args) -> Result<Refs<M>, TaskError> {
+fn call_uncached<M: Method>(
+    thread: &ThreadState,
+    entity: &TypedEntity<M::Actor>,
+    args: M::Args,
+) -> Result<Refs<M>, TaskError> {
     // A refused call must not activate its entity, which the drain would have to passivate again.
     if thread.is_refused_by_drain(context::current_id(&thread.node)) {
         return Err(refused_by_drain());
@@ -146,11 +154,25 @@ fn call_uncached<M: Method>(thread: &ThreadState, entity: &EntityRef, args: M::A
     }
     match system::access(&thread.node)? {
         Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
-        Access::Embedded(host) => host.with_activation(thread, entity.class, &entity.address, |activation| {
-            entity.cached.get_or_init(|| activation.clone());
-            call_activation::<M>(thread, activation, args)
-        }),
+        Access::Embedded(host) => find_and_call::<M>(thread, host, entity, args),
     }
+}
+
+/// Calls an entity of an embedded runtime, and activates it if necessary.
+#[inline]
+fn find_and_call<M: Method>(
+    thread: &ThreadState,
+    host: &Arc<Host>,
+    entity: &TypedEntity<M::Actor>,
+    args: M::Args,
+) -> Result<Refs<M>, TaskError> {
+    let called = match (!entity.class.is_durable()).then(|| host.find_actor(&entity.address)).flatten() {
+        Some(actor) => call_if_open::<M>(thread, &actor, args).inspect(|_| _ = entity.actor.get_or_init(|| actor)),
+        None => Err(args),
+    };
+    called.or_else(|args| {
+        host.with_activation(thread, entity.class, &entity.address, |found| call_activation::<M>(thread, found, args))
+    })
 }
 
 #[inline]

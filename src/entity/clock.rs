@@ -111,15 +111,7 @@ impl Clock {
                 Check::Stop(period, cause) => {
                     Check::Stop((2 * period + Duration::from_millis(1)).min(STOP_CHECK_MAX), cause)
                 }
-                Check::Idle(checks) => {
-                    // A call that runs now counts as a use at the next check, since it ends later.
-                    let is_busy = !activation.is_idle();
-                    Check::Idle(if activation.is_used.swap(is_busy, Ordering::Relaxed) || is_busy {
-                        0
-                    } else {
-                        checks + 1
-                    })
-                }
+                Check::Idle(checks) => Check::Idle(if activation.check_use() { 0 } else { checks + 1 }),
             };
             let cause = if let Check::Stop(_, cause) = next { cause } else { Cause::Idle };
             let must_wait = || {

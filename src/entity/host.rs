@@ -15,6 +15,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
+        actor::ActorCell,
         blocking,
         context::{self, ThreadState},
         counters::Count,
@@ -136,7 +137,7 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     /// On a cluster: the way to all hosts, and the lease.
     pub(super) cluster: Option<(Arc<Client>, Lease)>,
-    pub(super) passivations: Mutex<PassivationCore<Watched>>,
+    pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
     is_closed: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -254,6 +255,11 @@ impl Host {
         self.partitions[usize::from(address.partition())].find(address.as_bytes())
     }
 
+    /// The actor of the latest activation, which may be closed.
+    pub(super) fn find_actor<A: 'static>(&self, address: &Address) -> Option<Arc<ActorCell<A>>> {
+        Some(self.partitions[usize::from(address.partition())].activations.read().get(address)?.actor().clone())
+    }
+
     /// Whether `actor` is an activation of this entity that is not gone.
     pub(super) fn has_activation(&self, address: &Address, actor: ActorId) -> bool {
         self.find(address).is_some_and(|latest| latest.is_or_follows(actor))
@@ -345,7 +351,9 @@ impl Host {
                 Ok(())
             }
             Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {
-                self.store_message(&thread.node, message, delivery.clone())
+                let tenure =
+                    self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
+                self.store_message(&thread.node, tenure, message, delivery.clone())
             }
         });
         if let Err(error) = accepted.and_then(|accepted| accepted) {
@@ -353,15 +361,15 @@ impl Host {
         }
     }
 
-    /// Carries out a message that changes only the ledger.
-    fn store_message(
-        self: &Arc<Self>,
+    /// Carries out a message that changes only the ledger of `tenure`.
+    pub(super) fn store_message(
+        &self,
         node: &Arc<Engine>,
+        tenure: Arc<Tenure>,
         message: Message,
         delivery: Arc<Delivery>,
     ) -> Result<(), TaskError> {
         let to = message.to.clone();
-        let tenure = self.tenure(to.partition()).map_err(|error| to.not_run("a message", error))?;
         let ticket = if delivery.receipt.as_ref().is_some_and(|receipt| tenure.begin(receipt) != Seen::Never) {
             tenure.last_ticket()
         } else {

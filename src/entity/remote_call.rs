@@ -17,7 +17,6 @@ use actinic_actors::{
     panics,
     protocol::{RunTask, WireArg},
     runtime::{
-        actor::dropping_here,
         context::{self, ThreadState},
         counters::Count,
         engine::{Engine, INLINE_BYTES_MAX},
@@ -177,12 +176,8 @@ pub(super) struct Origin {
 impl Origin {
     /// The origin of a call to `to` by the code that runs on this thread.
     pub(super) fn current(thread: &ThreadState, to: &Address) -> Self {
-        let own = match context::current_task().map(|task| task.head().kind()) {
-            Some(TaskKind::Method(actor) | TaskKind::Creation(actor)) => Activation::of_actor(actor),
-            _ => None,
-        };
-        let of_hook =
-            dropping_here().and_then(|actor| system::local_host(&thread.node)?.passivations.lock().partition_of(actor));
+        let own = context::current_task().and_then(|task| Activation::of_task(task.head().kind()));
+        let of_hook = system::stopping_entity(&thread.node).map(|entity| entity.partition());
         let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
         Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }
     }
@@ -194,7 +189,8 @@ pub(super) fn call<M: Method>(
     entity: &EntityRef,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
-    submit::<M>(thread, Target::of(entity, client), Origin::current(thread, &entity.address), args)
+    let origin = (!client.calls_from_outside(&thread.node)).then(|| Origin::current(thread, &entity.address));
+    submit::<M>(thread, Target::of(entity, client), origin.unwrap_or_default(), args)
 }
 
 pub(super) fn submit<M: Method>(

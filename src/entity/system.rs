@@ -17,12 +17,15 @@ use actinic_actors::{
 use parking_lot::Mutex;
 
 use super::{
+    activation::Activation,
+    address::Address,
     class,
     client::Client,
     host::{Host, Partition},
     keeper::Keeper,
     member::Member,
     remote_call::{submit_in_order, Origin},
+    tenure::Tenure,
     wire::{Action, Delivery, Message, Outcome, Urgency},
 };
 use crate::{
@@ -83,6 +86,35 @@ pub(super) fn local_host(node: &Arc<Engine>) -> Option<Arc<Host>> {
     }
 }
 
+/// The entity of which the hook `stopping` runs on this thread.
+pub(super) fn stopping_entity(node: &Arc<Engine>) -> Option<Address> {
+    let actor = dropping_here()?;
+    local_host(node)?.passivations.lock().entity_of(actor).cloned()
+}
+
+/// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
+pub(super) fn running_entity(node: &Arc<Engine>) -> Option<Address> {
+    match context::current_task() {
+        Some(task) => Some(Activation::of_task(task.head().kind())?.address.clone()),
+        None => stopping_entity(node),
+    }
+}
+
+/// The tenure of the running entity, if `message` must be stored there to keep its order.
+///
+/// The methods of a durable entity store their messages in its own ledger, so its constructor and hooks must do so, too.
+/// Any entity changes its own reminders there, before the answer of its call can cause a later change.
+fn sender_tenure(node: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Arc<Tenure>)> {
+    let sender = running_entity(node).filter(|sender| match message.action {
+        Action::Post(_) => sender.is_durable(),
+        Action::Remind { .. } | Action::CancelReminder { .. } => *sender == message.to || sender.is_durable(),
+        Action::Call { .. } | Action::Passivate => false,
+    })?;
+    let host = local_host(node).filter(|host| !host.is_closed())?;
+    let tenure = host.partitions[usize::from(sender.partition())].tenure()?;
+    Some((host, tenure))
+}
+
 /// Visits the activations of this process.
 pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) {
     let (Some(host), worker) = (local_host(node), node.process()) else { return };
@@ -119,6 +151,10 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
             matches!(access, Access::Cluster(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
         let urgency = Urgency { is_essential: dropping_here().is_some(), origin };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
+        if let Some((host, tenure)) = sender_tenure(&thread.node, &message) {
+            host.wait_for_room();
+            return host.store_message(&thread.node, tenure, message, delivery).map(|()| ObjectRef::of(object));
+        }
         match access {
             Access::Embedded(host) => {
                 host.wait_for_room();

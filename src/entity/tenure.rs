@@ -60,7 +60,7 @@ pub(super) struct Tenure {
     pub(super) epoch: u64,
     /// Results of calls can keep a tenure, and must not keep the storage open.
     storage: Weak<dyn Storage>,
-    write_bytes_max: usize,
+    pub(super) write_bytes_max: usize,
     ledger: Mutex<LedgerCore>,
     /// Messages that the ledger has released.
     unsent: Mutex<Vec<Outgoing>>,

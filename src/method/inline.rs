@@ -45,7 +45,7 @@ enum Rest<M: Method> {
 /// # Errors
 /// The arguments, if the call must wait, or needs its task from the start.
 #[inline]
-pub(super) fn try_call<M: Method>(
+pub(crate) fn try_call<M: Method>(
     thread: &ThreadState,
     actor: &Arc<ActorCell<M::Actor>>,
     args: M::Args,

@@ -13,7 +13,7 @@ use super::core::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
 use crate::{
     entity::{rows::Change, Activation, Input},
     opaque::Opaque,
-    remote, Reply,
+    remote, Reply, TaskError, TaskErrorKind,
 };
 
 /// The number of messages that a durable topic also keeps in memory.
@@ -158,8 +158,14 @@ impl StoredTopic {
         }
     }
 
-    fn publish(&mut self, message: Bytes, capacity: usize) {
-        let Some((activation, call)) = Activation::current() else { return };
+    fn publish(&mut self, message: Bytes, capacity: usize) -> Result<(), TaskError> {
+        let Some((activation, call)) = Activation::current() else { return Ok(()) };
+        // A refused write would restart the topic, and fail the requests of its subscribers.
+        let limit = activation.write_bytes_max();
+        if message.len() > limit {
+            let what = format!("a message has {} bytes, too many for this storage", message.len());
+            return Err(TaskErrorKind::LimitExceeded { what, limit }.into());
+        }
         let (offset, first) = (self.end, (self.end + 1).saturating_sub(capacity as u64).max(self.first));
         activation.with_effects(call, |effects| {
             effects.changes.push(Change::Put(activation.log_key(offset), message.to_vec()));
@@ -172,17 +178,18 @@ impl StoredTopic {
         for (_, reply) in self.waiting.get_mut().extract_if(.., |(first, _)| *first <= offset) {
             reply.send(Batch::of((offset, vec![Input::Stored(message.clone())])));
         }
+        Ok(())
     }
 
     fn end(&self) -> u64 {
         self.end
     }
 
-    fn try_publish(&mut self, message: Bytes, capacity: usize) -> bool {
+    fn try_publish(&mut self, message: Bytes, capacity: usize) -> Result<bool, TaskError> {
         let has_room = self.subscribers.values().all(|offset| self.end - offset < capacity as u64);
         if has_room {
-            self.publish(message, capacity);
+            self.publish(message, capacity)?;
         }
-        has_room
+        Ok(has_room)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     any::{Any, TypeId},
+    borrow::Cow,
     cell::RefCell,
     collections::BTreeMap,
     future::{self, Ready},
@@ -12,6 +13,7 @@ use std::{
 use actinic_actors::runtime::context;
 use actix_web::{dev::Payload, error::ErrorInternalServerError, web::Path, FromRequest, HttpRequest};
 use futures::future::{Either, LocalBoxFuture};
+use serde::Deserialize;
 
 use super::Error;
 use crate::{
@@ -93,6 +95,20 @@ thread_local! {
     static FOUND: RefCell<BTreeMap<(TypeId, u32), HandlesByName>> = RefCell::default();
 }
 
+/// The decoded path parameter `{name}`. The router leaves `%2F`, `%2B` and `%25` encoded.
+#[inline]
+fn name_in(request: &HttpRequest) -> Cow<'_, str> {
+    #[derive(Deserialize)]
+    struct Params {
+        name: String,
+    }
+    let name = request.match_info().get("name").unwrap_or_default();
+    match name.bytes().any(|byte| byte == b'%') {
+        true => request.match_info().load().map(|Params { name }| name).unwrap_or_default().into(),
+        false => name.into(),
+    }
+}
+
 fn is_alive<H: Handle>(handle: &H) -> bool {
     matches!(handle.raw().place(), Ok(Place::Here(cell)) if cell.is_in_service()) || !handle.raw().is_dead()
 }
@@ -102,16 +118,16 @@ impl<H: Handle> FromRequest for Named<H> {
     type Future = Either<Ready<Result<Self, Error>>, LocalBoxFuture<'static, Result<Self, Error>>>;
 
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
-        let name = request.match_info().get("name").unwrap_or_default();
+        let name = name_in(request);
         let class = match context::with_thread(|thread| thread.node.tag) {
             Ok(engine) => (TypeId::of::<H>(), engine),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
-        let kept = FOUND.with_borrow(|found| found.get(&class)?.get(name)?.downcast_ref::<H>().cloned());
+        let kept = FOUND.with_borrow(|found| found.get(&class)?.get(&*name)?.downcast_ref::<H>().cloned());
         if let Some(handle) = kept.filter(is_alive) {
             return Either::Left(future::ready(Ok(Self(handle))));
         }
-        let name = name.to_owned();
+        let name = name.into_owned();
         Either::Right(Box::pin(async move {
             let rt = Runtime::current()?;
             let handle: H = match rt.node.config.cluster {

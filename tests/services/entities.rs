@@ -148,6 +148,18 @@ fn late(folder: PathBuf) -> u64 {
 }
 
 both! {
+    fn a_timer_from_outside_outlives_the_activation(rt: Runtime) {
+        let ((_, device), notes) = (rt.get(Device::of(1).me()).unwrap(), Notes::remote());
+        let start = |name: &'static str| {
+            let notes = notes.clone();
+            device.start_timer(name, Duration::from_millis(300), move |_| notes.add(name));
+        };
+        start("before");
+        rt.get(device.stop()).unwrap();
+        start("after");
+        notes.wait_for(2);
+    }
+
     fn an_entity_has_one_instance_for_all_callers(rt: Runtime) {
         let mut counts = rt.get((0..200).map(|reading| adds.remote(Device::of(reading % 4), reading)).collect::<Vec<_>>()).unwrap();
         counts.sort_unstable();

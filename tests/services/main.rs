@@ -15,6 +15,7 @@ mod ends;
 mod entities;
 mod faults;
 mod held_resources;
+mod hook_order;
 mod inline;
 mod model;
 #[cfg(target_os = "linux")]

@@ -53,6 +53,15 @@ impl Shopper {
         self.visits += 1;
     }
 
+    #[remote(inline)]
+    fn visit_inline(&mut self) {
+        self.visit();
+    }
+
+    fn visit_after(&mut self, _event: ()) {
+        self.visit();
+    }
+
     #[hook]
     fn stopping(&mut self) {
         static RUNNING: AtomicU64 = AtomicU64::new(0);
@@ -79,7 +88,12 @@ fn call_randomly(seed: u64, mut random: fastrand::Rng, is_over: &AtomicBool) -> 
             shopper.stop();
         }
         for _ in 0..random.u8(..20) {
-            shopper.visit().get().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            let call = match random.u8(..16) {
+                0 => shopper.visit_after(actinic::put(()).unwrap()),
+                1..8 => shopper.visit_inline(),
+                _ => shopper.visit(),
+            };
+            call.get().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             visits += 1;
         }
     }
@@ -126,7 +140,9 @@ fn run(builder: &RuntimeBuilder, (seed, count): (u64, u64), hooks_max: u64, mean
 fn passivations_under_load_agree_with_the_model() {
     let folder = tempfile::tempdir().unwrap();
     let builder = Runtime::builder().num_cpus(2).worker_threads_max(32).storage(folder_url(folder.path()));
-    seeds(9).for_each(|seed| run(&builder, (seed, 300), 3 * (32 / 6), || {}));
+    // Without task events, inline calls are lazy.
+    let with_events = |seed| builder.clone().task_events(if seed % 2 == 0 { 0 } else { 10_000 });
+    seeds(9).for_each(|seed| run(&with_events(seed), (seed, 300), 3 * (32 / 6), || {}));
 }
 
 #[test]

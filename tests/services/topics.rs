@@ -73,6 +73,18 @@ both! {
         assert_eq!([stored.recv(), stored.recv(), live.recv(), live.recv()], [Ok(12), Ok(14), Ok(12), Ok(14)]);
     }
 
+    fn an_oversized_publication_fails_no_subscriber(rt: Runtime) {
+        let topic = DurableTopic::<String>::new("files");
+        let mut reader = topic.replay(0).unwrap();
+        for _ in 0..20 {
+            assert_eq!(reader.recv_timeout(Duration::from_millis(5)), Err(TopicError::TimedOut));
+            let error = rt.get(topic.publish("x".repeat(1 << 20))).unwrap_err();
+            assert!(error.to_string().contains("too many for this storage"), "{error}");
+        }
+        topic.publish("small".to_owned());
+        assert_eq!(reader.recv().unwrap(), "small");
+    }
+
     fn a_drain_closes_waiting_subscriptions(rt: Runtime) {
         let mut subscription = Topic::<u64>::new("quiet").subscribe().unwrap();
         assert_eq!(subscription.recv_timeout(Duration::from_millis(10)), Err(TopicError::TimedOut));

@@ -163,6 +163,17 @@ both! {
         assert_eq!(service.get("/desks/front/13"), (500, r#"{"error":"internal error"}"#.to_owned()));
     }
 
+    fn a_name_in_a_path_is_decoded_once(rt: Runtime) {
+        let service = Service::start(&rt);
+        for (name, encoded) in [("x%2Fy", "x%252Fy"), ("x/y", "x%2Fy"), ("a+b@c", "a%2Bb%40c"), ("5% ä", "5%25%20%C3%A4")] {
+            let status = || service.get(&format!("/desks/{encoded}/2")).0;
+            assert_eq!(status(), 404, "{name}");
+            let desk = Desk::options().name(name).remote(PathBuf::new());
+            rt.get(desk.check(1)).unwrap();
+            assert_eq!(status(), 200, "{name}");
+        }
+    }
+
     fn a_task_ends_when_its_client_leaves_or_times_out(rt: Runtime) {
         let service = Service::start(&rt);
         let connection = service.send("/endless", "");

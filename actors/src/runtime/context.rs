@@ -151,8 +151,7 @@ impl ThreadState {
 
     /// Marks the thread as one of the program, unless the engine or a task has started it.
     fn check_origin(&self) {
-        let is_of_engine = std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"));
-        self.is_of_program.set(!is_of_engine && !Origin::current().is_task_of(self.node.tag));
+        self.is_of_program.set(!is_engine_thread() && !Origin::current().is_task_of(self.node.tag));
     }
 
     /// The caller id of a call that `parent` makes. Outside of tasks, each thread is a caller of its own.
@@ -214,6 +213,12 @@ pub fn with_io<R>(node: &Engine, f: impl FnOnce() -> R) -> R {
 pub fn is_in_executor(node: &Engine) -> bool {
     let is_in_tokio = || IO.get() != node.tag && tokio::runtime::Handle::try_current().is_ok();
     is_in_tokio() || futures::executor::enter().is_err()
+}
+
+/// Whether an engine has started this thread.
+#[must_use]
+pub fn is_engine_thread() -> bool {
+    std::thread::current().name().is_some_and(|name| name.starts_with("actinic-"))
 }
 
 /// The engines that were started in this process, the latest last.

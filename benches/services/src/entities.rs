@@ -1,6 +1,6 @@
 //! Entities in memory, beside actors.
 
-use std::time::Instant;
+use std::{collections::HashMap, sync::RwLock, time::Instant};
 
 use actinic::{cluster::Cluster, prelude::*};
 
@@ -74,6 +74,30 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
     })?;
     compare(&format!("activate {count} entities, {bytes} bytes each"), entities, "create and call actors", floor);
     Ok(())
+}
+
+/// Calls to random ones of many receivers, most of which are not in the processor's cache.
+pub(crate) fn crowd(scale: Scale) -> Outcome {
+    let (_rt, count) = (Runtime::builder().storage("control-store").init()?, scale.of(100_000));
+    let (mut devices, mut counters) = (Vec::new(), Vec::new());
+    for id in 0..count {
+        // Each starts right after its handle is made, so both kinds are equally far from their handles in memory.
+        let device = Device::of(id);
+        actinic::get([device.add(), device.add()])?;
+        let counter = Counter::remote();
+        actinic::get([counter.add(), counter.add()])?;
+        devices.push(device);
+        counters.push(counter);
+    }
+    let table = RwLock::new(counters.iter().cloned().enumerate().collect::<HashMap<_, _>>());
+    let look_up = |at: usize| table.read().unwrap_or_else(|poisoned| poisoned.into_inner())[&at].clone();
+    let measure = |call: &Call<'_>| rate(scale.of(5_000), 1, || call(fastrand::usize(..devices.len())));
+    scale.compare_blocks(&format!("call any of {count} entities"), "an actor", || {
+        scale.block([&|| measure(&|at| devices[at].add()), &|| measure(&|at| counters[at].add())])
+    })?;
+    scale.compare_blocks("  with `of(key)` for each call", "an actor in a locked table", || {
+        scale.block([&|| measure(&|at| Device::of(at as u64).add()), &|| measure(&|at| look_up(at).add())])
+    })
 }
 
 pub(crate) fn calls(scale: Scale) -> Outcome {

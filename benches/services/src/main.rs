@@ -96,9 +96,10 @@ fn main() -> Outcome {
     let (flags, chosen): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument == "--quick");
     type Section = fn(Scale) -> Outcome;
-    let sections: [(&str, Section); 5] = [
+    let sections: [(&str, Section); 6] = [
         ("activations", entities::activations),
         ("calls", entities::calls),
+        ("crowd", entities::crowd),
         ("durable", durable::calls),
         ("reminders", durable::reminders),
         ("web", web::handlers),

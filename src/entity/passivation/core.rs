@@ -26,16 +26,16 @@ struct Share<W> {
     waiting: VecDeque<W>,
 }
 
-/// `W` is an activation that waits for room.
-pub(crate) struct PassivationCore<W> {
+/// `E` identifies an entity, and `W` is an activation that waits for room.
+pub(crate) struct PassivationCore<E, W> {
     hooks_max: usize,
-    /// The closed activations that are not gone: the partition of each, and the cause if it has a hook.
-    stopping: BTreeMap<ActorId, (u16, Option<Cause>)>,
+    /// The closed activations that are not gone: the entity of each, and the cause if it has a hook.
+    stopping: BTreeMap<ActorId, (E, Option<Cause>)>,
     /// By cause.
     shares: [Share<W>; 4],
 }
 
-impl<W> PassivationCore<W> {
+impl<E, W> PassivationCore<E, W> {
     /// The three limits together leave half of `threads_max` to other work.
     pub(crate) fn new(threads_max: usize) -> Self {
         let shares = std::array::from_fn(|_| Share { hooks: 0, waiting: VecDeque::new() });
@@ -58,9 +58,9 @@ impl<W> PassivationCore<W> {
     }
 
     /// `hook` is the cause, if the entity has a hook. Only the first report counts.
-    pub(crate) fn on_closed(&mut self, actor: ActorId, partition: u16, hook: Option<Cause>) {
+    pub(crate) fn on_closed(&mut self, actor: ActorId, entity: E, hook: Option<Cause>) {
         if let Entry::Vacant(entry) = self.stopping.entry(actor) {
-            entry.insert((partition, hook));
+            entry.insert((entity, hook));
             hook.into_iter().for_each(|cause| self.shares[cause as usize].hooks += 1);
         }
     }
@@ -72,9 +72,9 @@ impl<W> PassivationCore<W> {
         self.has_room(cause) && !self.shares[cause as usize].waiting.is_empty()
     }
 
-    /// The partition of a closed activation. Its actor leaves the directory before its hook runs.
-    pub(crate) fn partition_of(&self, actor: ActorId) -> Option<u16> {
-        self.stopping.get(&actor).map(|(partition, _)| *partition)
+    /// The entity of a closed activation. Its actor leaves the directory before its hook runs.
+    pub(crate) fn entity_of(&self, actor: ActorId) -> Option<&E> {
+        self.stopping.get(&actor).map(|(entity, _)| entity)
     }
 }
 
