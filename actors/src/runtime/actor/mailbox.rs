@@ -732,7 +732,8 @@ impl<C> MailboxCore<C> {
     fn can_start(&self) -> bool {
         match self.phase {
             ActorPhase::Pending => false,
-            ActorPhase::Creating => self.running() == 0,
+            // Once the end is decided, a constructor would run while the supervisor removes its actor.
+            ActorPhase::Creating => self.running() == 0 && !self.ends_in_order(),
             ActorPhase::Alive => self.startable().is_some(),
             ActorPhase::Crashed | ActorPhase::Dead => self.life.has_state && self.running() == 0,
         }

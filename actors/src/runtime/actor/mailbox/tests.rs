@@ -37,6 +37,15 @@ fn offer(core: &mut MailboxCore<u64>, n: u64, access: Access) -> Offer<u64> {
 }
 
 #[test]
+fn a_restart_builds_no_state_once_the_end_is_decided() {
+    let mut core = alive(&[1]);
+    assert!(core.crashed() && core.close_if_idle() && core.end_if_drained());
+    assert!(!core.restart() && core.start_next().is_none());
+    assert!(core.stop(), "the supervisor waits for the end of the life that it has started");
+    assert!(matches!(core.start_next(), Some(Start::Discard)));
+}
+
+#[test]
 fn calls_run_one_at_a_time_in_their_order() {
     let mut core = alive(&[1]);
     for n in 1..=3 {
