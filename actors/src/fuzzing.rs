@@ -12,7 +12,6 @@ use std::{
 pub use actinic_gcs::fuzzing::Decoder;
 use actinic_gcs::{NodeId, WorkerId};
 use bytes::BytesMut;
-use sha2::{Digest, Sha256};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Runtime,
@@ -333,7 +332,7 @@ fn exe_parts(bytes: &[u8]) -> bool {
     let wanted: Vec<u8> =
         parts.iter().filter(|(astray, _)| !astray).flat_map(|(_, part)| part.iter().copied()).collect();
     let hash = match bytes.first() {
-        Some(0) => ExecutableHash(Sha256::digest(&wanted).into()),
+        Some(0) => ExecutableHash(blake3::hash(&wanted).into()),
         other => ExecutableHash([other.copied().unwrap_or(1); 32]),
     };
     FOLDER.with(|folder| {
@@ -346,7 +345,7 @@ fn exe_parts(bytes: &[u8]) -> bool {
             assert!(!store.has(hash) || matches!(came, Ok(true)), "an incomplete executable is not available");
             match came {
                 Ok(true) => {
-                    assert_eq!(ExecutableHash(Sha256::digest(&taken).into()), hash);
+                    assert_eq!(ExecutableHash(blake3::hash(&taken).into()), hash);
                     assert_eq!(store.part(hash, 0).expect("the executable is complete"), taken);
                     std::fs::remove_dir_all(folder.path().join("exe")).expect("it can be removed");
                     return true;

@@ -157,7 +157,7 @@ pub struct Demand {
     pub revision: u64,
 }
 
-/// The SHA-256 hash of an executable.
+/// The BLAKE3 hash of an executable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ExecutableHash(pub [u8; 32]);

@@ -1,6 +1,6 @@
 //! The executables of drivers, from which workers start.
 //!
-//! They are files named by the SHA-256 hash of their content, and travel between nodes in chunks.
+//! They are files named by the BLAKE3 hash of their content, and travel between nodes in chunks.
 //!
 //! Invariants:
 //! - The content of a file matches its name; incomplete files have other names.
@@ -14,9 +14,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use blake3::Hasher;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ring::digest::{Context, SHA256};
 
 use crate::protocol::ExecutableHash;
 
@@ -48,13 +48,13 @@ pub struct IncomingExecutable {
     exe: ExecutableHash,
     path: PathBuf,
     file: File,
-    hasher: Context,
+    hasher: Box<Hasher>,
     offset: u64,
 }
 
-/// `ring` is fast without optimisation, too. Executables of unoptimised drivers have hundreds of megabytes.
-fn hash_of(hasher: Context) -> ExecutableHash {
-    ExecutableHash(hasher.finish().as_ref().try_into().expect("invariant: a SHA-256 hash has 32 bytes"))
+/// Executables have up to hundreds of megabytes. Unlike SHA-256, BLAKE3 is fast without special instructions.
+fn hash_of(hasher: &Hasher) -> ExecutableHash {
+    ExecutableHash(hasher.finalize().into())
 }
 
 /// The hash in the name of a complete file.
@@ -166,7 +166,7 @@ impl ExecutableStore {
 
     fn copy_in(&self, from: &mut impl Read, draft: &Path) -> io::Result<ExecutableHash> {
         let mut copy = draft_file(draft)?;
-        let mut hasher = Context::new(&SHA256);
+        let mut hasher = Hasher::new();
         let mut part = vec![0; 1 << 20];
         loop {
             let read = from.read(&mut part)?;
@@ -176,7 +176,7 @@ impl ExecutableStore {
             hasher.update(&part[..read]);
             copy.write_all(&part[..read]).map_err(|error| self.not_written(&error))?;
         }
-        let exe = hash_of(hasher);
+        let exe = hash_of(&hasher);
         self.sync(&copy)?;
         drop(copy);
         let _ = self.take_up(exe);
@@ -212,7 +212,7 @@ impl ExecutableStore {
     pub fn arriving(&self, exe: ExecutableHash) -> io::Result<IncomingExecutable> {
         let path = self.folder.join(format!("part-{exe}"));
         let file = draft_file(&path)?;
-        Ok(IncomingExecutable { exe, path, file, hasher: Context::new(&SHA256), offset: 0 })
+        Ok(IncomingExecutable { exe, path, file, hasher: Box::default(), offset: 0 })
     }
 
     /// Adds a chunk. Returns true once the executable is complete. A chunk with another offset than expected is ignored.
@@ -224,7 +224,7 @@ impl ExecutableStore {
             return Ok(false);
         }
         if bytes.is_empty() {
-            let found = hash_of(arriving.hasher.clone());
+            let found = hash_of(&arriving.hasher);
             if found != arriving.exe {
                 let (bytes, exe) = (arriving.offset, arriving.exe);
                 return Err(io::Error::other(format!(

@@ -1,7 +1,7 @@
 //! The worker pool: starts worker processes, fetches their executables, forwards their output, and ends them. [`core`] decides;
 //! this actor has the processes.
 //!
-//! A worker runs the executable of its job's driver, which is identified by its SHA-256 hash.
+//! A worker runs the executable of its job's driver, which is identified by its BLAKE3 hash.
 //!
 //! Invariants:
 //! - A worker ends with its node, however the node ends, because its standard input closes then.
