@@ -1,4 +1,4 @@
-//! Random calls and passivations of entities that send from their constructor, their hooks and their methods.
+//! Random calls, restarts and passivations of entities that send from their constructor, their hooks and their methods.
 //!
 //! The model: messages, publications and changes of reminders take effect in the order in which the entity has made them.
 
@@ -43,6 +43,12 @@ impl Narrator {
         narrate(&self.0);
     }
 
+    /// Restarts the actor.
+    fn forget(&mut self) {
+        narrate(&self.0);
+        actinic::entity::delete_state();
+    }
+
     #[hook]
     fn stopping(&mut self) {
         narrate(&self.0);
@@ -67,6 +73,8 @@ impl Transcript {
         self.0.clone()
     }
 }
+
+type Process = u32;
 
 /// A class with a reminder that only `arm` lets fire.
 macro_rules! kettle {
@@ -95,20 +103,22 @@ macro_rules! kettle {
                 self.postpone();
             }
 
-            fn postpone(&self) {
+            fn postpone(&self) -> Process {
                 $class::of(self.key).remind("boil", Duration::MAX).fire();
+                std::process::id()
             }
 
-            fn arm(&self) {
+            fn arm(&self) -> Process {
                 $class::of(self.key).remind("boil", BOIL).fire();
+                std::process::id()
             }
 
             fn fire(&mut self) {
                 self.has_fired = true;
             }
 
-            fn take(&mut self) -> bool {
-                std::mem::take(&mut self.has_fired)
+            fn take(&mut self) -> (bool, Process) {
+                (std::mem::take(&mut self.has_fired), std::process::id())
             }
         }
 
@@ -117,14 +127,27 @@ macro_rules! kettle {
                 let mut random = fastrand::Rng::with_seed(seed);
                 let kettles: Vec<_> = (0..ENTITIES).map(|number| Self::of((seed, number))).collect();
                 for _ in 0..3 {
+                    let mut armed = Vec::new();
                     for kettle in &kettles {
                         kettle.stop().get().unwrap();
-                        match random.bool() {
-                            true => kettle.arm(),
-                            false => kettle.postpone().get().map(|()| kettle.remind("boil", BOIL).fire()).unwrap(),
-                        };
+                        let is_from_outside = random.bool();
+                        let process = if is_from_outside { kettle.postpone() } else { kettle.arm() };
+                        armed.push((kettle, process.get().unwrap()));
+                        if is_from_outside {
+                            kettle.remind("boil", BOIL).fire();
+                        }
                     }
-                    kettles.iter().for_each(|kettle| wait_until("it fires", || kettle.take().get().unwrap()));
+                    for (kettle, armed_in) in armed {
+                        // A move to a host that joins late runs the hooks, which postpone the reminder.
+                        wait_until("it fires or moves", || {
+                            let (has_fired, process) = kettle.take();
+                            let (has_fired, process) = (has_fired.get().unwrap(), process.get().unwrap());
+                            if process != armed_in {
+                                println!("{:?} has moved; fired: {has_fired}", kettle.key());
+                            }
+                            has_fired || process != armed_in
+                        });
+                    }
                 }
             }
         }
@@ -143,9 +166,10 @@ both! {
             let files: Vec<_> = (0..ENTITIES).map(|number| folder.path().join(number.to_string())).collect();
             for _ in 0..100 {
                 let narrator = Narrator::of(files[random.usize(..ENTITIES)].clone());
-                match random.u8(..4) {
+                match random.u8(..5) {
                     0 => drop(narrator.stop()),
                     1 => rt.get(narrator.step()).unwrap(),
+                    2 => drop((narrator.forget(), narrator.stop())),
                     _ => drop(narrator.step()),
                 }
             }
