@@ -23,7 +23,7 @@ step() {
     local name=$1
     shift
     echo
-    echo "== $name: $*"
+    echo "== $name, after $SECONDS s: $*"
     if "$@"; then
         passed=$((passed + 1))
     else
@@ -44,7 +44,7 @@ tests() {
     local name=$1 status=0 counts
     shift
     echo
-    echo "== $name: $*"
+    echo "== $name, after $SECONDS s: $*"
     "$@" 2>&1 | tee "$log" || status=$?
     counts=$(awk '/^test result:/ { p += $4; f += $6; i += $8 } END { print p + 0, f + 0, i + 0 }' "$log")
     read -r p f i <<<"$counts"
@@ -60,6 +60,9 @@ tests() {
 unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACTINIC_DASHBOARD ACTINIC_STORAGE POSTGRES_URL
 
 PATH=$PATH:$(scripts/tools.sh)
+
+# Many tests wait for leases and timeouts, so one thread per core would leave cores idle.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1))}
 
 # Tests that this machine does not permit say so here by their names, since what a test prints that passes is not shown.
 export ACTINIC_PASSED_OVER=$results/passed-over
