@@ -93,7 +93,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// Converts `raw` into the handle of the class.
     fn from_raw(raw: ActorHandle<Self::Actor>) -> Self;
 
-    /// A handle to the actor that runs a method or its constructor on this thread. `None` elsewhere.
+    /// A handle to the actor that runs a method or its constructor on this thread, also after a kill. `None` elsewhere.
     ///
     /// An actor that stores a handle to itself never ends by itself; store the result of [`ActorHandle::downgrade`] instead. An
     /// actor can end itself with [`ActorHandle::stop`].
@@ -285,14 +285,17 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     }
 
     fn current() -> Option<Self> {
-        let kind = context::current_task()?.head().kind();
+        let task = context::current_task()?;
+        let kind = task.head().kind();
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
-        let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
+        let cell =
+            task.local_actor().or_else(|| context::with_thread(|thread| thread.node.actors.get(actor)).ok()?)?;
         let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
         if let Some(entity) = EntityRef::of_cell(&*cell) {
             return Some(Self::at(Ok(Place::Entity(entity.typed()))));
         }
-        let handle = Self::to(&cell, true)?;
+        // A killed actor counts no further handles, but its code that still runs expects one.
+        let Some(handle) = Self::to(&cell, true) else { return Some(Self::at(Ok(Place::Here(cell)))) };
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
         let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
         if let Some(Ok(counted)) = core.and_then(|core| core.share_hosted(actor)) {

@@ -155,8 +155,8 @@ impl<M: Method> Invoke for MethodCall<M> {
         cell.kind.actor.is_taken_down() && cell.kind.actor.is_ending()
     }
 
-    fn is_actor_dead(cell: &TaskCell<Self>) -> bool {
-        cell.kind.actor.is_actor_dead()
+    fn local_actor(cell: &TaskCell<Self>) -> Option<Arc<dyn AnyActor>> {
+        Some(cell.kind.actor.clone())
     }
 
     fn on_deferred(cell: &TaskCell<Self>, waits: bool) {

@@ -24,7 +24,10 @@ use actinic_actors::{
     panics::{self, Panic},
     protocol::{Payload, RunTask, TraceParent},
     runtime::{
-        actor::inflight::{End, Inflight},
+        actor::{
+            inflight::{End, Inflight},
+            AnyActor,
+        },
         context::{self, Frame, ThreadState},
         engine::Engine,
         observer::{self, Ending},
@@ -592,8 +595,8 @@ impl<K: Invoke> Task for TaskCell<K> {
         K::is_actor_ended(self) || (self.head().kind() == TaskKind::Function && self.out.is_over())
     }
 
-    fn is_actor_dead(&self) -> bool {
-        K::is_actor_dead(self)
+    fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
+        K::local_actor(self)
     }
 
     fn is_awaited(&self) -> bool {

@@ -7,6 +7,7 @@ use actinic_actors::{
     error::TaskError,
     protocol::RunTask,
     runtime::{
+        actor::AnyActor,
         engine::Engine,
         task::{CallsBefore, Task, TaskEncoder},
         WireForm,
@@ -85,9 +86,9 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn is_actor_ended(_cell: &TaskCell<Self>) -> bool {
         false
     }
-    /// See [`Task::is_actor_dead`].
-    fn is_actor_dead(_cell: &TaskCell<Self>) -> bool {
-        false
+    /// See [`Task::local_actor`].
+    fn local_actor(_cell: &TaskCell<Self>) -> Option<Arc<dyn AnyActor>> {
+        None
     }
     /// See [`Task::calls_before`].
     fn calls_before(_cell: &TaskCell<Self>) -> CallsBefore {

@@ -17,6 +17,7 @@ mod faults;
 mod held_resources;
 mod hook_order;
 mod inline;
+mod life_races;
 mod model;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]

@@ -266,7 +266,9 @@ fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Optio
         return Err(TaskErrorKind::Deadlock { cycle }.into());
     }
     // Checked after the entry into the graph: a later death finds this wait there.
-    let is_dead = context::current_task().is_some_and(|task| task.is_actor_dead()) && actor::dropping_here().is_none();
+    let own = context::current_task().and_then(|task| task.local_actor());
+    let is_dead = own.is_some_and(|own| own.is_taken_down() && own.phase() == actor::mailbox::ActorPhase::Dead)
+        && actor::dropping_here().is_none();
     let limit = is_dead.then(|| Instant::now() + DEAD_ACTOR_WAIT_MAX);
     let limit = limit.filter(|limit| deadline.is_none_or(|deadline| *limit < deadline));
     let reached = sleep_on(node, &signal, limit.or(deadline));

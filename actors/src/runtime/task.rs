@@ -12,6 +12,7 @@ use crate::{
     error::TaskError,
     protocol::{RunTask, StreamCredit, WireValue},
     runtime::{
+        actor::AnyActor,
         engine::Engine,
         references::BorrowedRef,
         slot::{Waiter, WaiterKey},
@@ -96,9 +97,9 @@ pub trait Task: std::any::Any + Send + Sync {
         false
     }
 
-    /// Whether this is a call or the constructor of a dead actor of this process.
-    fn is_actor_dead(&self) -> bool {
-        false
+    /// The actor of this process of which this is a call or the constructor, also after its death. `None` for some calls of entities.
+    fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
+        None
     }
 
     /// The inputs of a task that runs again from its lineage. They are not among its dependencies.

@@ -538,12 +538,18 @@ impl<C> MailboxCore<C> {
         self.wants_turn()
     }
 
+    /// Whether the life of the running constructor is still the current one.
+    #[must_use]
+    pub fn awaits_constructor(&self) -> bool {
+        self.phase == ActorPhase::Creating && !self.create_again
+    }
+
     /// The constructor has ended. Returns `false` if its life was over before.
     pub fn created(&mut self, alive: bool) -> bool {
         self.exclusive = false;
         self.creating = false;
         self.life = Life { has_state: alive, ..Life::default() };
-        let counts = self.phase == ActorPhase::Creating && !self.create_again;
+        let counts = self.awaits_constructor();
         if counts {
             self.phase = if alive { ActorPhase::Alive } else { ActorPhase::Crashed };
         }

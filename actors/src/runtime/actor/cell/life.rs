@@ -102,6 +102,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
         self.node.observer.on_constructed(&self.head, &self.node.name, failure.as_deref());
         self.head.finish();
+        // Before the mailbox is alive, so that the report of a stop or a crash cannot overtake this one.
+        if failure.is_none() && self.inner.lock().core.awaits_constructor() {
+            self.node.supervisor.alive(self.id());
+        }
         let counts = {
             let mut inner = self.inner.lock();
             inner.on_constructed(failure.as_deref());
@@ -111,13 +115,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         };
         match failure {
             _ if !counts => {}
-            None => {
-                match self.node.managing_worker(self.id()) {
-                    Some(cluster) => cluster.hosted_up(self.id()),
-                    None => self.node.gcs.actor_alive(self.id()),
-                }
-                self.node.supervisor.alive(self.id());
-            }
+            None => match self.node.managing_worker(self.id()) {
+                Some(cluster) => cluster.hosted_up(self.id()),
+                None => self.node.gcs.actor_alive(self.id()),
+            },
             Some(reason) => {
                 self.report_constructor_failure();
                 if is_final {
@@ -437,8 +438,8 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
         self.is_taken_down() && self.is_ending()
     }
 
-    fn is_actor_dead(&self) -> bool {
-        self.is_taken_down() && self.phase() == ActorPhase::Dead
+    fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {
+        Some(self.myself.upgrade()?)
     }
 
     fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
