@@ -19,7 +19,7 @@
 //! | default capacity | 1,024 messages, and at most 64 MiB | 1,000,000 messages |
 //!
 //! A topic is an [entity](crate::entity) with its name as the key. All subscribers see its messages in the same order, and those of one
-//! publisher in their order. Within a method of a durable entity, `publish` is part of that method's write.
+//! publisher in their order. Within a method of a durable entity, `publish` and `ack` are part of that method's write.
 
 mod core;
 mod entities;
@@ -302,10 +302,14 @@ impl<T: Data> Subscription<T> {
     }
 
     /// Acknowledges the messages that this subscription has returned. The result is ready when that is stored.
+    /// Within a method of a durable entity, it is part of that method's write, and a later subscription can overtake it.
     ///
     /// Only a named subscriber of a [`DurableTopic`] has a position to store. For others, the result is an error.
     pub fn ack(&self) -> ObjectRef<()> {
         match &self.source {
+            Source::Stored(topic, Some(name)) if entity::is_in_durable_code() => {
+                topic.tell().ack(name.clone(), self.offset)
+            }
             Source::Stored(topic, Some(name)) => topic.ack(name, self.offset),
             _ => ObjectRef::failed(TaskError::failed(
                 "ack",

@@ -29,6 +29,14 @@ impl Author {
         Topic::new("books").publish(number);
         assert_ne!(number, 13);
     }
+
+    fn reads(&mut self, completes: bool) -> u64 {
+        let mut reviews = DurableTopic::<u64>::new("reviews").subscribe("author").unwrap();
+        let review = reviews.recv().unwrap();
+        reviews.ack().get().unwrap();
+        assert!(completes);
+        review
+    }
 }
 
 both! {
@@ -71,6 +79,14 @@ both! {
         let calls = [12, 13, 14].map(|number| Author::of(1).writes(number));
         assert!(rt.get(&calls[1]).is_err());
         assert_eq!([stored.recv(), stored.recv(), live.recv(), live.recv()], [Ok(12), Ok(14), Ok(12), Ok(14)]);
+    }
+
+    fn an_ack_is_part_of_the_write_of_a_durable_call(rt: Runtime) {
+        let topic = DurableTopic::<u64>::new("reviews");
+        rt.get([topic.publish(1), topic.publish(2)]).unwrap();
+        rt.get(Author::of(1).reads(false)).unwrap_err();
+        assert_eq!(Author::of(1).reads(true).get(), Ok(1));
+        wait_until("the ack arrives", || topic.subscribe("author").unwrap().offset() == 1);
     }
 
     fn an_oversized_publication_fails_no_subscriber(rt: Runtime) {
