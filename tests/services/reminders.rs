@@ -1,9 +1,9 @@
-//! Reminders that are replaced or cancelled when they are due.
+//! Reminders that are replaced or cancelled when they are due, and reminders during a drain.
 
-use actinic::prelude::*;
+use actinic::{prelude::*, Reply};
 use serde::{Deserialize, Serialize};
 
-use crate::{both, model::seeds, wait_until};
+use crate::{both, model::seeds, processes::PATIENCE, wait_until};
 
 /// Each bid replaces or cancels the reminder that closes it.
 #[remote(durable)]
@@ -63,7 +63,38 @@ impl Poller {
     }
 }
 
+#[remote(durable)]
+#[derive(Default, Serialize, Deserialize)]
+struct Payment {
+    #[serde(skip)]
+    waiting: Option<Reply<()>>,
+}
+
+#[remote]
+impl Payment {
+    fn new(_id: u64) -> Self {
+        Self::default()
+    }
+
+    fn wait_for_drain(&mut self, reply: Reply<()>) {
+        self.waiting = Some(reply);
+        PaymentHandle::current().unwrap().remind_every("check", Duration::from_millis(200)).check();
+    }
+
+    fn check(&mut self) {
+        if let Some(reply) = self.waiting.take_if(|_| Runtime::current().unwrap().is_draining()) {
+            reply.send(());
+        }
+    }
+}
+
 both! {
+    fn a_reminder_answers_a_kept_reply_during_a_drain(rt: Runtime) {
+        let calls = [1, 2, 3, 4].map(|id| Payment::of(id).wait_for_drain());
+        assert!(rt.drain(PATIENCE));
+        calls.iter().for_each(|call| call.get().unwrap());
+    }
+
     fn a_replaced_or_cancelled_reminder_never_fires(rt: Runtime) {
         for seed in seeds(2) {
             let mut random = fastrand::Rng::with_seed(seed);

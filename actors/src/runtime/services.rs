@@ -78,6 +78,15 @@ impl ServicePort {
         push_pruned(&mut self.deferred.lock(), call, |all| all.retain(|call| call.strong_count() > 0));
     }
 
+    /// The calls that wait for their reply, and those answered since the last use. The drop of a call can run user code.
+    #[must_use]
+    pub fn deferred_calls(&self) -> Vec<Arc<dyn Task>> {
+        let mut deferred = self.deferred.lock();
+        let calls: Vec<_> = deferred.drain(..).filter_map(|call| call.upgrade()).collect();
+        deferred.extend(calls.iter().filter(|call| call.head().state() != TaskState::Done).map(Arc::downgrade));
+        calls
+    }
+
     /// Whether any call waits for its reply.
     pub(super) fn has_deferred_calls(&self) -> bool {
         loop {
