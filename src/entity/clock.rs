@@ -1,9 +1,7 @@
 //! `Clock`: the thread of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
 
-mod core;
-
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         atomic::{AtomicU64, Ordering},
         Arc, Weak,
@@ -11,14 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{
-    engine::Engine,
-    task::{TaskKind, TaskState},
-};
-use actinic_gcs::TaskId;
+use actinic_actors::runtime::{engine::Engine, task::TaskState};
 use parking_lot::{Condvar, Mutex};
 
-use self::core::ReminderDrainCore;
 use super::{
     activation::Activation,
     host::{Host, Partition},
@@ -26,7 +19,6 @@ use super::{
     passivation::core::Cause,
     tenure::{now_ms, warn},
 };
-use crate::services::Services;
 
 /// The longest sleep. It bounds the effect of a step of the system's clock.
 const SLEEP_MS_MAX: u64 = 1_000;
@@ -135,7 +127,6 @@ impl Clock {
 
     /// The loop of the thread.
     pub(super) fn run(&self, host: &Arc<Host>, node: &Arc<Engine>) {
-        let mut drain = ReminderDrainCore::default();
         loop {
             self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);
             if host.is_closed() {
@@ -149,9 +140,11 @@ impl Clock {
             let mut next = self
                 .check_idle(host)
                 .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
-            let is_drained = node.actors.port.is_draining() && !drain.on_unanswered(&unanswered_calls(node));
+            // Reminders would keep a drain from ending, but a reply may need one.
+            let exempt = node.actors.port.is_draining().then(|| partitions_with_replies(node));
             for tenure in host.partitions.iter().filter_map(Partition::tenure) {
                 tenure.resume();
+                let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
                 let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
                 next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
                 tenure.send_queued(host);
@@ -166,15 +159,14 @@ impl Clock {
     }
 }
 
-/// The calls of which user code keeps the `Reply`.
-fn unanswered_calls(node: &Arc<Engine>) -> Vec<TaskId> {
-    let of_member = Services::of(node).entities.member.lock().upgrade().map(|member| TaskKind::Method(member.actor));
+/// The partitions in which a call of an entity waits for its `Reply`.
+fn partitions_with_replies(node: &Arc<Engine>) -> BTreeSet<u16> {
     let calls = node.actors.port.deferred_calls();
     let waiting = calls.iter().map(|call| call.head()).filter(|head| head.state() != TaskState::Done);
-    let ids = waiting.filter(|head| Some(head.kind()) != of_member).map(|head| head.id).collect();
+    let partitions = waiting.filter_map(|head| Some(Activation::of_task(head.kind())?.address.partition())).collect();
     // The drop of a call can run user code.
     if !calls.is_empty() {
         node.call_back("the drop of a call", move |_| drop(calls));
     }
-    ids
+    partitions
 }
