@@ -43,7 +43,7 @@ use self::{
     entities::{Batch, LiveTopic, LiveTopicHandle, StoredTopic, StoredTopicHandle},
 };
 use crate::{
-    entity::{self, Input},
+    entity::{self, Activation, Input},
     object_ref::GetFuture,
     opaque::Opaque,
     services::Services,
@@ -206,7 +206,7 @@ impl<T: Data> DurableTopic<T> {
     /// # Errors
     /// If the topic cannot be reached.
     pub fn subscribe(&self, name: &str) -> Result<Subscription<T>, TaskError> {
-        self.subscription(Some(name), self.topic.subscribe(name).get()?)
+        self.subscription(Some(name), self.first_offset(name).get()?)
     }
 
     /// As [`DurableTopic::subscribe`], for `async` code.
@@ -214,7 +214,7 @@ impl<T: Data> DurableTopic<T> {
     /// # Errors
     /// If the topic cannot be reached.
     pub async fn subscribe_async(&self, name: &str) -> Result<Subscription<T>, TaskError> {
-        self.subscription(Some(name), self.topic.subscribe(name).await?)
+        self.subscription(Some(name), self.first_offset(name).await?)
     }
 
     /// Subscribes without a name, from the message with this offset on. The first message of a topic has offset 0. For an offset after the last
@@ -234,6 +234,12 @@ impl<T: Data> DurableTopic<T> {
     /// Removes a named subscriber with its position.
     pub fn unsubscribe(&self, name: &str) -> ObjectRef<()> {
         self.topic.unsubscribe(name)
+    }
+
+    fn first_offset(&self, name: &str) -> ObjectRef<u64> {
+        let acked = Activation::current()
+            .and_then(|(activation, call)| activation.acked(call, &(self.topic.key().ok()?, name.to_owned())));
+        self.topic.subscribe(name, acked.unwrap_or(0))
     }
 
     fn subscription(&self, name: Option<&str>, first: u64) -> Result<Subscription<T>, TaskError> {
@@ -302,12 +308,15 @@ impl<T: Data> Subscription<T> {
     }
 
     /// Acknowledges the messages that this subscription has returned. The result is ready when that is stored.
-    /// Within a method of a durable entity, it is part of that method's write, and a later subscription can overtake it.
+    /// Within a method of a durable entity, it is part of that method's write. A subscription from outside of that activation can overtake it.
     ///
     /// Only a named subscriber of a [`DurableTopic`] has a position to store. For others, the result is an error.
     pub fn ack(&self) -> ObjectRef<()> {
         match &self.source {
             Source::Stored(topic, Some(name)) if entity::is_in_durable_code() => {
+                if let (Some((activation, call)), Ok(topic)) = (Activation::current(), topic.key()) {
+                    activation.with_effects(call, |effects| effects.acks.insert((topic, name.clone()), self.offset));
+                }
                 topic.tell().ack(name.clone(), self.offset)
             }
             Source::Stored(topic, Some(name)) => topic.ack(name, self.offset),

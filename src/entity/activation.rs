@@ -8,6 +8,7 @@
 
 use std::{
     any::Any,
+    collections::BTreeMap,
     sync::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         Arc,
@@ -50,6 +51,11 @@ const CLOSED: usize = 1 << (usize::BITS - 1);
 const IN_USE: u64 = u64::MAX;
 /// Events are replaced by a snapshot when they are larger than the last one, and than this.
 const EVENT_BYTES_MIN: usize = 4 << 10;
+/// The number of subscribers of which an activation remembers the position.
+const ACKS_MAX: usize = 1_024;
+
+/// For the names of a durable topic and of a subscriber: the offset after the acknowledged messages.
+type Acks = BTreeMap<(String, String), u64>;
 
 /// Runs when the changes before an answer are decided. The error tells why they may not be written.
 type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;
@@ -59,6 +65,7 @@ type OnStored = Box<dyn FnOnce(&Arc<Engine>, Result<(), String>) + Send>;
 pub(crate) struct Effects {
     pub(super) messages: Vec<Message>,
     pub(crate) changes: Vec<Change>,
+    pub(crate) acks: Acks,
     pub(super) deletes_state: bool,
     /// Why a message of the call cannot be stored.
     pub(super) failure: Option<TaskError>,
@@ -75,6 +82,8 @@ struct Saved {
     events: u64,
     event_bytes: usize,
     effects: Vec<(TaskId, Effects)>,
+    /// The acknowledgements of committed calls. Their topics may not have them yet.
+    acks: Acks,
     /// While a call changes the state: the deferred answers that were sent meanwhile.
     held: Option<Vec<OnStored>>,
 }
@@ -345,6 +354,14 @@ impl Activation {
         header
     }
 
+    /// The offset up to which `call` or an earlier one has acknowledged for a subscriber.
+    #[cfg(feature = "topics")]
+    pub(crate) fn acked(&self, call: TaskId, subscriber: &(String, String)) -> Option<u64> {
+        let saved = self.saved.lock();
+        let own = saved.effects.iter().find(|(of, _)| *of == call).map(|(_, effects)| &effects.acks);
+        own.and_then(|acks| acks.get(subscriber)).or(saved.acks.get(subscriber)).copied()
+    }
+
     /// The key of a row of the entity's log.
     #[cfg(feature = "topics")]
     pub(crate) fn log_key(&self, offset: u64) -> Vec<u8> {
@@ -490,7 +507,7 @@ impl Attempt {
             self.is_committed = true;
             return Ok(None);
         };
-        let Effects { messages, mut changes, deletes_state, failure } = self.take_effects();
+        let Effects { messages, mut changes, acks, deletes_state, failure } = self.take_effects();
         failure.map_or(Ok(()), Err)?;
         if let Some(state) = state.filter(|_| self.changes_state) {
             self.save(state, event, deletes_state, &mut changes)?;
@@ -513,6 +530,10 @@ impl Attempt {
             let mut saved = self.activation.saved.lock();
             saved.ticket = saved.ticket.max(ticket);
             ticket = saved.ticket;
+            saved.acks.extend(acks);
+            if saved.acks.len() > ACKS_MAX {
+                saved.acks.clear();
+            }
         }
         if deletes_state {
             // The constructor and the hook `started` run as at any other start.

@@ -124,7 +124,11 @@ impl StoredTopic {
         Self::default()
     }
 
-    fn subscribe(&mut self, name: String) -> u64 {
+    /// The caller's acknowledgement up to `acked` may not be written yet, so it is not stored here.
+    fn subscribe(&mut self, name: String, acked: u64) -> u64 {
+        if let Some(offset) = self.subscribers.get(&name) {
+            return acked.max(*offset);
+        }
         *self.subscribers.entry(name).or_insert(self.first)
     }
 

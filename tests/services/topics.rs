@@ -83,10 +83,10 @@ both! {
 
     fn an_ack_is_part_of_the_write_of_a_durable_call(rt: Runtime) {
         let topic = DurableTopic::<u64>::new("reviews");
-        rt.get([topic.publish(1), topic.publish(2)]).unwrap();
+        rt.get([1, 2, 3, 4].map(|review| topic.publish(review))).unwrap();
         rt.get(Author::of(1).reads(false)).unwrap_err();
-        assert_eq!(Author::of(1).reads(true).get(), Ok(1));
-        wait_until("the ack arrives", || topic.subscribe("author").unwrap().offset() == 1);
+        assert_eq!(rt.get([(); 4].map(|()| Author::of(1).reads(true))).unwrap(), [1, 2, 3, 4]);
+        wait_until("the ack arrives", || topic.subscribe("author").unwrap().offset() == 4);
     }
 
     fn an_oversized_publication_fails_no_subscriber(rt: Runtime) {
