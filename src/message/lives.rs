@@ -288,8 +288,10 @@ impl Lives {
         else {
             return;
         };
+        // A restart waits for the running method of the proxy, which may wait for this report.
+        let is_replaced = || self.state.lock().permits > 0 && proxy.is_taken_down();
+        let is_current = || self.wanted() == Wanted::Life(life) && !is_replaced();
         // The constructor may not have returned yet.
-        let is_current = || self.wanted() == Wanted::Life(life);
         wait_until(None, || !is_current() || !matches!(proxy.phase(), ActorPhase::Pending | ActorPhase::Creating));
         if is_current() {
             if has_served {

@@ -11,7 +11,12 @@ use std::{
     time::Duration,
 };
 
-use actinic::{prelude::*, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions};
+use actinic::{
+    prelude::*,
+    spawn_actor_with, spawn_remote_actor,
+    supervision::{Backoff, Strategy},
+    ActorRef, AskError, SpawnOptions,
+};
 use actix::{
     fut, Actor, ActorContext, ActorFuture, ActorFutureExt, Addr, AsyncContext, AtomicResponse, Context, Handler,
     Message, Recipient, ResponseActFuture, ResponseFuture, Supervised,
@@ -160,6 +165,10 @@ macro_rules! responses {
 }
 
 responses! {
+    Blocking -> u32: |actor, step, ctx| {
+        std::thread::sleep(step.delay);
+        actor.run(step, ctx)
+    }
     WithFuture -> ResponseFuture<u32>: |actor, step, ctx| {
         let (delay, id) = (step.delay, actor.run(step, ctx));
         Box::pin(pause(delay).map(move |()| id))
@@ -438,6 +447,24 @@ fn random_handlers_follow_the_rules_of_actix() {
 }
 
 both! {
+    fn random_panics_in_a_group_leave_no_message_unanswered(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let timers = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        for seed in crate::model::seeds(30) {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let group = rt.supervisor().strategy(Strategy::OneForAll).start().unwrap();
+            let options = || SpawnOptions::new().supervisor(&group).backoff(Backoff::NONE);
+            let actors = [(); 2].map(|()| spawn_remote_actor(options(), Scripted(folder.path().join("trace"))).unwrap());
+            let answers = (0..8).map(|id| {
+                let (delay, panics) = (Duration::from_millis(random.u64(..3)), (2..5).contains(&id));
+                let step = Step { id, route: Route::Send, delay, children: Vec::new(), panics, stops: false };
+                actors[random.usize(..2)].send(Blocking(step))
+            });
+            let all = async { tokio::time::timeout(PATIENCE, futures::future::join_all(answers)).await };
+            assert!(timers.block_on(all).is_ok(), "seed {seed}");
+        }
+    }
+
     fn random_remote_handlers_follow_the_rules_of_actix(_rt: Runtime) {
         run_all(100, true, |options, actor| Target::Actinic(spawn_remote_actor(options, actor).unwrap()));
     }
