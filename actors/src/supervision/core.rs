@@ -329,7 +329,8 @@ impl SupervisionCore {
         true
     }
 
-    /// Stops `actor` because of `origin`, an actor of another process. It counts as failed.
+    /// Stops `actor` because of `origin`, an actor of another process. It counts as failed, unless `origin` is itself:
+    /// then its supervisor restarts its group.
     pub fn stop_for(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<Effect>) {
         if self.tree.members.get(&actor).is_some_and(|member| member.phase.is_up()) {
             self.request_stop(actor, Fate::Linked(origin.into()), effects);

@@ -209,7 +209,7 @@ impl SupervisionCore {
     /// An actor has stopped as requested, or has failed just before.
     pub(super) fn stopped(&mut self, now: Duration, actor: ActorId, fate: Fate, exit: Exit, effects: &mut Vec<Effect>) {
         let member = self.tree.member_mut(actor);
-        let (supervisor, order, policy) = (member.supervisor, member.order, member.spec.policy);
+        let (supervisor, order, policy, role) = (member.supervisor, member.order, member.spec.policy, member.spec.role);
         member.phase = Phase::Stopped;
         let round = self.tree.covering(supervisor, order);
         if let Some(round) = round.and_then(|of| self.tree.branch_mut(of).round.as_mut()) {
@@ -220,6 +220,11 @@ impl SupervisionCore {
                 self.bury(actor, Cause::GroupRestart, Exit::Killed, true, effects);
             }
             Fate::Restart => {}
+            // Its supervisor in another process restarts it for a sibling. That is no failure of its own.
+            Fate::Linked(origin) if ActorId::from(origin) == actor && role == Role::Delegating => {
+                let exit = Exit::Failed("its supervisor has restarted its group".to_owned());
+                effects.push(Effect::Report { actor, exit, is_requested: true });
+            }
             Fate::Linked(origin) => {
                 let origin = ActorId::from(origin);
                 let exit = Exit::Failed(format!("linked actor {origin} failed"));

@@ -1,7 +1,7 @@
 //! Tests of links and watches.
 
 use super::*;
-use crate::supervision::SupervisionError;
+use crate::supervision::{policy::Role, SupervisionError};
 
 fn actors(count: u128) -> Shell {
     let mut shell = Shell::new(0);
@@ -129,4 +129,14 @@ fn links_with_dead_unknown_and_the_same_actor_are_refused() {
     assert_eq!(shell.core.watch(two, one, effects), Err(SupervisionError::DeadActor(two)));
     assert_eq!(shell.core.watch(one, nine, effects), Err(SupervisionError::UnknownActor(nine)));
     assert!(effects.is_empty());
+}
+
+#[test]
+fn an_end_during_the_restart_of_a_remote_group_is_normal() {
+    let mut shell = Shell::new(0);
+    shell.add(1, ROOT, ActorSpec { role: Role::Delegating, ..eager() });
+    shell.core.stop_for(ActorId(1), ActorId(1), &mut shell.effects);
+    assert_eq!(shell.carry_out(), "stop 1, stop 1", "it stops, and reports that");
+    shell.core.end(ActorId(1), &mut shell.effects);
+    assert!(matches!(shell.core.exit_of(ActorId(1)), Some(Exit::Normal)));
 }
