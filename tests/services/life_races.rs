@@ -38,6 +38,10 @@ impl Restarter {
         std::panic::resume_unwind(Box::new("on purpose"));
     }
 
+    fn meet(&self, _other: LateHandle) {
+        record(&self.0, "met");
+    }
+
     fn outlive(&self) {
         record(&self.0, "waiting");
         wait_until("the actor is dead", || lines(&self.0).ends_with(&["dead".to_owned()]));
@@ -48,6 +52,31 @@ impl Restarter {
     #[hook]
     fn stopping(&mut self) {
         append(&self.0, "stopping");
+    }
+}
+
+/// Its constructor continues after its kill.
+#[remote]
+struct Late;
+
+/// Writes a line when the timer that owns it ends.
+struct TimerEnd(PathBuf);
+
+impl Drop for TimerEnd {
+    fn drop(&mut self) {
+        append(&self.0, "the timer has ended");
+    }
+}
+
+#[remote]
+impl Late {
+    fn new(file: PathBuf, other: RestarterHandle) -> Self {
+        append(&file, "waiting");
+        wait_until("the actor is dead", || lines(&file).contains(&"dead".to_owned()));
+        other.meet(LateHandle::current().unwrap());
+        let kept = (TimerEnd(file), other.clone());
+        other.every(PATIENCE, move |_| _ = &kept);
+        Self
     }
 }
 
@@ -82,6 +111,20 @@ both! {
             let mut random = fastrand::Rng::with_seed(seed);
             (0..100).for_each(|round| race(&folder.path().join(format!("{seed}-{round}")), &mut random));
         }
+    }
+
+    fn a_killed_constructor_passes_its_handle_and_leaves_no_timer(_rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("steps");
+        let wait_for = |step: &str| wait_until(step, || lines(&file).iter().any(|line| line == step));
+        let other = Restarter::remote(file.clone());
+        let late = Late::remote(file.clone(), &other);
+        wait_for("waiting");
+        late.kill();
+        late.watch().get().unwrap();
+        append(&file, "dead");
+        ["met", "the timer has ended"].into_iter().for_each(wait_for);
+        other.stop().get().unwrap();
     }
 
     fn a_killed_actor_has_a_handle_to_itself(_rt: Runtime) {

@@ -675,9 +675,17 @@ impl CoreWorker {
     /// the actor is not hosted for a managing node.
     #[must_use]
     pub fn share_hosted(self: &Arc<Self>, actor: ActorId) -> Option<Result<Arc<RemoteActor>, TaskError>> {
-        let (wire, owner, _) = *self.hosted.state.lock().hosted.get(&actor)?.description.clone()?;
-        let (actor, method, reason) = (wire.label.clone(), "a call".to_owned(), "no handle to it was left".to_owned());
-        Some(self.found(wire, owner).ok_or_else(|| TaskErrorKind::ActorDied { actor, method, reason }.into()))
+        let died = |actor, reason: &str| {
+            TaskErrorKind::ActorDied { actor, method: "a call".to_owned(), reason: reason.to_owned() }.into()
+        };
+        let state = self.hosted.state.lock();
+        let Some(hosted) = state.hosted.get(&actor) else {
+            return state.ended.get(&actor).map(|reason| Err(died(actor.to_string(), reason)));
+        };
+        let (wire, owner, _) = *hosted.description.clone()?;
+        drop(state);
+        let label = wire.label.clone();
+        Some(self.found(wire, owner).ok_or_else(|| died(label, "no handle to it was left")))
     }
 
     /// Whether this process hosts the actor for a managing node.

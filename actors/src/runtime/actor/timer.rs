@@ -190,8 +190,9 @@ impl Timers {
         let _ = timer.key.set(self.0.lock().insert(timer.clone()));
         let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
         let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
-        if let Some(TaskKind::Creation(creator)) = context::current_task().map(|task| task.head().kind()) {
-            node.actors.get(creator).into_iter().for_each(|creator| creator.on_constructor_timer(handle.clone()));
+        let creation = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
+        if let Some(creator) = creation.and_then(|task| task.local_actor()) {
+            creator.on_constructor_timer(handle.clone());
         }
         handle
     }

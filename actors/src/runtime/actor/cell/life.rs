@@ -114,6 +114,8 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             inner.core.created(failure.is_none())
         };
         match failure {
+            // Its death has ended only the earlier timers.
+            _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers_of_creation(),
             _ if !counts => {}
             None => match self.node.managing_worker(self.id()) {
                 Some(cluster) => cluster.hosted_up(self.id()),
@@ -129,6 +131,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             }
         }
         self.return_resources();
+    }
+
+    fn end_timers_of_creation(&self) {
+        [TimerSpan::Constructor, TimerSpan::Life].into_iter().for_each(|span| self.constructor.end_timers(span));
     }
 
     /// Builds the state from the last checkpoint, or else by the constructor. Returns the reason if that fails.
@@ -598,8 +604,8 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             }
         }
         if !here && self.constructor.has_timers() {
-            let (cell, spans) = (self.clone(), [TimerSpan::Constructor, TimerSpan::Life]);
-            self.node.call_back("timer", move |_| spans.into_iter().for_each(|span| cell.constructor.end_timers(span)));
+            let cell = self.clone();
+            self.node.call_back("timer", move |_| cell.end_timers_of_creation());
         }
         if here {
             if self.inner.lock().core.begin_help() {
