@@ -304,9 +304,10 @@ fn block_in_hook(node: &Arc<Engine>, object: &Arc<dyn Object>, longest: Duration
 }
 
 /// These calls belong to an actor that has just died. Their waits get the limit [`DEAD_ACTOR_WAIT_MAX`].
-pub(super) fn on_actor_died(node: &Engine, calls: impl Iterator<Item = TaskId>) {
+pub(super) fn on_actor_died(node: &Engine, calls: impl FnOnce() -> Vec<TaskId>) {
+    // The calls are read under this lock: a call that begins to wait later sees the death.
     let waits = node.waits.lock();
-    let signals: Vec<_> = calls.filter_map(|call| waits.signal_of(call)).collect();
+    let signals: Vec<_> = calls().into_iter().filter_map(|call| waits.signal_of(call)).collect();
     drop(waits);
     signals.iter().for_each(|signal| signal.notify());
 }

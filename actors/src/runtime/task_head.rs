@@ -149,6 +149,8 @@ struct RareTaskFields {
     final_children: OnceBox<Arc<Children>>,
     /// A retry gets a new grant.
     grant: parking_lot::Mutex<Option<Arc<Grant>>>,
+    /// Saves the lock for each call of an actor without resources.
+    was_granted: std::sync::atomic::AtomicBool,
     inflight: parking_lot::Mutex<Option<Arc<Inflight>>>,
     /// The fields of [`RunMark::Timed`].
     timed: std::sync::atomic::AtomicU64,
@@ -301,12 +303,14 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn grant(&self) -> Option<Arc<Grant>> {
-        self.rare.get()?.grant.lock().clone()
+        self.rare.get().filter(|rare| rare.was_granted.load(Ordering::SeqCst))?.grant.lock().clone()
     }
 
     /// No effect if the task has a grant.
     pub fn set_grant(&self, grant: Arc<Grant>) {
-        self.rare_or_default().grant.lock().get_or_insert(grant);
+        let rare = self.rare_or_default();
+        rare.was_granted.store(true, Ordering::SeqCst);
+        rare.grant.lock().get_or_insert(grant);
     }
 
     /// Removes the grant, if the scheduler of this process has made it.

@@ -586,7 +586,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             self.fail_dead(call.as_ref(), reason);
         }
         self.running.abandon(reason);
-        blocking::on_actor_died(&self.node, self.running.ids().into_iter().chain([self.head.id]));
+        blocking::on_actor_died(&self.node, || self.running.ids().into_iter().chain([self.head.id]).collect());
         // Returns resources that are granted only now.
         self.head.request_cancel();
         self.head.finish();

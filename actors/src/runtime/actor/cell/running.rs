@@ -1,7 +1,7 @@
 //! The running calls of an actor, and what its turn and its mailbox exchange without the lock of the mailbox.
 
 use std::sync::{
-    atomic::{AtomicBool, AtomicU8, Ordering},
+    atomic::{AtomicBool, AtomicU64, AtomicU8, Ordering},
     Arc, Weak,
 };
 
@@ -31,8 +31,9 @@ struct ConcurrentCalls {
 
 #[derive(Default)]
 pub(super) struct RunningCalls {
-    /// The id of the call that runs alone. As bytes it needs no padding.
-    only: Mutex<Option<[u8; 16]>>,
+    /// The halves of the id of the call that runs alone, or zero. Only the turn writes them.
+    /// A read between two writes gives the id of no task. That is harmless: readers look for waiting calls, and those write nothing.
+    only: [AtomicU64; 2],
     /// The number of started calls of the current batch. The mailbox is informed only when necessary.
     begun: AtomicU8,
     concurrent: OnceBox<ConcurrentCalls>,
@@ -40,7 +41,8 @@ pub(super) struct RunningCalls {
 
 impl RunningCalls {
     fn only(&self) -> Option<TaskId> {
-        self.only.lock().map(|bytes| TaskId(u128::from_ne_bytes(bytes)))
+        let [high, low] = self.only.each_ref().map(|half| u128::from(half.load(Ordering::Acquire)));
+        Some(TaskId(high << 64 | low)).filter(|id| id.0 != 0)
     }
 
     fn shared_where(&self, is_wanted: impl Fn(&SharedCall) -> bool) -> Vec<TaskId> {
@@ -70,13 +72,14 @@ impl RunningCalls {
     /// A call that runs alone has started.
     #[inline]
     pub(super) fn set_only(&self, call: TaskId) {
-        *self.only.lock() = Some(call.0.to_ne_bytes());
+        self.only[0].store((call.0 >> 64) as u64, Ordering::Release);
+        self.only[1].store(call.0 as u64, Ordering::Release);
     }
 
     /// The call that ran alone has ended.
     #[inline]
     pub(super) fn clear_only(&self) {
-        *self.only.lock() = None;
+        self.set_only(TaskId(0));
     }
 
     /// Sets the number of started calls of the current batch.
