@@ -310,7 +310,11 @@ impl Activation {
 
     fn load(&self, durability: &Durability) -> Result<Box<dyn Any>, TaskError> {
         let (tenure, rows) = self.host.patiently(|| self.read_rows()).map_err(|error| self.load_error(error))?;
-        let mut saved = Saved { tenure: Some(tenure), ..Saved::default() };
+        let mut former = self.saved.lock();
+        let is_written = !tenure.is_lost() && former.tenure.as_ref().is_some_and(|former| Arc::ptr_eq(former, &tenure));
+        let acks = if is_written { std::mem::take(&mut former.acks) } else { Acks::new() };
+        drop(former);
+        let mut saved = Saved { tenure: Some(tenure), acks, ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
             return self.new_state();

@@ -84,8 +84,8 @@ both! {
     fn an_ack_is_part_of_the_write_of_a_durable_call(rt: Runtime) {
         let topic = DurableTopic::<u64>::new("reviews");
         rt.get([1, 2, 3, 4].map(|review| topic.publish(review))).unwrap();
-        rt.get(Author::of(1).reads(false)).unwrap_err();
-        assert_eq!(rt.get([(); 4].map(|()| Author::of(1).reads(true))).unwrap(), [1, 2, 3, 4]);
+        let calls = [false, true, true, false, true, false, true].map(|completes| Author::of(1).reads(completes));
+        assert_eq!(calls.iter().filter_map(|call| call.get().ok()).collect::<Vec<_>>(), [1, 2, 3, 4]);
         wait_until("the ack arrives", || topic.subscribe("author").unwrap().offset() == 4);
     }
 
