@@ -450,6 +450,11 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
             this.responses.begin_wait(this.thread.clone());
         }
         if has_ended {
+            // Otherwise the stop of the proxy could overtake the report of the crash.
+            let is_stopped = !this.has_one_life && this.hosting.lives.is_closing();
+            if is_stopped && this.grace.is_none() && this.hosting.crashed.load(Ordering::Relaxed) {
+                this.hosting.lives.fail_proxy();
+            }
             return Poll::Ready(());
         }
         this.hosting.lives.on_continued();

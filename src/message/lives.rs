@@ -52,6 +52,8 @@ struct State {
     has_ended: bool,
     /// Whether the host has ended by a crash.
     has_crashed: bool,
+    /// The reason of the latest crash.
+    failure: String,
     /// The thread of the host.
     thread: Option<ThreadId>,
     proxy: Option<Weak<dyn AnyActor>>,
@@ -273,10 +275,19 @@ impl Lives {
 
     /// A life has crashed. A worker thread reports it.
     pub(super) fn on_crash(self: &Arc<Self>, life: u32, reason: String, has_served: bool) {
+        self.state.lock().failure.clone_from(&reason);
         *self.crash.lock() = Some(Crash { life, reason, has_served });
         if let Some(node) = self.node.upgrade() {
             let lives = self.clone();
             node.call_back("the crash of an actor", move |_| lives.report_crash());
+        }
+    }
+
+    /// No life follows the crashed one. Ends the proxy with that failure.
+    pub(super) fn fail_proxy(&self) {
+        if let Some((node, proxy)) = self.node.upgrade().zip(self.proxy()) {
+            let failure = self.state.lock().failure.clone();
+            node.supervisor.cannot_start(proxy.id(), failure);
         }
     }
 

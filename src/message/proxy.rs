@@ -331,8 +331,9 @@ impl Drop for ActixActor {
         let is_stopped = proxy.as_ref().is_some_and(|proxy| proxy.is_ending() && !proxy.ends_in_order());
         // Further attempts could delay the stop for ever.
         if is_stopped && lives.has_failed_to_start() {
-            proxy.iter().for_each(|proxy| proxy.kill("it was stopped, and cannot start"));
-            // Before the report of the kill, which would say that they may have run.
+            proxy.iter().for_each(|proxy| proxy.refuse_calls());
+            lives.fail_proxy();
+            // Before the report of the death, which would say that they may have run.
             let replies = self.passed.drain(..).filter_map(|delivery| delivery.take_reply());
             replies.for_each(|reply| reply.send(Err(Unanswered::Gone)));
         }

@@ -470,7 +470,8 @@ both! {
         for actor in [spawn_actor(|| NeverStarts), spawn_remote_actor(SpawnOptions::new(), NeverStarts)] {
             let actor = actor.unwrap();
             let answers: Vec<_> = (0..100).map(|number| actor.send(Add(number))).collect();
-            rt.get_timeout(actor.stop(), PATIENCE).unwrap();
+            let exit = rt.get_timeout(actor.stop(), PATIENCE).unwrap();
+            assert!(matches!(exit, actinic::supervision::Exit::Failed(_)), "{exit:?}");
             for error in answers.into_iter().map(|answer| block_on(answer).unwrap_err()) {
                 assert!(error.is_safe_to_retry(), "{error}");
             }

@@ -308,10 +308,8 @@ impl NodeSupervisor {
             SupervisorEvent::CannotStart(actor, reason) => {
                 if self.core.on_cannot_start(now, actor, reason, effects) {
                     let is_entity = self.node.actors.get(actor).is_some_and(|cell| cell.companion().is_some());
-                    let why_now = || {
-                        if is_entity { "the next call tries again" } else { "a restart would fail in the same way" }
-                            .to_owned()
-                    };
+                    let why_now =
+                        || if is_entity { "the next call tries again" } else { "it does not start again" }.to_owned();
                     self.kill_reasons.entry(actor).or_insert_with(why_now);
                 }
             }
