@@ -157,7 +157,7 @@ impl Activation {
     }
 
     /// The activation of a method, a constructor or a hook `started`.
-    pub(super) fn of_task(kind: TaskKind) -> Option<Arc<Self>> {
+    pub(crate) fn of_task(kind: TaskKind) -> Option<Arc<Self>> {
         let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
         Self::of_actor(actor)
     }

@@ -29,9 +29,32 @@ impl Author {
         Topic::new("books").publish(number);
         assert_ne!(number, 13);
     }
+}
+
+/// Its key is its name as a subscriber.
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Reader {
+    name: String,
+    /// Where a subscription of the hook `started` has begun.
+    #[serde(skip)]
+    began_at: Option<u64>,
+}
+
+#[remote]
+impl Reader {
+    fn new(name: String) -> Self {
+        Self { name, began_at: None }
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        self.began_at = Some(DurableTopic::<u64>::new("reviews").subscribe(&self.name).unwrap().offset());
+    }
 
     fn reads(&mut self, completes: bool) -> u64 {
-        let mut reviews = DurableTopic::<u64>::new("reviews").subscribe("author").unwrap();
+        let mut reviews = DurableTopic::<u64>::new("reviews").subscribe(&self.name).unwrap();
+        assert!(self.began_at.take().is_none_or(|offset| offset == reviews.offset()));
         let review = reviews.recv().unwrap();
         reviews.ack().get().unwrap();
         assert!(completes);
@@ -84,9 +107,9 @@ both! {
     fn an_ack_is_part_of_the_write_of_a_durable_call(rt: Runtime) {
         let topic = DurableTopic::<u64>::new("reviews");
         rt.get([1, 2, 3, 4].map(|review| topic.publish(review))).unwrap();
-        let calls = [false, true, true, false, true, false, true].map(|completes| Author::of(1).reads(completes));
+        let calls = [false, true, true, false, true, false, true].map(|completes| Reader::of("critic")  .reads(completes));
         assert_eq!(calls.iter().filter_map(|call| call.get().ok()).collect::<Vec<_>>(), [1, 2, 3, 4]);
-        wait_until("the ack arrives", || topic.subscribe("author").unwrap().offset() == 4);
+        wait_until("the ack arrives", || topic.subscribe("critic").unwrap().offset() == 4);
     }
 
     fn an_oversized_publication_fails_no_subscriber(rt: Runtime) {
