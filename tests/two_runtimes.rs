@@ -162,7 +162,7 @@ fn a_task_that_outlasts_its_runtime_joins_no_other() {
     test(|| {
         let _serial = SERIAL.lock();
         let (_other, own, gate) = (runtime(), runtime(), Gate::new());
-        kit::wait_for_start(&own, &finds_no_runtime_after.remote(gate), gate, 1);
+        kit::wait_for_start(&own, finds_no_runtime_after.remote(gate), gate, 1);
         own.shutdown();
         gate.open();
         gate.wait_for(2);

@@ -83,7 +83,7 @@ fn create_task<M: Method>(call: LazyCall) -> Arc<dyn Task> {
     head.claim_new();
     head.set_run_mark(RunMark::Untimed);
     let actor: Arc<ActorCell<M::Actor>> =
-        actor.into_any().downcast().ok().expect("invariant: `try_call` passes an actor of this class");
+        actor.into_any().downcast().expect("invariant: `try_call` passes an actor of this class");
     let engine = actor.node().tag;
     // The call never waits in the mailbox, so its caller does not matter.
     let kind = MethodCall::<M> { actor, caller: parent, holds_actor: AtomicBool::new(false), method: PhantomData };

@@ -195,7 +195,7 @@ impl Forwarder {
 
     #[remote(inline)]
     fn pass_on(&mut self, to: SumHandle, is_released: Local<dyn Fn() -> bool + Send + Sync>) -> bool {
-        wait_until("the call is released", || is_released());
+        wait_until("the call is released", &*is_released);
         to.read_queued().get().is_ok()
     }
 }
