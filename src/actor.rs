@@ -406,7 +406,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place() {
             Ok(Place::Here(cell)) => {
                 let exit = self.exit_after_drop(cell);
-                cell.clone().stop();
+                if !Services::of(cell.node()).local_actors.close(cell.id()) {
+                    cell.clone().stop();
+                }
                 exit
             }
             Ok(Place::There(remote)) => {

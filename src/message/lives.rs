@@ -322,6 +322,12 @@ impl LocalActors {
         self.0.lock().values().cloned().collect()
     }
 
+    /// Stops the plain actor of `proxy` after its accepted messages. Returns whether there is one.
+    pub(crate) fn close(&self, proxy: ActorId) -> bool {
+        let lives = self.0.lock().get(&proxy).cloned();
+        lives.inspect(|lives| lives.close()).is_some()
+    }
+
     /// Refuses further messages from the threads of the program.
     pub(crate) fn begin_drain(&self) {
         self.all().iter().for_each(|lives| lives.is_draining.store(true, Ordering::Relaxed));

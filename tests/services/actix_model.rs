@@ -405,6 +405,10 @@ fn run(program: &Program, target: Target, file: &Path) {
         }
         (_, Ending::Drop) => {}
         (Target::Actinic(actor), Ending::Kill) => actor.handle().kill(),
+        // The handle does not know the messages that a recipient has accepted.
+        (Target::Actinic(actor), Ending::Stop) if program.steps.iter().all(|step| step.route != Route::Recipient) => {
+            drop(actor.handle().stop());
+        }
         (Target::Actinic(actor), _) => drop(actor.stop()),
     }
     drop((target, recipient));
