@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::RwLock, time::Instant};
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
 
 use crate::{compare, resident_bytes, Outcome, Scale};
 
@@ -78,7 +78,17 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
 
 /// Calls to random ones of many receivers, most of which are not in the processor's cache.
 pub(crate) fn crowd(scale: Scale) -> Outcome {
-    let (_rt, count) = (Runtime::builder().storage("control-store").init()?, scale.of(100_000));
+    crowd_in(Runtime::builder(), "embedded", scale.of(100_000), scale)
+}
+
+/// As [`crowd`]. It has fewer receivers, since each actor of a cluster takes several writes to the control store.
+pub(crate) fn remote_crowd(scale: Scale) -> Outcome {
+    let cluster = Cluster::local(1)?;
+    crowd_in(Runtime::builder().address(cluster.address()), "cluster", scale.of(20_000), scale)
+}
+
+fn crowd_in(builder: RuntimeBuilder, place: &str, count: u64, scale: Scale) -> Outcome {
+    let _rt = builder.storage("control-store").init()?;
     let (mut devices, mut counters) = (Vec::new(), Vec::new());
     for id in 0..count {
         // Each starts right after its handle is made, so both kinds are equally far from their handles in memory.
@@ -92,11 +102,20 @@ pub(crate) fn crowd(scale: Scale) -> Outcome {
     let table = RwLock::new(counters.iter().cloned().enumerate().collect::<HashMap<_, _>>());
     let look_up = |at: usize| table.read().unwrap_or_else(|poisoned| poisoned.into_inner())[&at].clone();
     let measure = |call: &Call<'_>| rate(scale.of(5_000), 1, || call(fastrand::usize(..devices.len())));
-    scale.compare_blocks(&format!("call any of {count} entities"), "an actor", || {
+    scale.compare_blocks(&format!("call any of {count} entities, {place}"), "an actor", || {
         scale.block([&|| measure(&|at| devices[at].add()), &|| measure(&|at| counters[at].add())])
     })?;
     scale.compare_blocks("  with `of(key)` for each call", "an actor in a locked table", || {
         scale.block([&|| measure(&|at| Device::of(at as u64).add()), &|| measure(&|at| look_up(at).add())])
+    })?;
+    for (device, counter) in devices.iter().zip(&mut counters) {
+        device.raw().stop().get()?;
+        actinic::get([device.add(), device.add()])?;
+        *counter = Counter::remote();
+        actinic::get([counter.add(), counter.add()])?;
+    }
+    scale.compare_blocks("  through handles that have outlived a passivation", "an actor", || {
+        scale.block([&|| measure(&|at| devices[at].add()), &|| measure(&|at| counters[at].add())])
     })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! It is a program of its own, since a durable class makes each runtime of its executable open a storage. Arguments: `--quick` for tiny
 //! sizes, and the names of sections. The variable `POSTGRES_URL` adds that database to the stores.
+//! The variable `ROW` selects the paired rows that contain its text, for a profiler.
 
 mod durable;
 mod entities;
@@ -49,6 +50,9 @@ impl Scale {
     ///
     /// The interval comes from order statistics (Le Boudec, *Performance Evaluation of Computer and Communication Systems*, theorem 2.1).
     fn compare_blocks(self, row: &str, floor: &str, block: impl Fn() -> Outcome<Block>) -> Outcome {
+        if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
+            return Ok(());
+        }
         let blocks: Vec<Block> = (0..self.of(BLOCKS)).map(|_| block()).collect::<Outcome<_>>()?;
         let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
         let [low, ratio, high] = of(|block| block.ratio);
@@ -96,10 +100,11 @@ fn main() -> Outcome {
     let (flags, chosen): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument == "--quick");
     type Section = fn(Scale) -> Outcome;
-    let sections: [(&str, Section); 6] = [
+    let sections: [(&str, Section); 7] = [
         ("activations", entities::activations),
         ("calls", entities::calls),
         ("crowd", entities::crowd),
+        ("remote-crowd", entities::remote_crowd),
         ("durable", durable::calls),
         ("reminders", durable::reminders),
         ("web", web::handlers),

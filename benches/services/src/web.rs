@@ -17,6 +17,7 @@ use actinic::{
 };
 use actix_web::{
     dev::ServerHandle,
+    rt::time::sleep,
     web::{get, Data, Json},
     App, HttpServer, Route,
 };
@@ -96,35 +97,59 @@ async fn sent(hits: Data<actix::Addr<ActixHits>>) -> Option<Json<u64>> {
     hits.send(Hit).await.ok().map(Json)
 }
 
-/// Each message starts a turn, and carries the channel for its end.
-type Turns = mpsc::Receiver<mpsc::Sender<()>>;
+/// Reads the counter of the handlers.
+type Count = Arc<dyn Fn() -> Result<u64, TaskError> + Send + Sync>;
 
-/// Blocks the thread of a server between its turns. After the last one, the server runs freely.
-async fn take_turns(turns: Arc<Mutex<Turns>>) {
-    let next = || lock(&turns).recv();
-    while let Ok(ended) = next() {
-        actix_web::rt::time::sleep(TURN).await;
-        let _ = ended.send(());
+/// One turn of a server. The server reads the counter itself: another thread would take its core, and contend for the counter.
+struct Turn {
+    count: Count,
+    rate: mpsc::Sender<Result<f64, TaskError>>,
+}
+
+impl Turn {
+    /// The requests per second.
+    async fn measure(&self) -> Result<f64, TaskError> {
+        sleep(WARM_UP).await;
+        let (before, began) = ((self.count)()?, Instant::now());
+        sleep(TURN - WARM_UP).await;
+        Ok(((self.count)()? - before) as f64 / began.elapsed().as_secs_f64())
     }
 }
 
-/// A server with one worker, and its load. Each row has its own, since a later route costs more than the first.
+/// Blocks the thread of a server between its turns. After the last one, the server runs freely.
+async fn take_turns(turns: Option<mpsc::Receiver<Turn>>) {
+    for turn in turns.into_iter().flatten() {
+        let _ = turn.rate.send(turn.measure().await);
+    }
+}
+
+/// What a server and its floor have in common.
+#[derive(Clone, Copy)]
+struct Shape {
+    /// A parameter in it costs Actix-web a regular expression.
+    path: &'static str,
+    threads: usize,
+}
+
+/// A server and its load. Each row has its own, since a later route costs more than the first.
 struct Loaded {
-    turns: mpsc::Sender<mpsc::Sender<()>>,
+    /// One for each thread of the server.
+    turns: Vec<mpsc::Sender<Turn>>,
     wrk: Child,
     server: ServerHandle,
 }
 
 macro_rules! serve {
-    ($seconds:expr, $app:expr) => {
+    ($seconds:expr, $threads:expr, $app:expr) => {
         TcpListener::bind("127.0.0.1:0").and_then(|listener| {
-            let (url, (turns, of_server)) = (format!("http://{}/hits", listener.local_addr()?), mpsc::channel());
+            let url = format!("http://{}/hits", listener.local_addr()?);
+            let (turns, of_server): (_, Vec<_>) = (0..$threads).map(|_| mpsc::channel()).unzip();
             let of_server = Arc::new(Mutex::new(of_server));
             let app = move || {
-                actix_web::rt::spawn(take_turns(of_server.clone()));
+                actix_web::rt::spawn(take_turns(lock(&of_server).pop()));
                 $app
             };
-            let server = HttpServer::new(app).workers(1).disable_signals().listen(listener)?.run();
+            let server = HttpServer::new(app).workers($threads).disable_signals().listen(listener)?.run();
             let handle = server.handle();
             std::thread::spawn(move || actix_web::rt::System::new().block_on(server));
             let mut wrk = Command::new("wrk");
@@ -135,15 +160,12 @@ macro_rules! serve {
 }
 
 impl Loaded {
-    /// The requests per second of one turn. `count` reads the counter of the handler.
-    fn turn(&self, count: &dyn Fn() -> Outcome<u64>) -> Outcome<f64> {
-        let (ended, end) = mpsc::channel();
-        self.turns.send(ended)?;
-        std::thread::sleep(WARM_UP);
-        let (before, began) = (count()?, Instant::now());
-        end.recv()?;
-        let seconds = began.elapsed().as_secs_f64();
-        Ok((count()? - before) as f64 / seconds)
+    /// The requests per second of one turn.
+    fn turn(&self, count: &Count) -> Outcome<f64> {
+        let (rate, measured) = mpsc::channel();
+        self.turns.iter().try_for_each(move |thread| thread.send(Turn { count: count.clone(), rate: rate.clone() }))?;
+        // Each thread reads the total of all.
+        Ok(measured.iter().sum::<Result<f64, _>>()? / self.turns.len() as f64)
     }
 
     /// Waits for the end of `wrk`. An error if a request has failed.
@@ -165,36 +187,40 @@ pub(crate) fn handlers(scale: Scale) -> Outcome {
     let mutex = Data::new(Mutex::new(0_u64));
     // A turn lasts a little longer than its timer.
     let seconds = (TURN * 2 * scale.of(PAIRS) as u32).mul_f64(1.1).as_secs() + 1;
-    let with_actor = |path: &'static str, route: fn() -> Route| {
-        let (hits, requests) = (hits.clone(), requests.clone());
-        serve!(seconds, App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
+    let with_actor = |route: fn() -> Route| {
+        let (hits, requests) = (&hits, &requests);
+        move |Shape { path, threads }| {
+            let (hits, requests) = (hits.clone(), requests.clone());
+            serve!(seconds, threads, App::new().app_data(hits.clone()).wrap(requests.clone()).route(path, route()))
+        }
     };
-    // The floors have no middleware. A path parameter costs Actix-web a regular expression, so that row has a floor of its own.
-    let with_mutex = |path: &'static str| {
+    // The floors have no middleware.
+    let with_mutex = |Shape { path, threads }| {
         let mutex = mutex.clone();
-        serve!(seconds, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
+        serve!(seconds, threads, App::new().app_data(mutex.clone()).route(path, get().to(locked)))
     };
     let peer = start_actix_hits(mutex.clone())?;
-    let count = || Ok(hits.inline().get()? + *lock(&mutex));
-    let compare = |row: &str, floor_path: &'static str, start: &dyn Fn() -> std::io::Result<Loaded>| {
+    let counters = (hits.clone(), mutex.clone());
+    let count: Count = Arc::new(move || Ok(counters.0.inline().get()? + *lock(&counters.1)));
+    let compare = |row: &str, shape: Shape, start: &dyn Fn(Shape) -> std::io::Result<Loaded>| {
         scale.compare_blocks(row, "a Mutex", || {
-            let (server, floor) = (start()?, with_mutex(floor_path)?);
+            let (server, floor) = (start(shape)?, with_mutex(shape)?);
             let block = scale.block([&|| server.turn(&count), &|| floor.turn(&count)])?;
             [server, floor].into_iter().try_for_each(Loaded::finish).map(|()| block)
         })
     };
-    compare("requests to an actor, inline method", "/hits", &|| {
-        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())))
-    })?;
-    compare("requests to an actor by name, inline method", "/{name}", &|| {
-        with_actor("/{name}", || get().to(|hits: Named<HitsHandle>| web::json(hits.inline())))
-    })?;
-    compare("requests to an actor, ordinary method", "/hits", &|| {
-        with_actor("/hits", || get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())))
-    })?;
-    compare("requests to a plain Actix actor, without Actinic", "/hits", &|| {
+    let inline = with_actor(|| get().to(|hits: Actor<HitsHandle>| web::json(hits.inline())));
+    let named = with_actor(|| get().to(|hits: Named<HitsHandle>| web::json(hits.inline())));
+    let ordinary = with_actor(|| get().to(|hits: Actor<HitsHandle>| web::json(hits.queued())));
+    let plain = Shape { path: "/hits", threads: 1 };
+    compare("requests to an actor, inline method", plain, &inline)?;
+    compare("requests to an actor by name, inline method", Shape { path: "/{name}", ..plain }, &named)?;
+    compare("requests on two threads, inline method", Shape { threads: 2, ..plain }, &inline)?;
+    compare("requests to an actor, ordinary method", plain, &ordinary)?;
+    compare("requests on two threads, ordinary method", Shape { threads: 2, ..plain }, &ordinary)?;
+    compare("requests to a plain Actix actor, without Actinic", plain, &|Shape { path, threads }| {
         let peer = peer.clone();
-        serve!(seconds, App::new().app_data(peer.clone()).route("/hits", get().to(sent)))
+        serve!(seconds, threads, App::new().app_data(peer.clone()).route(path, get().to(sent)))
     })?;
-    compare("control: requests to another Mutex", "/hits", &|| with_mutex("/hits"))
+    compare("control: requests to another Mutex", plain, &with_mutex)
 }
