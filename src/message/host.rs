@@ -469,7 +469,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
 struct Inbox<A: Actor> {
     receiver: channel::AddressReceiver<A>,
     own: Option<Arc<Mutex<OwnMailbox<A>>>>,
-    /// A message of the proxy that waits for earlier ones in `own`.
+    /// A message of the proxy that waits for earlier ones in `own`, or one that was put back.
     delivery: Option<Envelope<A>>,
     /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
     accepted: Option<VecDeque<Envelope<A>>>,
@@ -479,7 +479,9 @@ struct Inbox<A: Actor> {
 
 impl<A: Actor> Inbox<A> {
     fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
-        let Some(mut own) = self.own.as_ref().map(|own| own.lock()) else { return receive(&mut self.receiver, cx) };
+        let Some(mut own) = self.own.as_ref().map(|own| own.lock()) else {
+            return self.delivery.take().or_else(|| receive(&mut self.receiver, cx));
+        };
         if self.delivery.is_none() {
             self.delivery = receive(&mut self.receiver, cx).inspect(|_| own.on_delivery(cx));
         }
@@ -496,6 +498,14 @@ impl<A: Actor> Inbox<A> {
             cx.waker().wake_by_ref();
         }
         self.accepted.get_or_insert(received).pop_front()
+    }
+
+    /// Keeps the message from [`Inbox::next`] for the next life of an actor from a factory.
+    fn put_back(&mut self, message: Envelope<A>) {
+        match &mut self.accepted {
+            Some(accepted) => accepted.push_front(message),
+            None => self.delivery = Some(message),
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -526,12 +536,11 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
         let proxy = proxy.filter(|_| !self.has_one_life || !self.hosting.lives.is_closing());
         let _entered = self.responses.enter();
         self.is_empty.set(false);
+        // The proxy is taken down at once. The change of its permit follows, and wakes the host.
+        let is_over =
+            || proxy.as_ref().is_some_and(|proxy| proxy.is_taken_down()) || !self.hosting.lives.is_permitted(self.life);
         while mailbox.budget > 0 {
-            // The proxy is taken down at once. The change of its permit follows, and wakes the host.
-            if ctx.waiting()
-                || proxy.as_ref().is_some_and(|proxy| proxy.is_taken_down())
-                || !self.hosting.lives.is_permitted(self.life)
-            {
+            if ctx.waiting() || is_over() {
                 return Poll::Pending;
             }
             // Read first, so that messages from before the last address was dropped are taken below.
@@ -540,6 +549,11 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
                 self.hosting.lives.is_closing(),
             );
             match mailbox.next(is_closing, cx) {
+                // A kill or a restart, and then this message, can have followed the check above.
+                Some(message) if !self.has_one_life && is_over() => {
+                    mailbox.put_back(message);
+                    return Poll::Pending;
+                }
                 Some(mut message) => {
                     mailbox.budget -= 1;
                     self.hosting.on_message();

@@ -161,7 +161,9 @@ impl Lives {
     /// A life of the proxy begins.
     pub(super) fn permit(&self, proxy: Option<&Arc<dyn AnyActor>>) {
         self.change(|state| {
-            (state.permits, state.is_permitted, state.proxy) = (state.permits + 1, true, proxy.map(Arc::downgrade))
+            (state.permits, state.is_permitted) = (state.permits + 1, true);
+            // A killed proxy is no longer in the directory, but the host must still find it.
+            state.proxy = proxy.map(Arc::downgrade).or(state.proxy.take());
         });
     }
 
