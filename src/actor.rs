@@ -4,6 +4,7 @@
 //! cluster; its handle is the same in both cases.
 
 mod create;
+mod place;
 mod placement;
 pub(crate) mod remote;
 pub(crate) mod replay;
@@ -11,12 +12,13 @@ pub(crate) mod stop;
 pub(crate) mod timers;
 
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
+pub(crate) use self::place::Place;
 
 use std::{
     collections::{btree_map::Entry, BTreeSet},
     fmt,
     hash::{Hash, Hasher},
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -27,7 +29,6 @@ use actinic_actors::{
     },
     data::codec,
     error::{TaskError, TaskErrorKind},
-    options::Lifetime,
     protocol::LinkedActor,
     runtime::{
         actor::{mailbox::ActorPhase, open_watch::OpenWatch, ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
@@ -41,10 +42,9 @@ use actinic_actors::{
     supervision::Exit,
 };
 use actinic_gcs::{spec, ActorId};
-use once_cell::race::OnceBox;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use self::{create::typed, timers::LatestCall};
+use self::{create::typed, place::Referent, timers::LatestCall};
 use crate::{
     arg::ArgSet,
     data::Data,
@@ -179,50 +179,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     }
 }
 
-/// The process of an actor.
-pub(crate) enum Place<A: Send + Sync + 'static> {
-    /// This process.
-    Here(Arc<ActorCell<A>>),
-    /// Another process of the cluster.
-    There(Arc<RemoteActor>),
-    /// Wherever the entity is activated.
-    Entity(Arc<TypedEntity<A>>),
-}
-
-struct Shared<A: Send + Sync + 'static> {
-    place: Result<Place<A>, TaskError>,
-    /// Boxed, since few handles have them.
-    rare: OnceBox<RareHandleFields>,
-}
-
-#[derive(Default)]
-struct RareHandleFields {
-    /// The result of the first [`ActorHandle::watch`].
-    watched: OnceLock<ObjectRef<Exit>>,
-    /// For a hosted actor's handle to itself: a reference that the actor's owner counts.
-    counted: OnceLock<Arc<RemoteActor>>,
-}
-
-impl<A: Send + Sync + 'static> Drop for Shared<A> {
-    fn drop(&mut self) {
-        match &self.place {
-            Ok(Place::Here(cell)) if cell.options().lifetime == Lifetime::Job => cell.clone().handle_gone(),
-            Ok(Place::There(remote)) => remote.remove_handle(),
-            _ => {}
-        }
-    }
-}
-
 /// A handle to an actor. After its last handle is dropped, the actor answers the remaining calls and ends, unless it is detached.
-pub struct ActorHandle<A: Send + Sync + 'static> {
-    shared: Arc<Shared<A>>,
-}
-
-impl<A: Send + Sync + 'static> Clone for ActorHandle<A> {
-    fn clone(&self) -> Self {
-        Self { shared: self.shared.clone() }
-    }
-}
+pub struct ActorHandle<A: Send + Sync + 'static>(Referent<A>);
 
 /// A handle that does not keep its actor alive.
 pub struct WeakHandle<A: Send + Sync + 'static>(WeakPlace<A>);
@@ -263,25 +221,18 @@ impl<A: Send + Sync + 'static> WeakHandle<A> {
     fn try_upgrade(&self) -> Result<Option<ActorHandle<A>>, NoAnswer> {
         Ok(match &self.0 {
             WeakPlace::Here(cell) => cell.upgrade().and_then(|cell| ActorHandle::to(&cell, false)),
-            WeakPlace::There(remote) => remote.upgrade()?.map(|remote| ActorHandle::at(Ok(Place::There(remote)))),
-            WeakPlace::Entity(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity.clone())))),
+            WeakPlace::There(remote) => remote.upgrade()?.map(ActorHandle::there),
+            WeakPlace::Entity(entity) => Some(ActorHandle::of_entity(entity.clone())),
             WeakPlace::Nowhere => None,
         })
     }
 }
 
 impl<A: Send + Sync + 'static> ActorHandle<A> {
-    pub(crate) fn at(place: Result<Place<A>, TaskError>) -> Self {
-        if let Ok(Place::There(remote)) = &place {
-            remote.add_handle();
-        }
-        Self { shared: Arc::new(Shared { place, rare: OnceBox::new() }) }
-    }
-
     /// Creates another handle to an actor of this process. `None` if the actor has ended. If no handle exists at present, also
     /// `None`, unless `revived` is set.
     pub(crate) fn to(cell: &Arc<ActorCell<A>>, revived: bool) -> Option<Self> {
-        cell.hold(revived).then(|| Self::at(Ok(Place::Here(cell.clone()))))
+        cell.hold(revived).then(|| Self::here(cell.clone()))
     }
 
     fn current() -> Option<Self> {
@@ -292,26 +243,16 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             task.local_actor().or_else(|| context::with_thread(|thread| thread.node.actors.get(actor)).ok()?)?;
         let cell = cell.into_any().downcast::<ActorCell<A>>().ok()?;
         if let Some(entity) = EntityRef::of_cell(&*cell) {
-            return Some(Self::at(Ok(Place::Entity(entity.typed()))));
+            return Some(Self::of_entity(entity.typed()));
         }
         // A killed actor counts no further handles, but its code that still runs expects one.
-        let Some(handle) = Self::to(&cell, true) else { return Some(Self::at(Ok(Place::Here(cell)))) };
+        let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
         let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
         if let Some(Ok(counted)) = core.and_then(|core| core.share_hosted(actor)) {
-            let _ = handle.shared.rare.get_or_init(Box::default).counted.set(counted);
+            let _ = handle.rare().map(|rare| rare.counted.set(counted));
         }
         Some(handle)
-    }
-
-    #[inline]
-    pub(crate) fn place(&self) -> Result<&Place<A>, TaskError> {
-        self.shared.place.as_ref().map_err(Clone::clone)
-    }
-
-    /// The id of the actor, or the address of the error if there is no actor.
-    fn key(&self) -> Result<ActorId, usize> {
-        self.id().map_err(|_| Arc::as_ptr(&self.shared) as usize)
     }
 
     /// The actor as the end of a link on a cluster.
@@ -487,7 +428,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// of a handle return the same object. With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
     #[must_use]
     pub fn watch(&self) -> ObjectRef<Exit> {
-        if let Some(watched) = self.shared.rare.get().and_then(|rare| rare.watched.get()) {
+        if let Some(watched) = self.rare().and_then(|rare| rare.watched.get()) {
             return watched.clone();
         }
         let watched = || {
@@ -509,7 +450,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             Ok(ObjectRef::of(object))
         };
         match watched() {
-            Ok(watched) => self.shared.rare.get_or_init(Box::default).watched.get_or_init(|| watched).clone(),
+            Ok(watched) => self.rare().map_or(&watched, |rare| rare.watched.get_or_init(|| watched.clone())).clone(),
             Err(error) => ObjectRef::failed(error),
         }
     }
@@ -719,16 +660,16 @@ impl<'de, A: Send + Sync + 'static> Deserialize<'de> for ActorHandle<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let index = match EncodedHandle::deserialize(deserializer)? {
             EncodedHandle::Ok(codec::RefIndex(index)) => index,
-            EncodedHandle::Err(error) => return Ok(Self::at(Err(error))),
-            EncodedHandle::Entity(key) => return Ok(Self::at(EntityRef::decoded::<A>(&key).map(Place::Entity))),
+            EncodedHandle::Err(error) => return Ok(Self::nowhere(error)),
+            EncodedHandle::Entity(key) => {
+                return Ok(EntityRef::decoded::<A>(&key).map_or_else(Self::nowhere, Self::of_entity))
+            }
         };
         let handle = codec::decode_ref(index)
             .ok_or_else(|| de::Error::custom("an actor's handle can only be decoded as part of an object"))?;
         let other = || de::Error::custom("the handle belongs to another class");
         match handle.downcast::<RemoteActor>() {
-            Ok(remote) if remote.wire().type_name == std::any::type_name::<A>() => {
-                Ok(Self::at(Ok(Place::There(remote))))
-            }
+            Ok(remote) if remote.wire().type_name == std::any::type_name::<A>() => Ok(Self::there(remote)),
             Ok(_) => Err(other()),
             Err(handle) => handle.downcast::<Self>().map(|handle| Self::clone(&handle)).map_err(|_| other()),
         }

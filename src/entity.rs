@@ -53,6 +53,7 @@
 //! `docs/SERVICES.md` is the guide, and `docs/SEMANTICS.md` lists the guarantees.
 
 mod activation;
+mod actor_cache;
 pub(crate) mod address;
 pub(crate) mod call;
 pub(crate) mod class;
@@ -116,7 +117,7 @@ const NAME_BYTES_MAX: usize = 255;
 ///
 /// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
 /// is logged. If it panics, the message is sent again, for about ten minutes and after each restart. While the entity or the storage is
-/// not available, its messages wait. Messages from one entity to another keep their order, except for one that is sent again after a failure.
+/// not available, its messages wait. Messages from one entity to another keep their order, except that later ones overtake one that panics.
 pub trait Entity: Handle<Actor: EntityClass> {
     /// The key of the entity.
     ///
@@ -340,5 +341,5 @@ impl<'a> Stored<'a> {
 pub fn entity_of<A: EntityClass>(key: Arg<A::Key>) -> A::Handle {
     let address = key.resolve().and_then(|key| Address::of_key(A::entity_type(), &key));
     let entity = address.map(|address| EntityRef::new(A::entity_type(), address).typed());
-    A::Handle::from_raw(ActorHandle::at(entity.map(Place::Entity)))
+    A::Handle::from_raw(entity.map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
 }

@@ -272,6 +272,7 @@ pub fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> <M::Out
 }
 
 fn call_here<M: Method>(actor: &Arc<ActorCell<M::Actor>>, args: M::Args) -> <M::Out as Output>::Refs {
+    actor.prefetch(None);
     let called = context::with_thread(|thread| call_on::<M>(thread, actor, args));
     called.unwrap_or_else(|error| M::Out::failed(error, None))
 }
@@ -286,7 +287,17 @@ pub(crate) fn call_on<M: Method>(
     if !M::IS_INLINE {
         return call_as_task::<M>(thread, actor, args);
     }
-    inline::try_call::<M>(thread, actor, args).unwrap_or_else(|args| call_as_task::<M>(thread, actor, args))
+    inline::try_call::<M>(thread, actor, args).unwrap_or_else(|args| call_inline_as_task::<M>(thread, actor, args))
+}
+
+/// Few inline calls need this. Out of line, it takes no room among their instructions.
+#[cold]
+fn call_inline_as_task<M: Method>(
+    thread: &ThreadState,
+    actor: &Arc<ActorCell<M::Actor>>,
+    args: M::Args,
+) -> <M::Out as Output>::Refs {
+    call_as_task::<M>(thread, actor, args)
 }
 
 #[inline]

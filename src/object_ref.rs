@@ -321,14 +321,20 @@ pub(crate) fn codec_error<T>(error: &codec::CodecError) -> TaskError {
 }
 
 /// Creates an object of `value`: unencoded if it is small, otherwise in the store.
+#[inline]
 pub(crate) fn seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: ObjectId, value: T) -> Outcome<T> {
     counters.add(Count::Objects, 1);
-    let limit = node.config.inline_bytes_max;
-    if !std::mem::needs_drop::<T>() && size_of::<T>() <= limit {
+    if !std::mem::needs_drop::<T>() && size_of::<T>() <= node.config.inline_bytes_max {
         counters.add(Count::ObjectBytes, size_of::<T>() as u64);
         return Ok(Stored::Live(value));
     }
-    match codec::encode_owned_if_larger(value, limit).map_err(|error| codec_error::<T>(&error))? {
+    measure_and_seal(node, counters, id, value)
+}
+
+fn measure_and_seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: ObjectId, value: T) -> Outcome<T> {
+    match codec::encode_owned_if_larger(value, node.config.inline_bytes_max)
+        .map_err(|error| codec_error::<T>(&error))?
+    {
         OwnedMeasured::Large(encoded) => {
             counters.add(Count::ObjectBytes, encoded.size_bytes() as u64);
             store(node, id, encoded)
@@ -391,6 +397,7 @@ impl<T: Data> ObjectCell<T> {
         Arc::new(Self { id, slot: ResultSlot::default(), producer: Mutex::default() })
     }
 
+    #[inline]
     pub(crate) fn filled(id: ObjectId, outcome: Outcome<T>) -> Arc<Self> {
         Arc::new(Self { id, slot: ResultSlot::filled(outcome), producer: Mutex::default() })
     }

@@ -60,13 +60,25 @@ fn a_task_with_its_reference_takes_under_230_bytes() {
     assert!((100..230).contains(&bytes), "{bytes} bytes");
 }
 
+fn started(rt: &Runtime, actors: Vec<IdleHandle>) -> Vec<IdleHandle> {
+    rt.get(actors.iter().map(IdleHandle::ping).collect::<Vec<_>>()).unwrap();
+    context::with_thread(|thread| thread.node.clone()).unwrap().gcs.flush().unwrap();
+    actors
+}
+
 #[test]
 fn an_idle_actor_with_its_row_takes_under_2_kb() {
-    let bytes = bytes_each(12_000, |rt| {
-        let actors: Vec<IdleHandle> = (0..BATCH).map(|_| Idle::remote()).collect();
-        rt.get(actors.iter().map(IdleHandle::ping).collect::<Vec<_>>()).unwrap();
-        context::with_thread(|thread| thread.node.clone()).unwrap().gcs.flush().unwrap();
-        actors
-    });
+    let bytes = bytes_each(12_000, |rt| started(rt, (0..BATCH).map(|_| Idle::remote()).collect()));
     assert!((1_000..2_000).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
+fn actors_with_alternating_options_share_them() {
+    let [equal, alternating] = [1, 4].map(|kinds| {
+        bytes_each(12_000, |rt| {
+            let create = |at| Idle::options().max_pending_calls(10 + at % kinds).remote();
+            started(rt, (0..BATCH).map(create).collect())
+        })
+    });
+    assert!(alternating < equal + 100, "{alternating} and {equal} bytes");
 }

@@ -220,6 +220,7 @@ impl TaskId {
 
     /// The `number`-th task that `self` submits.
     #[must_use]
+    #[inline]
     pub fn child(self, number: u64) -> Self {
         Self(derive(KIND_TASK, self.0, number))
     }

@@ -34,7 +34,7 @@ use actinic_gcs::{
 use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Serialize};
 
-use super::{remote, ActorClass, ActorHandle, Handle, Place};
+use super::{remote, ActorClass, ActorHandle, Handle};
 use crate::{
     arg::ArgSet,
     entity::address::EntityRef,
@@ -82,7 +82,7 @@ pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle 
             }
             .into(),
         };
-        A::Handle::from_raw(ActorHandle::at(Err(error)))
+        A::Handle::from_raw(ActorHandle::nowhere(error))
     })
 }
 
@@ -174,7 +174,7 @@ pub fn child_watcher<A: ActorClass>(parent: Arc<dyn AnyActor>, call: fn(&A::Hand
     let parent = parent.into_any().downcast::<ActorCell<A>>().ok().as_ref().map(Arc::downgrade).unwrap_or_default();
     Box::new(move |child, exit| {
         let handle_to = |cell: Arc<ActorCell<A>>| match EntityRef::of_cell(&*cell) {
-            Some(entity) => Some(ActorHandle::at(Ok(Place::Entity(entity.typed())))),
+            Some(entity) => Some(ActorHandle::of_entity(entity.typed())),
             None => ActorHandle::to(&cell, true),
         };
         if let Some(handle) = parent.upgrade().filter(|cell| !cell.is_ending()).and_then(handle_to) {
@@ -221,7 +221,7 @@ fn create_here<A: ActorClass>(
     let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, None));
     let parts = ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras };
     let cell = ActorCell::new(node, parts);
-    let handle = ActorHandle::at(Ok(Place::Here(cell.clone())));
+    let handle = ActorHandle::here(cell.clone());
     if let Some(name) = &name {
         node.actors.name(&namespace, name, id);
     }

@@ -220,7 +220,7 @@ pub(super) fn create<A: ActorClass>(
     // The arguments of a detached actor are sent with the request, because it outlives this process.
     let args = if actor.wire().detached { args } else { args.promoted(thread) };
     construct_when_ready::<A>(core, &actor, args);
-    Ok(A::Handle::from_raw(ActorHandle::at(Ok(Place::There(actor)))))
+    Ok(A::Handle::from_raw(ActorHandle::there(actor)))
 }
 
 /// The longest wait for the end of an actor that cannot be shared, because it has no handle left.
@@ -343,7 +343,7 @@ pub(crate) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> R
         return Ok(None);
     }
     let wire = wire_of::<A>(&info.spec);
-    Ok(core.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::at(Ok(Place::There(actor))))))
+    Ok(core.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::there(actor))))
 }
 
 /// Waits for the arguments of a constructor.

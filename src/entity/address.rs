@@ -16,7 +16,7 @@ use actinic_actors::{
     runtime::{
         actor::{
             timer::{Tick, Timed, Timers},
-            ActorCell, AnyActor, TimerHandle,
+            AnyActor, TimerHandle,
         },
         context,
     },
@@ -29,6 +29,7 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
 
 use super::{
     activation::Activation,
+    actor_cache::ActorCache,
     class::{self, EntityType},
     own_timer,
     remote_call::Target,
@@ -162,9 +163,8 @@ impl fmt::Display for Address {
 
 /// The content of a handle to an entity of class `A`.
 pub(crate) struct TypedEntity<A> {
-    /// The actor of the first live activation that a call has found. While it lives, a call needs no lookup.
     /// Only set in an embedded runtime, for a class that is not durable.
-    pub(super) actor: OnceLock<Arc<ActorCell<A>>>,
+    pub(super) actor: ActorCache<A>,
     entity: EntityRef,
 }
 
@@ -242,7 +242,7 @@ impl EntityRef {
     /// `A` must be the type of its class.
     #[inline]
     pub(crate) fn typed<A>(self) -> Arc<TypedEntity<A>> {
-        Arc::new(TypedEntity { actor: OnceLock::new(), entity: self })
+        Arc::new(TypedEntity { actor: ActorCache::default(), entity: self })
     }
 
     /// The reference in a decoded handle of class `A`.

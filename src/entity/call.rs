@@ -61,7 +61,7 @@ pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> 
     };
     let called = context::with_thread(|thread| {
         let mut args = args;
-        if let Some(actor) = entity.actor.get() {
+        if let Some(actor) = entity.actor.get(&mut None) {
             match call_if_open::<M>(thread, actor, args) {
                 Ok(refs) => return refs,
                 Err(unused) => args = unused,
@@ -167,7 +167,7 @@ fn find_and_call<M: Method>(
     args: M::Args,
 ) -> Result<Refs<M>, TaskError> {
     let called = match (!entity.class.is_durable()).then(|| host.find_actor(&entity.address)).flatten() {
-        Some(actor) => call_if_open::<M>(thread, &actor, args).inspect(|_| _ = entity.actor.get_or_init(|| actor)),
+        Some(actor) => call_if_open::<M>(thread, &actor.cell, args).inspect(|_| entity.actor.set(actor)),
         None => Err(args),
     };
     called.or_else(|args| {

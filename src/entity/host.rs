@@ -2,6 +2,7 @@
 //! node has one in a worker, and its [member](super::member) decides which partitions it owns.
 
 use std::{
+    any::Any,
     collections::HashMap,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -15,7 +16,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
-        actor::ActorCell,
+        actor::{cell::PrefetchHint, ActorCell},
         blocking,
         context::{self, ThreadState},
         counters::Count,
@@ -32,6 +33,7 @@ use rustix::time::{clock_gettime, ClockId};
 
 use super::{
     activation::Activation,
+    actor_cache::FoundActor,
     address::Address,
     class::{self, EntityType},
     client::Client,
@@ -56,17 +58,31 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The first and the longest wait between two attempts.
 const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
+/// An activation in the table of its partition.
+struct Listed {
+    activation: Arc<Activation>,
+    /// Its actor. A lookup through the activation would cost two more cache misses.
+    actor: Arc<dyn Any + Send + Sync>,
+    hint: PrefetchHint,
+}
+
+impl Listed {
+    fn new(activation: Arc<Activation>) -> Self {
+        Self { actor: activation.cell.clone().into_any(), hint: activation.cell.prefetch_hint(), activation }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Partition {
     /// The latest activation of each entity.
-    activations: RwLock<HashMap<Address, Arc<Activation>>>,
+    activations: RwLock<HashMap<Address, Listed>>,
     tenure: RwLock<Option<Arc<Tenure>>>,
     pub(super) is_owned: AtomicBool,
 }
 
 impl Partition {
     pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
-        self.activations.read().values().cloned().collect()
+        self.activations.read().values().map(|listed| listed.activation.clone()).collect()
     }
 
     pub(super) fn addresses(&self) -> Vec<Address> {
@@ -75,7 +91,7 @@ impl Partition {
 
     /// The latest activation of the entity with this address.
     pub(super) fn find(&self, address: &[u8]) -> Option<Arc<Activation>> {
-        self.activations.read().get(address).cloned()
+        self.activations.read().get(address).map(|listed| listed.activation.clone())
     }
 
     /// While the result exists, no activation is created or closed.
@@ -256,8 +272,11 @@ impl Host {
     }
 
     /// The actor of the latest activation, which may be closed.
-    pub(super) fn find_actor<A: 'static>(&self, address: &Address) -> Option<Arc<ActorCell<A>>> {
-        Some(self.partitions[usize::from(address.partition())].activations.read().get(address)?.actor().clone())
+    pub(super) fn find_actor<A: Send + Sync + 'static>(&self, address: &Address) -> Option<FoundActor<A>> {
+        let activations = self.partitions[usize::from(address.partition())].activations.read();
+        let Listed { actor, hint, .. } = activations.get(address)?;
+        actor.downcast_ref::<ActorCell<A>>()?.prefetch(Some(hint));
+        Some(FoundActor { cell: actor.clone().downcast().ok()?, hint: *hint })
     }
 
     /// Whether `actor` is an activation of this entity that is not gone.
@@ -276,23 +295,23 @@ impl Host {
         address: &Address,
         add_call: impl FnOnce(&Arc<Activation>) -> R,
     ) -> Result<R, TaskError> {
-        let activations = &self.partitions[usize::from(address.partition())].activations;
+        let partition = &self.partitions[usize::from(address.partition())];
         loop {
-            let found = activations.read().get(address).cloned();
+            let found = partition.find(address.as_bytes());
             if let Some((activation, _entered)) = found.as_ref().and_then(|found| Some((found, found.enter()?))) {
                 return Ok(add_call(activation));
             }
             let ended = || TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() };
             let running = running(&thread.node).filter(|_| !self.is_closed()).ok_or_else(ended)?;
-            let mut all = activations.write();
-            let former = all.get(address);
+            let mut all = partition.activations.write();
+            let former = all.get(address).map(|listed| &listed.activation);
             if former.is_some_and(|former| !former.is_closed()) {
                 continue;
             }
             let activation = Activation::new(thread, self, (class, address.clone()), former);
             // Entered first, so that the call reaches this activation even if its start fails at once.
             let entered = activation.enter();
-            let former = all.insert(address.clone(), activation.clone());
+            let former = all.insert(address.clone(), Listed::new(activation.clone()));
             drop((all, former));
             thread.counters.add(Count::ActorsCreated, 1);
             let added = add_call(&activation);
@@ -306,7 +325,7 @@ impl Host {
     /// An activation is gone.
     pub(super) fn remove(&self, activation: &Arc<Activation>) {
         let mut all = self.partitions[usize::from(activation.address.partition())].activations.write();
-        let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(latest, activation));
+        let is_latest = all.get(&activation.address).is_some_and(|latest| Arc::ptr_eq(&latest.activation, activation));
         let removed = is_latest.then(|| all.remove(&activation.address));
         drop((all, removed));
     }
@@ -543,7 +562,7 @@ impl Host {
         self.journal.close();
         for partition in &self.partitions {
             let activations = std::mem::take(&mut *partition.activations.write());
-            for activation in activations.values() {
+            for Listed { activation, .. } in activations.values() {
                 // The actor outlives its activation, so it cannot ask that for the lease.
                 if !self.has_lease() {
                     activation.cell.on_moved();

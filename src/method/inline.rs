@@ -13,7 +13,7 @@ use actinic_actors::{
     error::TaskError,
     panics::{self, Panic},
     runtime::{
-        actor::{cell::Crash, ActorCell},
+        actor::{cell::Crash, ActorCell, AnyActor},
         context::{
             self,
             lazy_call::{self, LazyCall},
@@ -76,8 +76,8 @@ pub(crate) fn try_call<M: Method>(
     })
 }
 
-fn create_task<M: Method>(call: LazyCall) -> Arc<dyn Task> {
-    let LazyCall { id, parent, actor, sequence, .. } = call;
+fn create_task<M: Method>(call: LazyCall, actor: Arc<dyn AnyActor>) -> Arc<dyn Task> {
+    let LazyCall { id, parent, sequence, .. } = call;
     let head = TaskHead::new(id, parent, &M::INFO.name, TaskKind::Method(actor.id()), None, None);
     head.sequence.store(sequence, Ordering::Relaxed);
     head.claim_new();

@@ -183,6 +183,25 @@ fn lazy_calls_of_several_threads_are_counted_and_exclusive() {
     });
 }
 
+#[test]
+fn a_lazy_call_gets_the_task_of_its_own_actor() {
+    let (rt, sums) = (lazy().init().unwrap(), [Sum::remote(), Sum::remote()]);
+    for (sum, other) in [(&sums[0], &sums[1]), (&sums[1], &sums[0])] {
+        let kept = when_idle(&rt, sum, || when_idle(&rt, other, || sum.keep()));
+        let running = rt.state().list::<TaskRow>(&StateQuery::new().filter("name=Sum.keep")).unwrap().rows;
+        assert_eq!(running.iter().find(|task| task.id == kept.id().task).unwrap().actor, sum.raw().id().ok());
+    }
+}
+
+#[test]
+fn inline_calls_leave_events_for_other_tasks() {
+    let (rt, sum) = (lazy().task_events(1_000).init().unwrap(), Sum::remote());
+    when_idle(&rt, &sum, || (0..5_000).for_each(|_| drop(sum.read().get())));
+    sum.read_queued().get().unwrap();
+    let query = StateQuery::new().filter("name=Sum.read_queued");
+    wait_until("the call has an event", || !rt.state().list::<TaskRow>(&query).unwrap().rows.is_empty());
+}
+
 /// Holds the thread of its caller, and uses the runtime only afterwards.
 #[remote(in_process = true)]
 struct Forwarder;

@@ -51,6 +51,8 @@ pub const TASK_EVENTS_DEFAULT: usize = 10_000;
 const FLUSH_EVERY: Duration = Duration::from_millis(500);
 /// A budget is full again after so many flushes.
 const REFILLS: i64 = 8;
+/// Calls that could be lazy get one in so many events of the budget.
+const INLINE_SHARE: i64 = 10;
 const FAILURES_MAX: i64 = 1_000;
 const DETAIL_BYTES_MAX: usize = 600;
 /// A batch of this size fits into a frame.
@@ -94,6 +96,8 @@ pub struct Observer {
     engine: Weak<Engine>,
     pub(super) statistics: TaskStatistics,
     starts: Budget,
+    /// The share of `starts` for calls that could be lazy. Without this limit, a busy web server would leave no event for other tasks.
+    inline_starts: Budget,
     failures: Budget,
     /// Whether the task graph is recorded, or this process is a worker. A worker needs each task for its log label and its lease.
     wants_all_tasks: bool,
@@ -128,6 +132,7 @@ impl Observer {
             engine,
             statistics: TaskStatistics::new(config.record_graph),
             failures: Budget::new(starts.max.min(FAILURES_MAX)),
+            inline_starts: Budget::new(starts.max / INLINE_SHARE),
             starts,
             wants_all_tasks: config.record_graph.is_some()
                 || config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver()),
@@ -146,10 +151,10 @@ impl Observer {
         head.set_run_mark(if self.starts.take() { self.stamp() } else { RunMark::Untimed });
     }
 
-    /// Whether the next call needs its task from the start: for an event, or because all do.
+    /// Whether a call that could be lazy needs its task from the start: for an event, which this reserves, or because all do.
     #[inline]
-    pub(super) fn wants_task(&self) -> bool {
-        self.starts.left.load(Relaxed) > 0 || self.wants_all_tasks
+    pub(super) fn claims_task(&self) -> bool {
+        self.wants_all_tasks || self.inline_starts.take()
     }
 
     /// A [lazy call](context::lazy_call) of this method has returned a value, and has no task.
@@ -328,11 +333,11 @@ impl Observer {
 
     /// Returns whether the timer goes on.
     fn on_timer(&self, is_in_cluster: bool) -> bool {
-        let is_idle = !is_in_cluster && self.starts.is_full() && self.failures.is_full();
+        let budgets = [&self.starts, &self.inline_starts, &self.failures];
+        let is_idle = !is_in_cluster && budgets.into_iter().all(Budget::is_full);
         self.has_timer.store(!is_idle, Relaxed);
         self.flush();
-        self.starts.refill();
-        self.failures.refill();
+        budgets.into_iter().for_each(Budget::refill);
         log_label::name_process();
         !is_idle
     }

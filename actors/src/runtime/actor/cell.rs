@@ -11,11 +11,12 @@ mod constructor;
 mod hooks;
 mod inline;
 mod life;
+mod prefetch;
 mod running;
 mod turn;
 
 use std::{
-    cell::Cell,
+    cell::RefCell,
     sync::{atomic::Ordering, Arc, Weak},
     time::Duration,
 };
@@ -30,6 +31,7 @@ pub use self::{
     call_log::{is_replaying, replaying},
     hooks::{Companion, Extras, Hooks, OnChildDeath},
     life::life_of,
+    prefetch::PrefetchHint,
 };
 use self::{
     checkpoints::Checkpoints,
@@ -138,6 +140,7 @@ pub trait AnyActor: Timed {
     fn phase(&self) -> ActorPhase;
     /// Returns the actor as `Any`, to downcast it to its class.
     fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync>;
+    fn prefetch_hint(&self) -> PrefetchHint;
     /// The number of waiting and of running calls.
     fn load(&self) -> (usize, usize);
     /// The cycle that a wait for room in the full mailbox would close on this thread. `None` if another call can start meanwhile.
@@ -327,15 +330,24 @@ pub struct ActorParts<A> {
     pub extras: Option<Box<Extras<A>>>,
 }
 
-/// The options of a new actor. They are large, so consecutive actors of a thread share equal ones.
+/// The options of a new actor. They are large, so the actors of a thread share equal ones, also if their classes alternate.
 fn shared(options: ActorOptions) -> Arc<ActorOptions> {
     thread_local! {
-        static LATEST: Cell<Weak<ActorOptions>> = const { Cell::new(Weak::new()) };
+        /// The latest one is first.
+        static RECENT: RefCell<[Weak<ActorOptions>; 8]> = RefCell::default();
     }
-    let latest = LATEST.try_with(Cell::take).ok().and_then(|latest| latest.upgrade());
-    let options = latest.filter(|latest| **latest == options).unwrap_or_else(|| Arc::new(options));
-    let _ = LATEST.try_with(|latest| latest.set(Arc::downgrade(&options)));
-    options
+    let find = |recent: &RefCell<[Weak<ActorOptions>; 8]>| {
+        recent.borrow().iter().filter_map(Weak::upgrade).find(|recent| **recent == options)
+    };
+    RECENT.try_with(find).ok().flatten().unwrap_or_else(|| {
+        let options = Arc::new(options);
+        let _ = RECENT.try_with(|recent| {
+            let mut recent = recent.borrow_mut();
+            recent.rotate_right(1);
+            recent[0] = Arc::downgrade(&options);
+        });
+        options
+    })
 }
 
 impl<A: Send + Sync + 'static> ActorCell<A> {

@@ -21,6 +21,7 @@ use std::{
 };
 
 use actinic_gcs::TaskId;
+use smallvec::SmallVec;
 
 use self::{
     holders::Holders,
@@ -155,7 +156,7 @@ pub struct MailboxCore<C> {
     /// Whether to run the constructor again after the present run.
     create_again: bool,
     life: Life,
-    groups: Box<[ConcurrencyGroup<C>]>,
+    groups: SmallVec<[ConcurrencyGroup<C>; 1]>,
     shared: u32,
     exclusive: bool,
     stalled: BTreeMap<TaskId, VecDeque<Stalled<C>>>,
@@ -735,14 +736,21 @@ impl<C> MailboxCore<C> {
         }
     }
 
+    #[inline]
     fn can_start(&self) -> bool {
         match self.phase {
             ActorPhase::Pending => false,
             // Once the end is decided, a constructor would run while the supervisor removes its actor.
             ActorPhase::Creating => self.running() == 0 && !self.ends_in_order(),
-            ActorPhase::Alive => self.startable().is_some(),
+            ActorPhase::Alive => self.pending > 0 && self.startable().is_some(),
             ActorPhase::Crashed | ActorPhase::Dead => self.life.has_state && self.running() == 0,
         }
+    }
+
+    /// The address of the default group's queue, for a prefetch.
+    #[must_use]
+    pub fn queue_address(&self) -> usize {
+        self.groups[0].queue.as_slices().0.as_ptr().addr()
     }
 
     /// Starts a queued turn. Returns `false` if another one is active.

@@ -9,7 +9,10 @@
 //! - The parent of a lazy call is no task. So nothing can cancel the call before its task exists.
 //! - No lazy call begins during a drain or a shutdown. Both wait for the running ones.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    sync::{Arc, Weak},
+};
 
 use actinic_gcs::TaskId;
 
@@ -17,21 +20,23 @@ use super::{push_new_frame, with_stack, Frame, ThreadState, STACK};
 use crate::runtime::{actor::AnyActor, task::Task};
 
 /// The parts of the task of a lazy call.
+#[derive(Clone, Copy)]
 pub struct LazyCall {
     pub id: TaskId,
     pub parent: TaskId,
-    pub actor: Arc<dyn AnyActor>,
     /// See [`TaskHead::sequence`](crate::runtime::task::TaskHead::sequence).
     pub sequence: u64,
     pub create_task: CreateTask,
 }
 
 /// Returns the running and registered task of a call. It must not use the frames of the thread.
-pub type CreateTask = fn(LazyCall) -> Arc<dyn Task>;
+pub type CreateTask = fn(LazyCall, Arc<dyn AnyActor>) -> Arc<dyn Task>;
 
 thread_local! {
-    /// `None` once the call has its task.
-    static CALL: RefCell<Option<LazyCall>> = const { RefCell::new(None) };
+    /// The latest lazy call of this thread.
+    static CALL: Cell<Option<LazyCall>> = const { Cell::new(None) };
+    /// Its actor. It stays after the call, so the next call to the same actor changes no reference count.
+    static ACTOR: RefCell<Option<Weak<dyn AnyActor>>> = const { RefCell::new(None) };
 }
 
 /// Whether this thread runs no task and no lazy call, and makes no essential calls.
@@ -41,21 +46,21 @@ pub fn is_allowed(thread: &ThreadState) -> bool {
     let is_outside_of_tasks = |stack: &[Frame]| matches!(stack, [] | [Frame { task: None, is_lazy: false, .. }]);
     thread.essential_parent.get().is_none()
         && STACK.try_with(|stack| is_outside_of_tasks(&stack.borrow())).unwrap_or(false)
-        && CALL.try_with(|_| ()).is_ok()
+        && ACTOR.try_with(|_| ()).is_ok()
 }
 
-/// Pushes the frame of a lazy call, if that [is allowed](is_allowed). [`end`] must follow.
-#[inline]
-pub fn begin(call: LazyCall, name: &'static str, gpus: Option<Arc<[u32]>>) {
+/// Pushes the frame of a lazy call, if that [is allowed](is_allowed). `actor` must live until [`end_task`](super::end_task) pops it.
+#[inline(always)] // As `Frame::of`.
+pub fn begin(call: LazyCall, actor: &Arc<impl AnyActor + 'static>, name: &'static str, gpus: Option<Arc<[u32]>>) {
     push_new_frame(|| Frame { is_lazy: true, gpus, ..Frame::of_callback(call.id, name) });
-    CALL.with_borrow_mut(|own| *own = Some(call));
-}
-
-/// Pops the frame of a lazy call.
-#[inline]
-pub fn end() {
-    super::end_task();
-    drop(CALL.with_borrow_mut(Option::take));
+    // Unlike `with`, `try_with` is inlined.
+    let _ = CALL.try_with(|latest| latest.set(Some(call)));
+    let _ = ACTOR.try_with(|latest| {
+        let mut latest = latest.borrow_mut();
+        if !latest.as_ref().is_some_and(|latest| std::ptr::addr_eq(latest.as_ptr(), Arc::as_ptr(actor))) {
+            *latest = Some(Arc::downgrade(actor) as _);
+        }
+    });
 }
 
 /// Whether the current frame has a task. It creates none.
@@ -78,6 +83,7 @@ impl Frame {
     #[cold]
     fn create_task(&mut self) {
         self.is_lazy = false;
-        self.task = CALL.take().map(|call| (call.create_task)(call));
+        let actor = ACTOR.with_borrow(|actor| actor.as_ref()?.upgrade());
+        self.task = CALL.take().zip(actor).map(|(call, actor)| (call.create_task)(call, actor));
     }
 }

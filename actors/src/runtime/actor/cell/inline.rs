@@ -49,9 +49,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let keeps_calls = self.checkpoints.is_some() || self.options.max_task_retries > 0;
         matches!(access, Access::Exclusive | Access::Reader)
             && !keeps_calls
-            && !self.node.observer.wants_task()
             && self.may_run_inline(thread)
             && lazy_call::is_allowed(thread)
+            && !self.node.observer.claims_task()
     }
 
     /// Runs a [lazy call](lazy_call) if the actor is idle. `run` gets the id of the call, the state and `args`. It must not panic.
@@ -88,10 +88,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         thread.counters.add(Count::TasksSubmitted, 1);
         thread.counters.add(Count::ActorCalls, 1);
         self.running.set_only(id);
-        lazy_call::begin(LazyCall { id, parent, actor: self.clone(), sequence, create_task }, method.name, self.gpus());
+        lazy_call::begin(LazyCall { id, parent, sequence, create_task }, self, method.name, self.gpus());
         let (result, crash) =
             context::with_io(&self.node, || self.node.scheduler.run_on(self.cpu(), || run(id, state, args)));
-        lazy_call::end();
+        context::end_task();
         drop(locked);
         self.end_turn_of_one(crash.as_deref().map(|(call, panic)| (call, panic)), group);
         Ok(result)

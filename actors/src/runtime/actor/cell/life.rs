@@ -382,10 +382,14 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.signals.is_taken_down().then(|| self.inner.lock().died_of().unwrap_or(RESTARTING).to_owned())
     }
 
+    #[inline]
     pub(super) fn end_if_drained(self: &Arc<Self>) {
-        if self.signals.is_held() {
-            return;
+        if !self.signals.is_held() {
+            self.end_unheld_if_drained();
         }
+    }
+
+    fn end_unheld_if_drained(&self) {
         let mut inner = self.inner.lock();
         let reason = if inner.core.refuses_calls() { STOPPED } else { "no handle to it was left" };
         if inner.core.end_if_drained() {
@@ -472,6 +476,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync> {
         self
+    }
+
+    fn prefetch_hint(&self) -> super::PrefetchHint {
+        self.current_hint()
     }
 
     fn load(&self) -> (usize, usize) {
