@@ -47,7 +47,8 @@ mod streams;
 
 use std::{
     future::Future,
-    pin::pin,
+    pin::{pin, Pin},
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -155,12 +156,17 @@ impl ResponseError for Error {
 /// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
 ///
 /// # Errors
-/// The error of the task.
+/// The error of the task, or `TimedOut` at the timeout of [`Requests`].
 pub async fn json<T: Data>(value: ObjectRef<T>) -> Result<Json<T>> {
     if let Some(ready) = value.live_value() {
         return Ok(Json(ready));
     }
-    Ok(Json(value.cancel_on_drop().await?))
+    let mut value = value.cancel_on_drop();
+    future::poll_fn(|cx| match Pin::new(&mut value).poll(cx) {
+        Poll::Ready(value) => Poll::Ready(Ok(Json(value?))),
+        Poll::Pending => requests::take_expiry().map_or(Poll::Pending, |expiry| Poll::Ready(Err(expiry))),
+    })
+    .await
 }
 
 /// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.

@@ -66,9 +66,13 @@ impl<H: Clone + 'static> FromRequest for Actor<H> {
     type Error = actix_web::Error;
     type Future = Ready<Result<Self, Self::Error>>;
 
+    #[inline]
     fn from_request(request: &HttpRequest, _payload: &mut Payload) -> Self::Future {
-        let missing = || ErrorInternalServerError(format!("no {} was given to `app_data`", std::any::type_name::<H>()));
-        future::ready(request.app_data::<H>().cloned().map(Self).ok_or_else(missing))
+        #[cold]
+        fn missing(handle: &str) -> actix_web::Error {
+            ErrorInternalServerError(format!("no {handle} was given to `app_data`"))
+        }
+        future::ready(request.app_data::<H>().cloned().map(Self).ok_or_else(|| missing(std::any::type_name::<H>())))
     }
 }
 
@@ -123,8 +127,8 @@ impl<H: Handle> FromRequest for Named<H> {
             Ok(engine) => (TypeId::of::<H>(), engine),
             Err(error) => return Either::Left(future::ready(Err(error.into()))),
         };
-        let kept = FOUND.with_borrow(|found| found.get(&class)?.get(&*name)?.downcast_ref::<H>().cloned());
-        if let Some(handle) = kept.filter(is_alive) {
+        let kept = FOUND.try_with(|found| found.borrow().get(&class)?.get(&*name)?.downcast_ref::<H>().cloned());
+        if let Some(handle) = kept.ok().flatten().filter(is_alive) {
             return Either::Left(future::ready(Ok(Self(handle))));
         }
         let name = name.into_owned();

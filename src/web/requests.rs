@@ -21,7 +21,8 @@ use actinic_actors::runtime::{
 };
 use actinic_gcs::TaskId;
 use actix_web::{
-    dev::{Service, ServiceRequest, Transform},
+    body::MessageBody,
+    dev::{Service, ServiceRequest, ServiceResponse, Transform},
     http::header::HeaderName,
 };
 use tokio::time::{sleep, Instant, Sleep};
@@ -31,6 +32,11 @@ use crate::{services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");
+
+const FRAME_NAME: &str = "request";
+
+/// The distance between the ids of two requests of a thread: 2¹²⁸ divided by the golden ratio. It is odd, so no id repeats.
+const ID_STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 
 /// The maximum number of unused timers that a thread of a server keeps.
 const TIMERS_KEPT_MAX: usize = 256;
@@ -42,6 +48,11 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
 ///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
+///
+/// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
+/// response. Otherwise the 504 is an `Err` of the service, to which `DefaultHeaders` and CORS middleware add no headers.
+///
+/// A further `Requests` on a scope only adds its timeout, so the shorter one applies.
 ///
 /// A call from another thread, as in `web::block`, is not part of its request, so a drain refuses it.
 ///
@@ -66,11 +77,12 @@ impl Requests {
     }
 }
 
-impl<S> Transform<S, ServiceRequest> for Requests
+impl<S, B> Transform<S, ServiceRequest> for Requests
 where
-    S: Service<ServiceRequest, Error = actix_web::Error, Future: 'static>,
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = actix_web::Error, Future: 'static>,
+    B: MessageBody + 'static,
 {
-    type Response = S::Response;
+    type Response = ServiceResponse;
     type Error = actix_web::Error;
     type Transform = RequestsService<S>;
     type InitError = ();
@@ -82,9 +94,9 @@ where
         actix_web::rt::spawn(start_in_rounds());
         let open = Arc::new(AtomicUsize::new(0));
         Services::of(&self.node).accepted.requests.lock().push(open.clone());
-        let (id, accepted, timers) = (context::next_child(&self.node).1, Cell::new(0), RefCell::default());
-        let thread = Rc::new(ServerThread { id, accepted, open, timers });
-        future::ready(Ok(RequestsService { service: Rc::new(service), settings: self.clone(), thread }))
+        let (latest_id, timers) = (Cell::new(context::next_child(&self.node).1), RefCell::default());
+        let thread = ServerThread { service, settings: self.clone(), latest_id, open, timers };
+        future::ready(Ok(RequestsService(Rc::new(thread))))
     }
 }
 
@@ -108,137 +120,193 @@ async fn start_in_rounds() {
 }
 
 /// The service of [`Requests`] on one thread of a server.
-pub struct RequestsService<S> {
-    service: Rc<S>,
-    settings: Requests,
-    thread: Rc<ServerThread>,
-}
+pub struct RequestsService<S>(Rc<ServerThread<S>>);
 
 /// What the requests of one thread share.
-struct ServerThread {
-    /// The ids of its requests derive from this one.
-    id: TaskId,
-    accepted: Cell<u64>,
+struct ServerThread<S> {
+    service: S,
+    settings: Requests,
+    /// The id under which the latest request makes its calls.
+    latest_id: Cell<TaskId>,
     /// The number of requests without a response. Only this thread changes it.
     open: Arc<AtomicUsize>,
     /// The timers of ended requests. Tokio moves a timer to a later time without a lock, which is cheaper than a new one.
     timers: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
-/// An accepted request.
-struct Accepted {
-    /// `None` after its end.
-    thread: Option<Rc<ServerThread>>,
-    caller: Callback,
-    /// Most requests end at their first poll, and need no timer.
-    timer: Option<Pin<Box<Sleep>>>,
-}
-
-impl Accepted {
-    /// Runs code of the handler as the caller of this request.
-    #[inline]
-    fn run<R>(&mut self, handler: impl FnOnce() -> R) -> R {
-        self.caller.run("request", handler)
-    }
-
-    /// Ready after `timeout` from the first call.
-    fn poll_timeout(&mut self, timeout: Duration, cx: &mut Context<'_>) -> Poll<()> {
+impl<S> ServerThread<S> {
+    fn start_timer(&self, timeout: Duration) -> Pin<Box<Sleep>> {
         let reused = || {
             let deadline = Instant::now().checked_add(timeout)?;
-            let mut timer = self.thread.as_ref()?.timers.borrow_mut().pop()?;
+            let mut timer = self.timers.borrow_mut().pop()?;
             timer.as_mut().reset(deadline);
             Some(timer)
         };
-        self.timer.get_or_insert_with(|| reused().unwrap_or_else(|| Box::pin(sleep(timeout)))).as_mut().poll(cx)
+        reused().unwrap_or_else(|| Box::pin(sleep(timeout)))
     }
 
-    #[inline]
-    fn end(&mut self) {
-        let Some(thread) = self.thread.take() else { return };
-        thread.open.store(thread.open.load(Ordering::Relaxed) - 1, Ordering::Release);
-        if let Some(timer) = self.timer.take().filter(|_| thread.timers.borrow().len() < TIMERS_KEPT_MAX) {
-            thread.timers.borrow_mut().push(timer);
+    #[inline(never)]
+    fn keep_timer(&self, timer: Pin<Box<Sleep>>) {
+        let mut timers = self.timers.borrow_mut();
+        if timers.len() < TIMERS_KEPT_MAX {
+            timers.push(timer);
         }
     }
 }
 
-impl Drop for Accepted {
+/// A request without a response.
+struct OpenRequest<S> {
+    thread: Rc<ServerThread<S>>,
+    /// Most requests end at their first poll, and need no timer.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> OpenRequest<S> {
+    /// Returns the timeout once that has passed since the first call. `requested` is that of the client.
+    #[inline(never)]
+    fn poll_timeout(&mut self, requested: Option<Duration>, cx: &mut Context<'_>) -> Poll<Duration> {
+        let Some(waited) = self.thread.settings.timeout.into_iter().chain(requested).min() else {
+            return Poll::Pending;
+        };
+        self.timer.get_or_insert_with(|| self.thread.start_timer(waited)).as_mut().poll(cx).map(|()| waited)
+    }
+}
+
+impl<S> Drop for OpenRequest<S> {
     #[inline]
     fn drop(&mut self) {
-        self.end();
+        self.thread.open.store(self.thread.open.load(Ordering::Relaxed) - 1, Ordering::Release);
+        if let Some(timer) = self.timer.take() {
+            self.thread.keep_timer(timer);
+        }
     }
 }
 
 #[inline]
 fn requested_timeout(request: &ServiceRequest) -> Option<Duration> {
+    #[cold]
+    fn parse(request: &ServiceRequest) -> Option<Duration> {
+        Duration::try_from_secs_f64(request.headers().get(&TIMEOUT_HEADER)?.to_str().ok()?.parse().ok()?).ok()
+    }
     // A request has few headers, so this is faster than the hash of the name.
-    let (_, seconds) = request.headers().iter().find(|(name, _)| **name == TIMEOUT_HEADER)?;
-    Duration::try_from_secs_f64(seconds.to_str().ok()?.parse().ok()?).ok()
+    request.headers().keys().any(|name| *name == TIMEOUT_HEADER).then(|| parse(request)).flatten()
 }
 
-impl<S> Service<ServiceRequest> for RequestsService<S>
+#[cold]
+fn refusal(request: ServiceRequest) -> ServiceResponse {
+    request.error_response(Error::from(refused_by_drain()))
+}
+
+impl<S, B> Service<ServiceRequest> for RequestsService<S>
 where
-    S: Service<ServiceRequest, Error = actix_web::Error, Future: 'static>,
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = actix_web::Error, Future: 'static>,
+    B: MessageBody + 'static,
 {
-    type Response = S::Response;
+    type Response = ServiceResponse;
     type Error = actix_web::Error;
     type Future = RequestFuture<S>;
 
     fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.service.poll_ready(cx)
+        self.0.service.poll_ready(cx)
     }
 
+    #[inline]
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (node, thread) = (&self.settings.node, &self.thread);
+        let (thread, node) = (&self.0, &self.0.settings.node);
         // Counted first: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
-        thread.accepted.set(thread.accepted.get() + 1);
-        let caller = Callback::new(thread.id.child(thread.accepted.get()));
-        let accepted = Accepted { thread: Some(thread.clone()), caller, timer: None };
-        let timeout = self.settings.timeout.into_iter().chain(requested_timeout(&request)).min();
-        let is_refused = node.actors.port.is_draining() || node.is_down();
-        let unstarted = (!is_refused).then(|| (self.service.clone(), request));
-        RequestFuture { unstarted, handler: None, accepted, timeout }
+        let open = Some(OpenRequest { thread: thread.clone(), timer: None });
+        thread.latest_id.set(TaskId(thread.latest_id.get().0.wrapping_add(ID_STEP)));
+        let (caller, requested_timeout) = (Callback::new(thread.latest_id.get()), requested_timeout(&request));
+        let admission = match Callback::is_entered(FRAME_NAME) {
+            true => Admission::Nested,
+            false if node.actors.port.is_draining() || node.is_down() => Admission::Refused,
+            false => Admission::Accepted,
+        };
+        RequestFuture { unstarted: Some(request), handler: None, open, admission, caller, requested_timeout }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    Accepted,
+    /// An outer `Requests` has accepted the request, and is its caller.
+    Nested,
+    Refused,
 }
 
 pin_project_lite::pin_project! {
     /// The response to one request.
     pub struct RequestFuture<S: Service<ServiceRequest>> {
-        // The first poll starts the handler, so that both need one frame. A refused request has neither field.
-        unstarted: Option<(Rc<S>, ServiceRequest)>,
+        // The first poll starts the handler, so that both need one frame.
+        unstarted: Option<ServiceRequest>,
         #[pin]
         handler: Option<S::Future>,
-        accepted: Accepted,
-        timeout: Option<Duration>,
+        open: Option<OpenRequest<S>>,
+        admission: Admission,
+        caller: Callback,
+        requested_timeout: Option<Duration>,
     }
 }
 
-impl<S: Service<ServiceRequest, Error = actix_web::Error>> Future for RequestFuture<S> {
-    type Output = Result<S::Response, actix_web::Error>;
+impl<S, B> Future for RequestFuture<S>
+where
+    S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = actix_web::Error>,
+    B: MessageBody + 'static,
+{
+    type Output = Result<ServiceResponse, actix_web::Error>;
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let polled = this.accepted.run(|| {
-            if let Some((service, request)) = this.unstarted.take() {
-                this.handler.set(Some(service.call(request)));
+        let open = this.open.as_mut().expect("invariant: a future is not polled after its end");
+        let _frame = (*this.admission != Admission::Nested).then(|| this.caller.enter(FRAME_NAME));
+        if let Some(request) = this.unstarted.take() {
+            if *this.admission == Admission::Refused {
+                *this.open = None;
+                return Poll::Ready(Ok(refusal(request)));
             }
-            match this.handler.as_mut().as_pin_mut() {
-                Some(handler) => handler.poll(cx),
-                None => Poll::Ready(Err(Error::from(refused_by_drain()).into())),
-            }
-        });
-        let response = match (polled, *this.timeout) {
-            (Poll::Ready(response), _) => response,
-            (Poll::Pending, None) => return Poll::Pending,
-            (Poll::Pending, Some(waited)) => {
-                ready!(this.accepted.poll_timeout(waited, cx));
-                Err(Error::from(TaskErrorKind::TimedOut { waited }).into())
-            }
-        };
+            this.handler.set(Some(open.thread.service.call(request)));
+        }
+        let mut handler = this.handler.as_mut().as_pin_mut().expect("invariant: the first poll has started it");
+        let mut response = handler.as_mut().poll(cx);
+        if response.is_pending() {
+            response = Poll::Ready(expire(handler, ready!(open.poll_timeout(*this.requested_timeout, cx)), cx));
+        }
         // The server may keep this future while it sends the body.
         this.handler.set(None);
-        this.accepted.end();
-        Poll::Ready(response)
+        *this.open = None;
+        response.map_ok(ServiceResponse::map_into_boxed_body)
+    }
+}
+
+thread_local! {
+    /// During the last poll of a handler: the timeout of its request.
+    static EXPIRED: Cell<Option<Duration>> = const { Cell::new(None) };
+}
+
+/// The error for a wait of the current handler, if its request has timed out. Only one wait gets it, so a loop of retries ends.
+pub(super) fn take_expiry() -> Option<Error> {
+    EXPIRED.take().map(|waited| TaskErrorKind::TimedOut { waited }.into())
+}
+
+/// Polls a handler for the last time. A response needs the request, which the handler owns, and other middleware skips an `Err`.
+#[cold]
+fn expire<R>(
+    handler: Pin<&mut impl Future<Output = Result<R, actix_web::Error>>>,
+    waited: Duration,
+    cx: &mut Context<'_>,
+) -> Result<R, actix_web::Error> {
+    struct Clear;
+    impl Drop for Clear {
+        fn drop(&mut self) {
+            EXPIRED.set(None);
+        }
+    }
+    let _also_after_a_panic = Clear;
+    EXPIRED.set(Some(waited));
+    match handler.poll(cx) {
+        Poll::Ready(response) => response,
+        Poll::Pending => Err(Error::from(TaskErrorKind::TimedOut { waited }).into()),
     }
 }

@@ -13,7 +13,10 @@ use actinic::{
     web::{self, Actor, Named, Of, Requests},
 };
 use actix_web::{
-    web::{get, Data, Json, Path, Payload},
+    body::BoxBody,
+    dev::{ServiceRequest, ServiceResponse},
+    middleware::{from_fn, DefaultHeaders, Next},
+    web::{get, scope, Data, Json, Path, Payload},
     App, HttpRequest, HttpServer,
 };
 use futures::channel::oneshot;
@@ -74,6 +77,28 @@ struct Service {
     thread: Option<JoinHandle<bool>>,
 }
 
+#[remote]
+fn text_of(is_held: bool) -> String {
+    is_held.to_string()
+}
+
+/// A middleware that waits for the desk. Its last call waits for an argument.
+async fn hold_first(
+    desk: Actor<DeskHandle>,
+    notes: Data<NotesHandle>,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    web::json(desk.hold()).await?;
+    notes.add(text_of.remote(desk.hold()));
+    next.call(request).await
+}
+
+async fn retries(notes: Data<NotesHandle>) -> &'static str {
+    while web::json(endless.remote(NotesHandle::clone(&notes))).await.is_err() {}
+    "done"
+}
+
 fn routes(config: &mut actix_web::web::ServiceConfig) {
     let chat = |request: HttpRequest, payload: Payload| async move {
         let topic = Topic::<String>::new("chat");
@@ -93,6 +118,7 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
         )
         .route("/accounts/{id}", get().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
         .route("/endless", get().to(|notes: Data<NotesHandle>| web::json(endless.remote(NotesHandle::clone(&notes)))))
+        .route("/retries", get().to(retries))
         .route("/stalls", get().to(stalls))
         .route("/notes", get().to(|notes: Data<NotesHandle>| web::json(notes.all())))
         .route("/count", get().to(|| async { web::events(web::values(counts.remote(3))) }))
@@ -111,6 +137,8 @@ impl Service {
         let app = move || {
             App::new()
                 .wrap(shared.0.clone())
+                .wrap(DefaultHeaders::new().add(("x-outer", "yes")))
+                .service(scope("/nested").wrap(shared.0.clone()).wrap(from_fn(hold_first)).configure(routes))
                 .app_data(Data::new(shared.1.clone()))
                 .app_data(shared.2.clone())
                 .configure(routes)
@@ -211,6 +239,26 @@ both! {
         let_go(service.folder.path());
         assert_eq!((response(running).0, service.thread.take().unwrap().join().unwrap()), (200, true));
         assert_eq!(waiting.try_get(), Some(Ok(true)));
+    }
+
+    fn outer_middleware_sees_a_timeout(rt: Runtime) {
+        let service = Service::start(&rt);
+        let (status, head, _) = response(service.send("/endless", "Request-Timeout: 0.01\r\n"));
+        assert!(status == 504 && head.contains("x-outer"), "{head}");
+        assert_eq!(response(service.send("/retries", "Request-Timeout: 0.01\r\n")).0, 504);
+        assert_eq!(service.get("/accounts/1").0, 200);
+    }
+
+    fn nested_middleware_keeps_the_caller_through_a_drain(rt: Runtime) {
+        let mut service = Service::start(&rt);
+        let running = service.send("/nested/notes", "");
+        wait_until("the call runs", || !here(service.folder.path()).is_empty());
+        service.stop = None;
+        wait_until("the service is not ready", || service.get("/ready").0 == 503);
+        assert!(response(service.send("/notes", "")).1.contains("x-outer"));
+        let_go(service.folder.path());
+        assert_eq!(response(running).2, r#"["true"]"#);
+        assert!(service.thread.take().unwrap().join().unwrap());
     }
 
     fn an_open_stream_ends_with_the_runtime(rt: Runtime) {

@@ -49,7 +49,7 @@ pub struct Frame {
     seed: TaskId,
     children: u64,
     puts: u32,
-    groups: u64,
+    groups: u32,
     /// Whether it belongs to a [lazy call](lazy_call) that has no task yet.
     is_lazy: bool,
 }
@@ -196,8 +196,9 @@ thread_local! {
 pub fn with_io<R>(node: &Engine, f: impl FnOnce() -> R) -> R {
     struct Restore(u32);
     impl Drop for Restore {
+        #[inline]
         fn drop(&mut self) {
-            IO.set(self.0);
+            IO.replace(self.0);
         }
     }
     if IO.get() == node.tag {
@@ -420,35 +421,44 @@ pub fn end_task() {
 /// A callback that runs in many short steps, such as the handler of a web request. It is smaller than its [`Frame`].
 pub struct Callback {
     id: TaskId,
-    /// The counters of the frame: children, puts and groups.
-    counters: (u64, u32, u64),
+    children: u64,
+    puts: u32,
+    groups: u32,
 }
 
 impl Callback {
     /// `id` is the parent of the tasks that it submits.
     #[must_use]
     pub fn new(id: TaskId) -> Self {
-        Self { id, counters: (0, 0, 0) }
+        Self { id, children: 0, puts: 0, groups: 0 }
     }
 
-    /// Runs one step in a frame with this name.
+    /// Begins a step in a frame with this name. The drop of the result ends it.
+    #[must_use]
     #[inline]
-    pub fn run<R>(&mut self, name: &'static str, step: impl FnOnce() -> R) -> R {
+    pub fn enter(&mut self, name: &'static str) -> impl Drop + '_ {
         struct Pop<'a>(&'a mut Callback);
         impl Drop for Pop<'_> {
             #[inline]
             fn drop(&mut self) {
-                let counters = with_stack(|stack| stack.pop().map(|frame| (frame.children, frame.puts, frame.groups)));
-                self.0.counters = counters.unwrap_or(self.0.counters);
+                with_stack(|stack| {
+                    if let Some(frame) = stack.pop() {
+                        (self.0.children, self.0.puts, self.0.groups) = (frame.children, frame.puts, frame.groups);
+                    }
+                });
                 log_label::ends();
             }
         }
-        push_new_frame(|| {
-            let (children, puts, groups) = self.counters;
-            Frame { children, puts, groups, ..Frame::of_callback(self.id, name) }
-        });
-        let _pop = Pop(self);
-        step()
+        let Self { id, children, puts, groups } = *self;
+        push_new_frame(|| Frame { children, puts, groups, ..Frame::of_callback(id, name) });
+        Pop(self)
+    }
+
+    /// Whether this thread is in a step of a callback with this name.
+    #[must_use]
+    #[inline]
+    pub fn is_entered(name: &str) -> bool {
+        with_stack(|stack| stack.last().is_some_and(|frame| frame.task.is_none() && frame.name == name))
     }
 }
 
@@ -577,7 +587,7 @@ pub fn next_group(node: &Engine) -> PlacementGroupId {
     let of_task = with_stack(|stack| {
         stack.last_mut().map(|frame| {
             frame.groups += 1;
-            PlacementGroupId::of_task(frame.seed, frame.groups)
+            PlacementGroupId::of_task(frame.seed, frame.groups.into())
         })
     });
     of_task.unwrap_or_else(|| node.driver.next_group())
