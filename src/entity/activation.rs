@@ -37,7 +37,7 @@ use super::{
     ledger::core::{Receipt, Seen},
     passivation::core::Cause,
     rows::{self, Change, STATE},
-    tenure::{Tenure, Transaction},
+    tenure::{Tenure, Transaction, EARLY},
     wire::Message,
 };
 use crate::{
@@ -466,7 +466,10 @@ impl Attempt {
         }
         host.wait_for_room();
         // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
-        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
+        let mut receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
+        if !is_exclusive && activation.class.has_parallel_readers() {
+            receipt.iter_mut().for_each(|receipt| receipt.previous = None);
+        }
         let tenure = match &receipt {
             _ if is_durable => activation.saved.lock().tenure.clone(),
             Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
@@ -479,6 +482,7 @@ impl Attempt {
         if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
             match tenure.begin(receipt) {
                 Seen::Never => {}
+                Seen::Early => return Err(failed(&EARLY)),
                 Seen::Running => {
                     return Err(Skipped::Failed(
                         activation.address.unavailable(method, "an earlier attempt still runs"),

@@ -263,6 +263,12 @@ impl EntityType {
         self.settings().options.concurrency_limits((self.methods)().has_async_readers)[0]
     }
 
+    /// Whether methods on `&self` run on several threads, so that they begin in any order.
+    pub(super) fn has_parallel_readers(&self) -> bool {
+        let options = &self.settings().options;
+        options.max_concurrency.is_some_and(|limit| limit > 1) || !options.concurrency_groups.is_empty()
+    }
+
     /// `None` if the method takes no direct calls.
     pub(super) fn direct_method(&self, name: &[u8]) -> Option<DirectMethod> {
         self.method(std::str::from_utf8(name).ok()?)?.direct.filter(|_| !self.is_durable())

@@ -42,7 +42,7 @@ use super::{
     ledger::core::{Receipt, Seen},
     passivation::core::{Cause, PassivationCore},
     rows::PARTITIONS,
-    tenure::{warn, Tenure, Transaction},
+    tenure::{warn, Tenure, Transaction, EARLY},
     wire::{Action, Delivery, Message, OnOutcome, Outcome},
 };
 use crate::{
@@ -389,7 +389,11 @@ impl Host {
         delivery: Arc<Delivery>,
     ) -> Result<(), TaskError> {
         let to = message.to.clone();
-        let ticket = if delivery.receipt.as_ref().is_some_and(|receipt| tenure.begin(receipt) != Seen::Never) {
+        let seen = delivery.receipt.as_ref().map_or(Seen::Never, |receipt| tenure.begin(receipt));
+        if seen == Seen::Early {
+            return Err(to.not_run("a message", EARLY));
+        }
+        let ticket = if seen != Seen::Never {
             tenure.last_ticket()
         } else {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));

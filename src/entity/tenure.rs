@@ -17,11 +17,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     host::Host,
-    ledger::core::{Failure, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    ledger::core::{Addressee, Failure, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
     rows::{self, Change},
     wire::{from_stored, stored, Action, Message, Outcome},
 };
 use crate::storage::{each_row, Storage, StorageError};
+
+/// The reason for [`Seen::Early`].
+pub(super) const EARLY: &str = "an earlier message of its sender has not run";
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
@@ -82,7 +85,8 @@ impl Tenure {
     pub(super) fn load(storage: &Arc<dyn Storage>, partition: u16, epoch: u64) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
         let mut ledger = LedgerCore::new(partition, epoch, now, |message| {
-            from_stored::<Message>(message).map_or(0, |message| message.to.id().0)
+            let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
+            Addressee { entity: to.id().0, is_mailbox: matches!(action, Action::Call { .. }) }
         });
         each_row(&**storage, partition, rows::ledger(), |(key, value)| {
             let damaged = || {

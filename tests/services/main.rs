@@ -18,6 +18,7 @@ mod held_resources;
 mod hook_order;
 mod inline;
 mod life_races;
+mod message_order;
 mod model;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unused_imports)]
@@ -31,6 +32,7 @@ mod reminders;
 mod skips;
 mod stores;
 mod topics;
+mod tree_model;
 #[cfg(feature = "web")]
 mod web;
 

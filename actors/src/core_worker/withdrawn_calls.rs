@@ -3,11 +3,7 @@
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
 
-use std::{
-    cmp::Reverse,
-    collections::BTreeMap,
-    sync::{atomic::Ordering, Arc},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use actinic_gcs::{ActorId, TaskId};
 
@@ -49,8 +45,7 @@ impl CoreWorker {
     pub(super) fn on_calls_withdrawn(&self, actor: ActorId, calls: &[TaskId]) {
         let mut calls: Vec<_> =
             calls.iter().filter_map(|call| self.receiver.task(*call, ReplyTo::Call(actor))).collect();
-        // The last one first, so that no call starts after an earlier one was dropped.
-        calls.sort_by_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed)));
+        shutdown::sort_latest_first(&mut calls);
         calls.iter().for_each(|call| shutdown::end_if_unstarted(&**call, None));
     }
 }

@@ -5,8 +5,9 @@
 
 use std::{
     cell::Cell,
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{atomic::Ordering, Arc},
     thread,
     time::{Duration, Instant},
 };
@@ -100,6 +101,7 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         let (has_lazy_call, mut tasks) = (has_lazy_call(node), unfinished(node));
         // Actors end later, with their remaining calls.
         tasks.retain(|task| task.head().has_begun() || !matches!(task.head().kind(), TaskKind::Creation(_)));
+        sort_latest_first(&mut tasks);
         let mut views: Vec<Unfinished> = tasks.iter().map(|task| look(node, task)).collect();
         let needless = needless(&views);
         for task in tasks.iter().filter(|task| needless.contains(&task.head().id)) {
@@ -113,6 +115,12 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
         let running = running.get_or_insert_with(|| now.clone());
         now.is_disjoint(running) && !has_lazy_call
     });
+}
+
+/// The order in which to end waiting calls, so that none starts after an earlier one was dropped.
+pub(crate) fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
+    // Cached, since a call can get its number during the sort.
+    calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed)));
 }
 
 /// Ends a task that has not started. `node` is its engine, if that is known.

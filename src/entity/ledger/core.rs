@@ -15,6 +15,7 @@
 //! - Numbers grow from one epoch to the next.
 //! - The stored receipts of a sender always include one with all its closed numbers.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
+//!   Some are already under way. So each message names the previous one, and the receiver refuses it until that one has begun.
 //! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
 mod floor;
@@ -52,6 +53,8 @@ pub(crate) struct Receipt {
     pub(crate) sender: u128,
     pub(crate) number: u64,
     pub(crate) floor: Floor,
+    /// The number of a message that must begin before this one.
+    pub(crate) previous: Option<u64>,
 }
 
 impl Receipt {
@@ -63,6 +66,8 @@ impl Receipt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Never,
+    /// The previous message has not begun, so this one must be sent again.
+    Early,
     Running,
     /// It has taken effect. The answer is empty if it was not stored.
     Done(Bytes),
@@ -80,11 +85,20 @@ struct Sender {
     floor: Floor,
     /// `None` while the message runs.
     receipts: BTreeMap<u64, Option<Bytes>>,
+    /// The messages of an outbox that have begun, and have had no effect. Later ones overtake them.
+    failed: BTreeSet<u64>,
     seen_at: UnixMs,
+}
+
+impl Sender {
+    fn has_begun(&self, number: u64) -> bool {
+        self.receipts.contains_key(&number) || self.floor.is_closed(number) || self.failed.contains(&number)
+    }
 }
 
 struct Message {
     partition: u16,
+    receiver: Addressee,
     message: Bytes,
     /// The reminder of which it is a tick. Empty for other messages.
     reminder: Bytes,
@@ -102,8 +116,16 @@ pub(crate) enum Failure {
     OfMessage,
 }
 
-/// Returns an id of the entity to which an encoded message goes.
-pub(crate) type ReceiverOf = fn(&[u8]) -> u128;
+/// The messages for one addressee begin in their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Addressee {
+    pub(crate) entity: u128,
+    /// Calls wait in the mailbox, but changes of reminders do not.
+    pub(crate) is_mailbox: bool,
+}
+
+/// Reads the addressee of an encoded message.
+pub(crate) type ReceiverOf = fn(&[u8]) -> Addressee;
 
 #[derive(Default)]
 struct Outbox {
@@ -112,6 +134,8 @@ struct Outbox {
     released: u64,
     messages: BTreeMap<u64, Message>,
     by_partition: BTreeSet<(u16, u64)>,
+    /// The messages that no later one may overtake: all but ticks, and those that have caused their own failure.
+    ordered: BTreeSet<(Addressee, u64)>,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: BTreeSet<(Bytes, u64)>,
     retries: BTreeSet<(UnixMs, u64)>,
@@ -167,7 +191,8 @@ impl LedgerCore {
             let (reminder, number) = key.split_last_chunk()?;
             let (partition, message) = value.split_first_chunk()?;
             let [reminder, message] = [reminder, message].map(Bytes::copy_from_slice);
-            self.outbox.insert(u64::from_be_bytes(*number), u16::from_be_bytes(*partition), reminder, message);
+            self.outbox
+                .insert(u64::from_be_bytes(*number), self.message(u16::from_be_bytes(*partition), reminder, message));
         } else {
             let (due, value) = value.split_first_chunk()?;
             let (period, message) = value.split_first_chunk()?;
@@ -191,6 +216,7 @@ impl LedgerCore {
             Some(Some(answer)) => Seen::Done(answer.clone()),
             Some(None) => Seen::Running,
             None if sender.floor.is_closed(receipt.number) => Seen::Done(Bytes::new()),
+            None if receipt.previous.is_some_and(|previous| !sender.has_begun(previous)) => Seen::Early,
             None => {
                 sender.receipts.insert(receipt.number, None);
                 Seen::Never
@@ -200,13 +226,16 @@ impl LedgerCore {
 
     /// A message has had no effect, so a repetition runs.
     pub(crate) fn forget(&mut self, receipt: &Receipt) {
-        self.senders.get_mut(&receipt.sender).map(|sender| sender.receipts.remove(&receipt.number));
+        let Some(sender) = self.senders.get_mut(&receipt.sender) else { return };
+        sender.receipts.remove(&receipt.number);
+        sender.failed.extend(receipt.is_of_outbox().then_some(receipt.number));
     }
 
     /// A message has taken effect.
     pub(crate) fn record(&mut self, receipt: &Receipt, answer: Bytes, changes: &mut Vec<Change>) {
         let (sender, id) = (self.senders.entry(receipt.sender).or_default(), receipt.sender.to_be_bytes());
         sender.floor.merge(&receipt.floor);
+        sender.failed.remove(&receipt.number);
         let (below, mut closed) = (sender.receipts.range(..sender.floor.limit()), None::<std::ops::Range<u64>>);
         let below: Vec<u64> = below.map(|(number, _)| *number).collect();
         // Consecutive receipts are deleted as one range.
@@ -231,7 +260,11 @@ impl LedgerCore {
 
     /// Adds a message for an entity of `partition`.
     pub(crate) fn post(&mut self, partition: u16, message: Bytes, changes: &mut Vec<Change>) {
-        self.outbox.post(partition, Bytes::new(), message, changes);
+        self.outbox.post(self.message(partition, Bytes::new(), message), changes);
+    }
+
+    fn message(&self, partition: u16, reminder: Bytes, message: Bytes) -> Message {
+        Message { partition, receiver: (self.receiver_of)(&message), message, reminder, attempts: 0, is_delayed: false }
     }
 
     /// The number of the next message, for [`LedgerCore::release`].
@@ -258,8 +291,7 @@ impl LedgerCore {
 
     fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
         let Outbox { held, messages, .. } = &mut self.outbox;
-        let receiver =
-            messages.get(&number).filter(|_| !held.is_empty()).map(|message| (self.receiver_of)(&message.message));
+        let receiver = messages.get(&number).map(|message| message.receiver.entity);
         let behind = receiver.and_then(|receiver| held.get_mut(&receiver)).filter(|(first, _)| *first < number);
         let Some((_, waiting)) = behind else { return self.outgoing(number) };
         waiting.insert(number);
@@ -268,11 +300,16 @@ impl LedgerCore {
     }
 
     fn outgoing(&self, number: u64) -> Option<Outgoing> {
-        let Message { partition, message, .. } = self.outbox.messages.get(&number)?;
+        let Message { partition, receiver, message, .. } = self.outbox.messages.get(&number)?;
         let open = self.outbox.by_partition.range((*partition, 0)..=(*partition, number));
         let is_delayed = |number| self.outbox.messages.get(number).is_some_and(|message| message.is_delayed);
         let floor = Floor::of(number, open.map(|(_, number)| (*number, is_delayed(number))));
-        Some(Outgoing { receipt: Receipt { sender: self.partition.into(), number, floor }, message: message.clone() })
+        let previous =
+            self.outbox.ordered.range((*receiver, 0)..(*receiver, number)).next_back().map(|(_, number)| *number);
+        Some(Outgoing {
+            receipt: Receipt { sender: self.partition.into(), number, floor, previous },
+            message: message.clone(),
+        })
     }
 
     /// The receiver has stored the receipt of a message. Returns the messages that have waited for it.
@@ -280,6 +317,7 @@ impl LedgerCore {
         let released = self.stop_holding(number);
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
+            self.outbox.ordered.remove(&(message.receiver, number));
             self.outbox.delayed -= usize::from(message.is_delayed);
             changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
             self.outbox.ticks.remove(&(message.reminder, number));
@@ -290,7 +328,7 @@ impl LedgerCore {
     /// Returns the messages that wait for this one.
     fn stop_holding(&mut self, number: u64) -> BTreeSet<u64> {
         let message = self.outbox.messages.get(&number).filter(|message| message.is_delayed);
-        let receiver = message.map(|message| (self.receiver_of)(&message.message));
+        let receiver = message.map(|message| message.receiver.entity);
         let held =
             receiver.filter(|receiver| self.outbox.held.get(receiver).is_some_and(|(first, _)| *first == number));
         held.and_then(|receiver| self.outbox.held.remove(&receiver)).map(|(_, waiting)| waiting).unwrap_or_default()
@@ -301,9 +339,10 @@ impl LedgerCore {
         self.outbox.mark_delayed(number);
         let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
-        if failure == Failure::Unavailable {
-            let (first, waiting) =
-                self.outbox.held.entry((self.receiver_of)(&message.message)).or_insert((number, BTreeSet::new()));
+        if failure == Failure::OfMessage {
+            self.outbox.ordered.remove(&(message.receiver, number));
+        } else {
+            let (first, waiting) = self.outbox.held.entry(message.receiver.entity).or_insert((number, BTreeSet::new()));
             if *first < number {
                 waiting.insert(number);
                 return (true, Vec::new());
@@ -357,11 +396,12 @@ impl LedgerCore {
     pub(crate) fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
         for tick in ticks {
-            let receipt = Receipt { sender: self.partition.into(), number: tick.1, floor: Floor::default() };
+            let receipt =
+                Receipt { sender: self.partition.into(), number: tick.1, floor: Floor::default(), previous: None };
             match self.begin(&receipt, now) {
                 Seen::Never => self.record(&receipt, Bytes::new(), changes),
                 // It is sent again if it fails.
-                Seen::Running => continue,
+                Seen::Early | Seen::Running => continue,
                 Seen::Done(_) => {}
             }
             self.outbox.ticks.remove(&tick);
@@ -391,7 +431,7 @@ impl LedgerCore {
             // A tick is skipped while the last one is not delivered.
             if !self.outbox.messages.contains_key(&last_tick) {
                 last_tick = self.outbox.next;
-                self.outbox.post(self.partition, name.clone(), message.clone(), changes);
+                self.outbox.post(self.message(self.partition, name.clone(), message.clone()), changes);
             }
             let Some(missed) = (now - due).checked_div(period_ms) else {
                 changes.push(Change::delete([REMINDER, &name].concat()));
@@ -425,18 +465,21 @@ impl LedgerCore {
 }
 
 impl Outbox {
-    fn post(&mut self, partition: u16, reminder: Bytes, message: Bytes, changes: &mut Vec<Change>) {
+    fn post(&mut self, message: Message, changes: &mut Vec<Change>) {
         let number = self.next;
         self.next += 1;
-        let value = [&partition.to_be_bytes()[..], &message].concat();
-        changes.push(Change::Put(rows::numbered(OUTBOX, &reminder, number), value));
-        self.insert(number, partition, reminder, message);
+        let value = [&message.partition.to_be_bytes()[..], &message.message].concat();
+        changes.push(Change::Put(rows::numbered(OUTBOX, &message.reminder, number), value));
+        self.insert(number, message);
     }
 
-    fn insert(&mut self, number: u64, partition: u16, reminder: Bytes, message: Bytes) {
-        self.ticks.extend((!reminder.is_empty()).then(|| (reminder.clone(), number)));
-        self.by_partition.insert((partition, number));
-        self.messages.insert(number, Message { partition, message, reminder, attempts: 0, is_delayed: false });
+    fn insert(&mut self, number: u64, message: Message) {
+        match message.reminder.is_empty() {
+            true => self.ordered.insert((message.receiver, number)),
+            false => self.ticks.insert((message.reminder.clone(), number)),
+        };
+        self.by_partition.insert((message.partition, number));
+        self.messages.insert(number, message);
     }
 
     fn mark_delayed(&mut self, number: u64) {

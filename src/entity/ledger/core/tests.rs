@@ -26,7 +26,8 @@ fn apply(disk: &mut Rows, changes: Vec<Change>) {
 }
 
 fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
-    let mut core = LedgerCore::new(partition, epoch, 0, |message| message[0].into());
+    let mut core =
+        LedgerCore::new(partition, epoch, 0, |message| Addressee { entity: message[0].into(), is_mailbox: true });
     disk.iter().for_each(|(key, value)| core.load(key, value, 0).unwrap());
     core
 }
@@ -71,7 +72,12 @@ impl World {
 
     fn deliver(&mut self, Outgoing { receipt, message }: Outgoing) {
         let (at, mut changes) = (usize::from(message[0]), Vec::new());
-        let is_new = self.nodes[at].core.begin(&receipt, self.now) == Seen::Never;
+        let seen = self.nodes[at].core.begin(&receipt, self.now);
+        if seen == Seen::Early {
+            let sender = &mut self.nodes[receipt.sender as usize].core;
+            return self.network.extend(sender.on_failed(receipt.number, Failure::Unavailable, self.now).1);
+        }
+        let is_new = seen == Seen::Never;
         if is_new {
             self.nodes[at].core.record(&receipt, Bytes::new(), &mut changes);
         }
@@ -91,7 +97,11 @@ impl World {
         match random.u8(..20) {
             0..5 => {
                 let to = random.u8(..self.nodes.len() as u8);
-                self.nodes[at].core.post(to.into(), [&[to][..], &step.to_be_bytes()].concat().into(), &mut changes);
+                self.nodes[at].core.post(
+                    to.into(),
+                    [&[to, at as u8][..], &step.to_be_bytes()].concat().into(),
+                    &mut changes,
+                );
                 self.append(at, changes, None, None);
             }
             5..10 => self.write(at, random.u8(..5) == 0),
@@ -129,6 +139,9 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
             std::mem::take(&mut world.network).into_iter().for_each(|message| world.deliver(message));
             (0..3).for_each(|at| world.write(at, false));
         }
+        for (node, sender) in world.nodes.iter().flat_map(|node| (0..3).map(move |sender| (node, sender))) {
+            assert!(node.effects.iter().filter(|message| message[1] == sender).is_sorted(), "seed {seed}");
+        }
         let mut effects: Vec<&Bytes> = world.nodes.iter().flat_map(|node| &node.effects).collect();
         effects.sort();
         assert_eq!(effects, world.stored.iter().collect::<Vec<_>>(), "seed {seed}");
@@ -144,6 +157,7 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
             Receipt {
                 sender: caller,
                 number,
+                previous: None,
                 floor: Floor::of(
                     number,
                     [(3, true), (number.saturating_sub(1), false)]
@@ -162,11 +176,11 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
     assert_eq!(disk.len(), 3);
     let mut core = loaded(0, 2, &disk);
     assert_eq!(
-        core.begin(&Receipt { sender: caller, number: 99, floor: Floor::default() }, 0),
+        core.begin(&Receipt { sender: caller, number: 99, floor: Floor::default(), previous: None }, 0),
         Seen::Done(vec![99].into())
     );
     assert_eq!(
-        core.begin(&Receipt { sender: caller, number: 5, floor: Floor::default() }, 0),
+        core.begin(&Receipt { sender: caller, number: 5, floor: Floor::default(), previous: None }, 0),
         Seen::Done(Bytes::new())
     );
     let mut changes = Vec::new();
@@ -213,6 +227,22 @@ fn messages_wait_in_order_for_an_unavailable_entity() {
     assert_eq!(texts(&core.release(core.outbox_end())), ["b1"]);
     assert_eq!(texts(&core.on_time(RETRY_MS.1, &mut Vec::new())), ["a1"]);
     assert_eq!(texts(&core.on_delivered(first[0].receipt.number, &mut Vec::new())), ["a2", "a3"]);
+}
+
+#[test]
+fn a_message_overtakes_only_one_that_has_failed_by_itself() {
+    let [mut sender, mut receiver] = [0, 1].map(|partition| loaded(partition, 1, &Rows::new()));
+    ["a1", "a2", "b1", "b2"].into_iter().for_each(|message| sender.post(1, message.into(), &mut Vec::new()));
+    let sent: Vec<_> = sender.release(sender.outbox_end()).into_iter().map(|outgoing| outgoing.receipt).collect();
+    // The method of `a1` panics.
+    assert_eq!([1, 0].map(|at| receiver.begin(&sent[at], 0)), [Seen::Early, Seen::Never]);
+    receiver.forget(&sent[0]);
+    assert_eq!([1, 3].map(|at| receiver.begin(&sent[at], 0)), [Seen::Never, Seen::Early]);
+    // `b1` cannot be decoded, so it never begins.
+    sender.on_failed(sent[2].number, Failure::OfMessage, 0);
+    sender.on_failed(sent[3].number, Failure::Unavailable, 0);
+    let again = sender.on_time(RETRY_MS.1, &mut Vec::new());
+    assert_eq!(receiver.begin(&again[1].receipt, 0), Seen::Never);
 }
 
 #[test]

@@ -1,0 +1,116 @@
+//! The order of calls and stored messages when the runtime drops some of them.
+//!
+//! The model: a receiver has a prefix of the numbers of its sender. With stored messages, it finally has all.
+
+use std::path::PathBuf;
+
+use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
+use serde::{Deserialize, Serialize};
+
+use crate::{append, both, folder_url, lines, model::seeds, wait_until};
+
+const NUMBERS: u64 = 200;
+
+/// The second part of its key tells whether its activations fail at random.
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Tape(Vec<u64>);
+
+#[remote]
+impl Tape {
+    fn new(_key: (u64, bool)) -> Self {
+        Self(Vec::new())
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        if TapeHandle::current().unwrap().key().unwrap().1 && fastrand::bool() {
+            std::panic::resume_unwind(Box::new("on purpose"));
+        }
+    }
+
+    fn fill(&mut self, other: TapeHandle) {
+        (0..NUMBERS).for_each(|number| drop(other.tell().put(number)));
+    }
+
+    fn put(&mut self, number: u64) {
+        self.0.push(number);
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.0.clone()
+    }
+}
+
+#[remote]
+struct FileTape(PathBuf);
+
+#[remote]
+impl FileTape {
+    fn new(file: PathBuf) -> Self {
+        Self(file)
+    }
+
+    fn put(&mut self, number: u64) {
+        append(&self.0, &number.to_string());
+    }
+}
+
+fn assert_prefix(numbers: &[u64]) {
+    assert!(numbers.iter().copied().eq(0..numbers.len() as u64), "{numbers:?}");
+}
+
+/// Returns the receivers once their messages are stored.
+fn fill_tapes(round: u64, has_failures: bool) -> Vec<TapeHandle> {
+    let tapes: Vec<_> = (4 * round..4 * round + 4).map(|key| Tape::of((key, has_failures))).collect();
+    actinic::get(tapes.iter().map(|tape| Tape::of((u64::MAX, false)).fill(tape)).collect::<Vec<_>>()).unwrap();
+    tapes
+}
+
+fn wait_for_all(tape: &TapeHandle) {
+    wait_until("all messages have run", || {
+        tape.numbers()
+            .get()
+            .inspect(|numbers| assert_prefix(numbers))
+            .is_ok_and(|numbers| numbers.len() as u64 == NUMBERS)
+    });
+}
+
+/// Runs rounds with runtimes of their own, embedded and on a cluster.
+fn in_both_modes(round: impl Fn(&RuntimeBuilder, u64)) {
+    let (folder, cluster) = (tempfile::tempdir().unwrap(), Cluster::local(1).unwrap());
+    seeds(15).for_each(|seed| round(&Runtime::builder().storage(folder_url(folder.path())), seed));
+    seeds(3).for_each(|seed| round(&Runtime::builder().address(cluster.address()), seed));
+}
+
+#[test]
+fn messages_keep_their_order_through_shutdowns() {
+    in_both_modes(|builder, seed| {
+        let rt = builder.clone().init().unwrap();
+        let tapes = fill_tapes(seed, false);
+        tapes[0].numbers().get().unwrap();
+        rt.shutdown();
+        let _rt = builder.clone().init().unwrap();
+        tapes.iter().for_each(wait_for_all);
+    });
+}
+
+#[test]
+fn a_shutdown_leaves_no_gaps_among_the_calls() {
+    in_both_modes(|builder, seed| {
+        let (rt, file) = (builder.clone().init().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let (entity, actor) = (Tape::of((seed, false)), FileTape::remote(file.path().to_owned()));
+        let calls: Vec<_> = (0..10 * NUMBERS).map(|number| [entity.put(number), actor.put(number)]).collect();
+        calls[0].iter().for_each(|call| call.get().unwrap());
+        rt.shutdown();
+        let _rt = builder.clone().init().unwrap();
+        assert_prefix(&entity.numbers().get().unwrap());
+        assert_prefix(&lines(file.path()).iter().map(|line| line.parse().unwrap()).collect::<Vec<_>>());
+    });
+}
+
+both! {
+    fn messages_keep_their_order_if_activations_fail(_rt: Runtime) {
+        seeds(5).for_each(|seed| fill_tapes(seed, true).iter().for_each(wait_for_all));
+    }
+}
