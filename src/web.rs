@@ -48,7 +48,7 @@ mod streams;
 use std::{
     future::Future,
     pin::{pin, Pin},
-    task::Poll,
+    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
@@ -65,7 +65,7 @@ pub use self::{
     requests::Requests,
     streams::{events, values, websocket},
 };
-use crate::{AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind};
+use crate::{cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind};
 
 /// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.
 const CLOSE_MIN: Duration = Duration::from_secs(2);
@@ -83,6 +83,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | the call may have run: its actor, worker or result was lost | 502 | fixed |
 /// | a timeout | 504 | fixed |
 /// | a panic, and all others | 500 | fixed |
+///
+/// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them.
 ///
 /// The details of an error with status 500 or 502 go to the log.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +108,7 @@ impl Error {
     fn public(&self) -> (StatusCode, String) {
         use crate::{topic::TopicError, Error as E, TaskErrorKind as K};
         let fixed = |status, text: &str| (status, text.to_owned());
-        let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "the request has not run; try again");
+        let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "a call was refused, and has not run; try again");
         let lost = || fixed(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect");
         match &self.0 {
             E::Task(error) if error.is_safe_to_retry() => not_run(),
@@ -157,16 +159,40 @@ impl ResponseError for Error {
 ///
 /// # Errors
 /// The error of the task, or `TimedOut` at the timeout of [`Requests`].
-pub async fn json<T: Data>(value: ObjectRef<T>) -> Result<Json<T>> {
-    if let Some(ready) = value.live_value() {
-        return Ok(Json(ready));
+#[inline]
+pub fn json<T: Data>(value: ObjectRef<T>) -> impl Future<Output = Result<Json<T>>> {
+    match value.live_value() {
+        Some(ready) => JsonFuture::Ready(Some(ready)),
+        None => JsonFuture::Waiting { value: value.cancel_on_drop(), is_late: requests::expiry().is_some() },
     }
-    let mut value = value.cancel_on_drop();
-    future::poll_fn(|cx| match Pin::new(&mut value).poll(cx) {
-        Poll::Ready(value) => Poll::Ready(Ok(Json(value?))),
-        Poll::Pending => requests::take_expiry().map_or(Poll::Pending, |expiry| Poll::Ready(Err(expiry))),
-    })
-    .await
+}
+
+enum JsonFuture<T: Data> {
+    Ready(Option<T>),
+    /// One that begins after the timeout of its request gets no error, so that a loop of retries ends.
+    Waiting {
+        value: CancelOnDrop<T>,
+        is_late: bool,
+    },
+}
+
+impl<T: Data> Unpin for JsonFuture<T> {}
+
+impl<T: Data> Future for JsonFuture<T> {
+    type Output = Result<Json<T>>;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.get_mut() {
+            Self::Ready(value) => value.take().map_or(Poll::Pending, |value| Poll::Ready(Ok(Json(value)))),
+            Self::Waiting { value, is_late } => match (Pin::new(value).poll(cx), requests::expiry()) {
+                (Poll::Pending, Some(waited)) if !*is_late => {
+                    Poll::Ready(Err(TaskErrorKind::TimedOut { waited }.into()))
+                }
+                (polled, _) => polled.map(|value| Ok(Json(value?))),
+            },
+        }
+    }
 }
 
 /// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.

@@ -54,7 +54,7 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///
 /// A further `Requests` on a scope only adds its timeout, so the shorter one applies.
 ///
-/// A call from another thread, as in `web::block`, is not part of its request, so a drain refuses it.
+/// A call from `web::block`, from a spawned future or from the body of a response is not part of its request, so a drain refuses it.
 ///
 /// A request ends here when its handler has returned. The body of a stream can follow later.
 #[derive(Clone)]
@@ -285,9 +285,9 @@ thread_local! {
     static EXPIRED: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// The error for a wait of the current handler, if its request has timed out. Only one wait gets it, so a loop of retries ends.
-pub(super) fn take_expiry() -> Option<Error> {
-    EXPIRED.take().map(|waited| TaskErrorKind::TimedOut { waited }.into())
+/// The timeout of the current request, if it has passed.
+pub(super) fn expiry() -> Option<Duration> {
+    EXPIRED.get()
 }
 
 /// Polls a handler for the last time. A response needs the request, which the handler owns, and other middleware skips an `Err`.

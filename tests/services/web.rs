@@ -99,6 +99,11 @@ async fn retries(notes: Data<NotesHandle>) -> &'static str {
     "done"
 }
 
+async fn joins(notes: Data<NotesHandle>) -> web::Result<Json<String>> {
+    let [first, second, _never_polled] = [(); 3].map(|()| web::json(endless.remote(NotesHandle::clone(&notes))));
+    futures::future::join(first, second).await.1
+}
+
 fn routes(config: &mut actix_web::web::ServiceConfig) {
     let chat = |request: HttpRequest, payload: Payload| async move {
         let topic = Topic::<String>::new("chat");
@@ -119,6 +124,7 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
         .route("/accounts/{id}", get().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
         .route("/endless", get().to(|notes: Data<NotesHandle>| web::json(endless.remote(NotesHandle::clone(&notes)))))
         .route("/retries", get().to(retries))
+        .route("/joins", get().to(joins))
         .route("/stalls", get().to(stalls))
         .route("/notes", get().to(|notes: Data<NotesHandle>| web::json(notes.all())))
         .route("/count", get().to(|| async { web::events(web::values(counts.remote(3))) }))
@@ -243,10 +249,11 @@ both! {
 
     fn outer_middleware_sees_a_timeout(rt: Runtime) {
         let service = Service::start(&rt);
-        let (status, head, _) = response(service.send("/endless", "Request-Timeout: 0.01\r\n"));
+        let (status, head, _) = response(service.send("/joins", "Request-Timeout: 0.01\r\n"));
         assert!(status == 504 && head.contains("x-outer"), "{head}");
         assert_eq!(response(service.send("/retries", "Request-Timeout: 0.01\r\n")).0, 504);
         assert_eq!(service.get("/accounts/1").0, 200);
+        assert!(rt.drain(crate::processes::PATIENCE), "a task was not cancelled");
     }
 
     fn nested_middleware_keeps_the_caller_through_a_drain(rt: Runtime) {
