@@ -238,7 +238,7 @@ impl<T: Data> DurableTopic<T> {
 
     fn first_offset(&self, name: &str) -> ObjectRef<u64> {
         let acked = context::current_task().and_then(|task| {
-            Activation::of_task(task.head().kind())?.acked(task.head().id, &(self.topic.key().ok()?, name.to_owned()))
+            Activation::of_task(&*task)?.acked(task.head().id, &(self.topic.key().ok()?, name.to_owned()))
         });
         self.topic.subscribe(name, acked.unwrap_or(0))
     }

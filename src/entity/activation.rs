@@ -22,7 +22,7 @@ use actinic_actors::{
         context::{self, ThreadState},
         engine::Engine,
         slot::Stored,
-        task::{Object, TaskKind},
+        task::{Object, Task, TaskKind},
     },
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -151,20 +151,13 @@ impl Activation {
 
     /// The activation of which a method runs on this thread, with the id of the call.
     pub(crate) fn current() -> Option<(Arc<Self>, TaskId)> {
-        let task = context::current_task()?;
-        let TaskKind::Method(actor) = task.head().kind() else { return None };
-        Some((Self::of_actor(actor)?, task.head().id))
+        let task = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Method(_)))?;
+        Some((Self::of_task(&*task)?, task.head().id))
     }
 
-    /// The activation of a method, a constructor or a hook `started`.
-    pub(crate) fn of_task(kind: TaskKind) -> Option<Arc<Self>> {
-        let (TaskKind::Method(actor) | TaskKind::Creation(actor)) = kind else { return None };
-        Self::of_actor(actor)
-    }
-
-    fn of_actor(actor: ActorId) -> Option<Arc<Self>> {
-        let cell = context::with_thread(|thread| thread.node.actors.get(actor)).ok().flatten()?;
-        Self::of_cell(&*cell)
+    /// The activation of a method, a constructor or a hook `started`. These can outlast the entry of their actor in the directory.
+    pub(crate) fn of_task(task: &dyn Task) -> Option<Arc<Self>> {
+        Self::of_cell(&*task.local_actor()?)
     }
 
     pub(super) fn of_cell(cell: &dyn AnyActor) -> Option<Arc<Self>> {

@@ -282,7 +282,7 @@ impl EntityRef {
             // A callback, a spawned future or the hook `stopping`.
             return self.made_in.clone().filter(|_| context::is_engine_thread());
         };
-        Activation::of_task(task.head().kind()).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
+        Activation::of_task(&*task).filter(|own| own.address == self.address).as_ref().map(Arc::downgrade)
     }
 
     pub(crate) fn id(&self) -> ActorId {

@@ -11,7 +11,7 @@ use actinic_actors::{
     error::TaskError,
     panics,
     runtime::{
-        actor::{dropping_here, inflight::Inflight, ActorCell, Call, MethodInfo, Ran, StateLock},
+        actor::{dropping_here, inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
         context::{self, ThreadState},
         engine::Engine,
         services::refused_by_drain,
@@ -320,6 +320,10 @@ impl<M: Method> Invoke for EntityCall<M> {
 
     fn on_error(cell: &TaskCell<Self>, error: &TaskError) {
         cell.kind.received.iter().for_each(|received| received.delivery.end(Outcome::Failed(error.clone())));
+    }
+
+    fn local_actor(cell: &TaskCell<Self>) -> Option<Arc<dyn AnyActor>> {
+        Some(cell.kind.activation.cell.clone())
     }
 
     fn calls_before(cell: &TaskCell<Self>) -> CallsBefore {

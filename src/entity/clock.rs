@@ -147,6 +147,9 @@ impl Clock {
                 let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
                 let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
                 next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+                if is_drained {
+                    tenure.retry_for_drain(now);
+                }
                 tenure.send_queued(host);
             }
             host.flush(node);
@@ -162,8 +165,8 @@ impl Clock {
 /// The partitions in which a call of an entity waits for its `Reply`.
 fn partitions_with_replies(node: &Arc<Engine>) -> BTreeSet<u16> {
     let calls = node.actors.port.deferred_calls();
-    let waiting = calls.iter().map(|call| call.head()).filter(|head| head.state() != TaskState::Done);
-    let partitions = waiting.filter_map(|head| Some(Activation::of_task(head.kind())?.address.partition())).collect();
+    let waiting = calls.iter().filter(|call| call.head().state() != TaskState::Done);
+    let partitions = waiting.filter_map(|call| Some(Activation::of_task(&**call)?.address.partition())).collect();
     // The drop of a call can run user code.
     if !calls.is_empty() {
         node.call_back("the drop of a call", move |_| drop(calls));

@@ -176,7 +176,7 @@ pub(super) struct Origin {
 impl Origin {
     /// The origin of a call to `to` by the code that runs on this thread.
     pub(super) fn current(thread: &ThreadState, to: &Address) -> Self {
-        let own = context::current_task().and_then(|task| Activation::of_task(task.head().kind()));
+        let own = context::current_task().and_then(|task| Activation::of_task(&*task));
         let of_hook = system::stopping_entity(&thread.node).map(|entity| entity.partition());
         let partition = of_hook.or_else(|| own.as_ref().map(|own| own.address.partition()));
         Self { partition, own_actor: own.filter(|own| own.address == *to).map(|own| own.cell.id()) }

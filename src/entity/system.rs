@@ -95,7 +95,7 @@ pub(super) fn stopping_entity(node: &Arc<Engine>) -> Option<Address> {
 /// The entity of the innermost code on this thread, if that is a method, a constructor or a hook.
 pub(super) fn running_entity(node: &Arc<Engine>) -> Option<Address> {
     match context::current_task() {
-        Some(task) => Some(Activation::of_task(task.head().kind())?.address.clone()),
+        Some(task) => Some(Activation::of_task(&*task)?.address.clone()),
         None => stopping_entity(node),
     }
 }

@@ -242,6 +242,11 @@ impl Tenure {
         next
     }
 
+    /// See [`LedgerCore::retry_for_drain`].
+    pub(super) fn retry_for_drain(&self, now: UnixMs) {
+        self.queue(self.ledger.lock(), |ledger| ledger.retry_for_drain(now));
+    }
+
     /// Queues the messages that the ledger releases, under its lock, so that they keep their order.
     fn queue(&self, mut ledger: MutexGuard<'_, LedgerCore>, release: impl FnOnce(&mut LedgerCore) -> Vec<Outgoing>) {
         self.unsent.lock().extend(release(&mut ledger));
@@ -298,6 +303,9 @@ impl Tenure {
         };
         match outcome {
             _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
+            // The failure of the earlier message is reported.
+            Outcome::Failed(error) if matches!(error.kind(), TaskErrorKind::ActorDied { reason, .. } if reason == EARLY) =>
+                {}
             Outcome::Failed(error) => {
                 warn(host.is_on_cluster(), || format!("a message to {} has failed; {then}: {error}", to()))
             }

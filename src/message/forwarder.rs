@@ -3,7 +3,7 @@
 //! Invariants:
 //! - It passes on all accepted messages in their order, also after the drop of its last recipient.
 //! - It pauses while the mailbox of its actor is full, so that its own mailbox fills.
-//! - It ends with its actor.
+//! - It ends with its actor, and passes on nothing during a shutdown.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use futures::{
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-use super::{host::Place, ActorRef, AskError, Guarded};
+use super::{host::Place, reference::gone, ActorRef, AskError, Guarded};
 use crate::services::Services;
 
 /// The interval of the checks for room. An answer causes one, too.
@@ -154,7 +154,12 @@ where
     type Result = Forwarded<M>;
 
     fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
-        let (answer, answered) = (self.actor.send(message), self.answered.clone());
+        let sent = self.node.upgrade().and_then(|node| node.actors.port.unless_ending(|| self.actor.send(message)));
+        let Some(answer) = sent else {
+            ctx.stop();
+            return Forwarded(Box::pin(future::err(gone::<A, M>())));
+        };
+        let answered = self.answered.clone();
         if self.actor.is_full() {
             let (actor, answered) = (self.actor.clone(), answered.clone());
             let room = timeout(PAUSE_MAX, async move {

@@ -73,7 +73,7 @@ async fn lending_cpu<F: Future>(answer: F) -> F::Output {
     lending.await
 }
 
-fn gone<A, M>() -> AskError {
+pub(super) fn gone<A, M>() -> AskError {
     AskError::Gone { actor: type_name::<A>(), message: type_name::<M>() }
 }
 

@@ -4,10 +4,10 @@
 
 use std::path::PathBuf;
 
-use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
+use actinic::{cluster::Cluster, prelude::*, spawn_remote_actor, RuntimeBuilder, SpawnOptions};
 use serde::{Deserialize, Serialize};
 
-use crate::{append, both, folder_url, lines, model::seeds, wait_until};
+use crate::{append, both, folder_url, lines, model::seeds, processes::PATIENCE, wait_until};
 
 const NUMBERS: u64 = 200;
 
@@ -56,6 +56,52 @@ impl FileTape {
     }
 }
 
+#[derive(Serialize, Deserialize)]
+struct PlainTape(PathBuf);
+
+impl actix::Actor for PlainTape {
+    type Context = actix::Context<Self>;
+}
+
+impl actix::Supervised for PlainTape {}
+
+#[derive(Serialize, Deserialize, actix::Message)]
+#[rtype(result = "()")]
+struct Put(u64);
+
+#[remote_message]
+impl actix::Handler<Put> for PlainTape {
+    type Result = ();
+
+    fn handle(&mut self, Put(number): Put, _: &mut Self::Context) {
+        append(&self.0, &number.to_string());
+    }
+}
+
+/// Its key is a file with a line for each of its steps. Its first two activations fail.
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct SlowStarter(PathBuf);
+
+#[remote]
+impl SlowStarter {
+    fn new(file: PathBuf) -> Result<Self, String> {
+        append(&file, "new");
+        (lines(&file).len() > 2).then_some(Self(file)).ok_or("not yet".to_owned())
+    }
+
+    fn note(&mut self) {
+        append(&self.0, "note");
+    }
+
+    fn outlast(&mut self) {
+        append(&self.0, "waiting");
+        wait_until("the runtime has ended", || lines(&self.0).contains(&"ended".to_owned()));
+        SlowStarterHandle::current().map(|me| me.tell().note());
+        append(&self.0, &format!("is durable: {}", actinic::entity::delete_state()));
+    }
+}
+
 fn assert_prefix(numbers: &[u64]) {
     assert!(numbers.iter().copied().eq(0..numbers.len() as u64), "{numbers:?}");
 }
@@ -100,16 +146,46 @@ fn a_shutdown_leaves_no_gaps_among_the_calls() {
     in_both_modes(|builder, seed| {
         let (rt, file) = (builder.clone().init().unwrap(), tempfile::NamedTempFile::new().unwrap());
         let (entity, actor) = (Tape::of((seed, false)), FileTape::remote(file.path().to_owned()));
+        let plain_file = tempfile::NamedTempFile::new().unwrap();
+        let plain = spawn_remote_actor(SpawnOptions::new(), PlainTape(plain_file.path().to_owned())).unwrap();
+        futures::executor::block_on(plain.send(Put(0))).unwrap();
+        let recipient = plain.recipient().unwrap();
         let calls: Vec<_> = (0..10 * NUMBERS).map(|number| [entity.put(number), actor.put(number)]).collect();
         calls[0].iter().for_each(|call| call.get().unwrap());
+        (1..10 * NUMBERS).for_each(|number| recipient.do_send(Put(number)));
         rt.shutdown();
         let _rt = builder.clone().init().unwrap();
         assert_prefix(&entity.numbers().get().unwrap());
-        assert_prefix(&lines(file.path()).iter().map(|line| line.parse().unwrap()).collect::<Vec<_>>());
+        for file in [file, plain_file] {
+            assert_prefix(&lines(file.path()).iter().map(|line| line.parse().unwrap()).collect::<Vec<_>>());
+        }
     });
 }
 
+#[test]
+fn a_method_that_outlasts_a_shutdown_sends_no_message() {
+    let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let (rt, entity) = (crate::in_folder(folder.path()), SlowStarter::of(file.path().to_owned()));
+    let last = || lines(file.path()).pop().unwrap_or_default();
+    wait_until("the entity starts", || entity.note().get().is_ok());
+    entity.outlast();
+    wait_until("the method runs", || last() == "waiting");
+    rt.shutdown();
+    append(file.path(), "ended");
+    wait_until("the method ends", || last() != "ended");
+    assert!(crate::in_folder(folder.path()).drain(PATIENCE));
+    assert_eq!(last(), "is durable: true");
+}
+
 both! {
+    fn a_drain_delivers_messages_after_failed_activations(rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let entity = SlowStarter::of(file.path().to_owned());
+        rt.get((0..50).map(|_| entity.tell().note()).collect::<Vec<_>>()).unwrap();
+        assert!(rt.drain(PATIENCE));
+        assert_eq!(lines(file.path()).iter().filter(|line| *line == "note").count(), 50);
+    }
+
     fn messages_keep_their_order_if_activations_fail(_rt: Runtime) {
         seeds(5).for_each(|seed| fill_tapes(seed, true).iter().for_each(wait_for_all));
     }

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::task::{Task, TaskState};
 use crate::{
@@ -62,6 +62,8 @@ pub struct ServicePort {
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
+    /// Read-locked within [`ServicePort::unless_ending`].
+    submitting: RwLock<()>,
     side_work: Arc<()>,
 }
 
@@ -117,8 +119,16 @@ impl ServicePort {
         self.is_ending.load(Ordering::SeqCst)
     }
 
-    pub(super) fn begin_shutdown(&self) {
+    /// Runs `submit`, unless the shutdown has begun. So its calls never follow calls that the shutdown has dropped.
+    pub fn unless_ending<R>(&self, submit: impl FnOnce() -> R) -> Option<R> {
+        let _submitting = self.submitting.try_read()?;
+        (!self.is_ending()).then(submit)
+    }
+
+    /// Waits for [`ServicePort::unless_ending`], but not after `until`.
+    pub(super) fn begin_shutdown(&self, until: Instant) {
         self.is_ending.store(true, Ordering::SeqCst);
+        drop(self.submitting.try_write_until(until));
     }
 
     pub(crate) fn begin_drain(&self) {

@@ -119,8 +119,8 @@ pub(crate) fn let_running_end(node: &Engine, until: Instant) {
 
 /// The order in which to end waiting calls, so that none starts after an earlier one was dropped.
 pub(crate) fn sort_latest_first(calls: &mut [Arc<dyn Task>]) {
-    // Cached, since a call can get its number during the sort.
-    calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed)));
+    // Cached, since a call can get its number during the sort. Until then it has zero, and is the latest.
+    calls.sort_by_cached_key(|call| Reverse(call.head().sequence.load(Ordering::Relaxed).wrapping_sub(1)));
 }
 
 /// Ends a task that has not started. `node` is its engine, if that is known.

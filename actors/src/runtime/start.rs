@@ -202,7 +202,7 @@ impl RunningEngine {
             return;
         }
         let until = Instant::now() + GRACE;
-        self.node.actors.port.begin_shutdown();
+        self.node.actors.port.begin_shutdown(until);
         self.node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
         shutdown::let_running_end(&self.node, until);
         // In a cluster, the job ends when its driver disconnects.

@@ -37,6 +37,8 @@ const NUMBER_BITS: u32 = 40;
 const RETRY_MS: (u64, u64) = (50, 60_000);
 /// After this many failures that it has caused itself, about ten minutes, a message waits until its partition is opened again.
 const ATTEMPTS_MAX: u32 = 20;
+/// A drain waits for so many retries of a message to an unavailable entity, which take 1.6 s.
+const DRAIN_RETRIES_MAX: u32 = 5;
 /// The time for which the receipts of a silent caller are kept. It exceeds the time in which a caller repeats a call.
 const SESSION_MS: u64 = 600_000;
 /// The reminders that fire in one write.
@@ -276,9 +278,18 @@ impl LedgerCore {
         self.outbox.messages.len()
     }
 
-    /// Whether a message has no outcome of its first attempt.
+    /// Whether a message has no outcome of its first attempt, or a drain waits for its retry.
     pub(crate) fn is_sending(&self) -> bool {
-        self.outbox.messages.len() > self.outbox.delayed
+        let outbox = &self.outbox;
+        outbox.messages.len() > outbox.delayed || outbox.held.values().any(|(first, _)| outbox.delays_drain(*first))
+    }
+
+    /// Replaces [`LedgerCore::on_time`] during a drain. Returns the due retries for which the drain waits.
+    pub(crate) fn retry_for_drain(&mut self, now: UnixMs) -> Vec<Outgoing> {
+        let due = self.outbox.retries.range(..(now + 1, 0)).copied();
+        let due: Vec<_> = due.filter(|(_, number)| self.outbox.delays_drain(*number)).collect();
+        due.iter().for_each(|retry| _ = self.outbox.retries.remove(retry));
+        due.into_iter().filter_map(|(_, number)| self.outgoing(number)).collect()
     }
 
     /// The messages before `end` are stored. Returns those that were not sent, in their order.
@@ -295,7 +306,7 @@ impl LedgerCore {
         let behind = receiver.and_then(|receiver| held.get_mut(&receiver)).filter(|(first, _)| *first < number);
         let Some((_, waiting)) = behind else { return self.outgoing(number) };
         waiting.insert(number);
-        self.outbox.mark_delayed(number);
+        self.outbox.set_delayed(number, true);
         None
     }
 
@@ -331,12 +342,14 @@ impl LedgerCore {
         let receiver = message.map(|message| message.receiver.entity);
         let held =
             receiver.filter(|receiver| self.outbox.held.get(receiver).is_some_and(|(first, _)| *first == number));
-        held.and_then(|receiver| self.outbox.held.remove(&receiver)).map(|(_, waiting)| waiting).unwrap_or_default()
+        let (_, waiting) = held.and_then(|receiver| self.outbox.held.remove(&receiver)).unwrap_or_default();
+        waiting.iter().for_each(|number| self.outbox.set_delayed(*number, false));
+        waiting
     }
 
     /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
     pub(crate) fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
-        self.outbox.mark_delayed(number);
+        self.outbox.set_delayed(number, true);
         let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
         if failure == Failure::OfMessage {
@@ -482,9 +495,16 @@ impl Outbox {
         self.messages.insert(number, message);
     }
 
-    fn mark_delayed(&mut self, number: u64) {
-        let message = self.messages.get_mut(&number);
-        self.delayed += usize::from(message.is_some_and(|message| !std::mem::replace(&mut message.is_delayed, true)));
+    fn set_delayed(&mut self, number: u64, is_delayed: bool) {
+        let Some(message) = self.messages.get_mut(&number) else { return };
+        self.delayed = self.delayed + usize::from(is_delayed) - usize::from(message.is_delayed);
+        message.is_delayed = is_delayed;
+    }
+
+    /// Whether this is the first message for an entity that has been unavailable for a short time.
+    fn delays_drain(&self, number: u64) -> bool {
+        let message = self.messages.get(&number).filter(|message| message.attempts <= DRAIN_RETRIES_MAX);
+        message.and_then(|message| self.held.get(&message.receiver.entity)).is_some_and(|(first, _)| *first == number)
     }
 }
 

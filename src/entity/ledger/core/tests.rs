@@ -246,6 +246,22 @@ fn a_message_overtakes_only_one_that_has_failed_by_itself() {
 }
 
 #[test]
+fn a_drain_waits_for_a_bounded_number_of_retries() {
+    let mut core = loaded(0, 1, &Rows::new());
+    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    let (mut sent, mut now, mut attempts) = (core.release(core.outbox_end()), 0, 0);
+    let first = sent[0].receipt.number;
+    while !sent.is_empty() {
+        assert!(core.is_sending());
+        sent.iter().for_each(|sent| drop(core.on_failed(sent.receipt.number, Failure::Unavailable, now)));
+        (now, attempts) = (now + RETRY_MS.1, attempts + 1);
+        sent = core.retry_for_drain(now);
+    }
+    assert_eq!((attempts, core.is_sending()), (1 + DRAIN_RETRIES_MAX, false));
+    assert_eq!((core.on_delivered(first, &mut Vec::new()).len(), core.is_sending()), (1, true));
+}
+
+#[test]
 fn a_tick_is_withdrawn_also_after_a_crash() {
     let (mut core, mut disk, mut changes) = (loaded(0, 1, &Rows::new()), Rows::new(), Vec::new());
     ["running", "waiting"].into_iter().for_each(|name| core.remind(name.into(), 5, 0, name.into(), &mut changes));
