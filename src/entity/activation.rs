@@ -441,12 +441,15 @@ pub(super) struct Attempt {
     /// `None` if the call writes nothing.
     tenure: Option<Arc<Tenure>>,
     receipt: Option<Receipt>,
+    /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
+    is_late_call: bool,
     is_committed: bool,
 }
 
 impl Attempt {
     /// May block: while the host has no lease, or the storage is behind.
     pub(super) fn begin(
+        node: &Engine,
         activation: &Arc<Activation>,
         (call, method): (TaskId, &str),
         is_exclusive: bool,
@@ -488,7 +491,21 @@ impl Attempt {
         if changes_state {
             activation.saved.lock().held = Some(Vec::new());
         }
-        Ok(Self { activation: activation.clone(), call, changes_state, tenure, receipt, is_committed: false })
+        let is_late_call = node.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
+        Ok(Self {
+            activation: activation.clone(),
+            call,
+            changes_state,
+            tenure,
+            receipt,
+            is_late_call,
+            is_committed: false,
+        })
+    }
+
+    /// Whether a shutdown may have failed its waits. It must then write nothing, as after a crash.
+    pub(super) fn is_interrupted(&self, node: &Engine) -> bool {
+        self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
     }
 
     fn take_effects(&self) -> Effects {

@@ -365,7 +365,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
             |(params, event)| {
                 Ok((
-                    Attempt::begin(activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?,
+                    Attempt::begin(node, activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?,
                     params,
                     event,
                 ))
@@ -459,6 +459,12 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         state: Option<&mut M::Actor>,
         body: Body<Value<M>>,
     ) {
+        if attempt.is_interrupted(node) {
+            drop(attempt);
+            let error =
+                self.kind.activation.address.unavailable(M::INFO.name, "the runtime was shut down while it ran");
+            return self.end_without_retry(node, error);
+        }
         let state = state.map(|state| state as &mut dyn Any);
         let committed = match body {
             Body::Now(given) => {

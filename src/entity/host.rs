@@ -535,15 +535,16 @@ impl Host {
 
     // --- the end ---------------------------------------------------------------------------------------------------
 
-    /// Whether changes or messages are under way.
-    pub(super) fn is_sending(&self) -> bool {
-        let is_sending = |partition: &Partition| partition.tenure().is_some_and(|tenure| tenure.is_sending());
-        self.partitions.iter().any(is_sending) || !self.journal.is_idle()
+    /// A step of a drain. Returns whether changes or messages are under way.
+    pub(super) fn drain_outboxes(&self) -> bool {
+        // Each partition is visited, so that their retries overlap.
+        let sending = self.partitions.iter().filter_map(Partition::tenure).filter(|tenure| tenure.drain_outbox(self));
+        sending.count() > 0 || !self.journal.is_idle()
     }
 
     /// Passivates the idle entities, unless messages are under way. Returns whether nothing is left.
     pub(super) fn passivate_idle(&self) -> bool {
-        if self.is_sending() {
+        if self.drain_outboxes() {
             return false;
         }
         // Without room the search ends, so that its cost does not grow with the number of entities.
@@ -551,7 +552,7 @@ impl Host {
         for activation in with_room.flat_map(Partition::activations) {
             let _ = activation.has_room(Cause::Release) && activation.close_if_idle(Cause::Release);
         }
-        self.partitions.iter().all(Partition::is_empty) && !self.is_sending()
+        self.partitions.iter().all(Partition::is_empty) && !self.drain_outboxes()
     }
 
     /// Waits for the messages in the outboxes, and passivates all entities. Returns whether that is done by `until`.

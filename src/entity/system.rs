@@ -211,7 +211,7 @@ impl EntitySystem {
     pub(crate) fn on_drain_step(&self, step: DrainStep) -> bool {
         let host = self.hosted.lock().clone().filter(|host| !host.is_closed());
         let is_busy =
-            |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.is_sending() };
+            |host: Arc<Host>| if step == DrainStep::Passivate { !host.passivate_idle() } else { host.drain_outboxes() };
         host.is_some_and(is_busy) || self.has_requests()
     }
 

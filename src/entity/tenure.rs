@@ -143,8 +143,15 @@ impl Tenure {
         }
     }
 
-    pub(super) fn is_sending(&self) -> bool {
-        self.ledger.lock().is_sending()
+    /// A step of a drain. Returns whether messages are under way.
+    pub(super) fn drain_outbox(&self, host: &Host) -> bool {
+        let mut ledger = self.ledger.lock();
+        let (has_retries, is_sending) = (ledger.begin_drain(now_ms()), ledger.is_sending());
+        drop(ledger);
+        if has_retries {
+            host.clock.wake_at(0);
+        }
+        is_sending
     }
 
     /// See [`LedgerCore::begin`].

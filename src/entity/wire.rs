@@ -101,7 +101,10 @@ impl Outcome {
         match self {
             Self::Done(answer) => answer,
             Self::Failed(error) => Err(error),
-            Self::Rejected => Err(to.not_run(method, "no host owns it; check that the cluster has a running node")),
+            Self::Rejected => Err(to.not_run(
+                method,
+                "no host has accepted it: the runtime was shut down, or the cluster has no running node",
+            )),
             Self::Lost => Err(to.unavailable(method, "its host was lost")),
         }
     }

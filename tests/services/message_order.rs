@@ -51,6 +51,10 @@ impl FileTape {
         Self(file)
     }
 
+    async fn never(&self) {
+        std::future::pending().await
+    }
+
     fn put(&mut self, number: u64) {
         append(&self.0, &number.to_string());
     }
@@ -92,6 +96,15 @@ impl SlowStarter {
 
     fn note(&mut self) {
         append(&self.0, "note");
+    }
+
+    fn wait_once(&mut self) {
+        if lines(&self.0).contains(&"waiting".to_owned()) {
+            return append(&self.0, "again");
+        }
+        let tape = FileTape::remote(self.0.clone());
+        append(&self.0, "waiting");
+        let _ = tape.never().get();
     }
 
     fn outlast(&mut self) {
@@ -177,11 +190,23 @@ fn a_method_that_outlasts_a_shutdown_sends_no_message() {
     assert_eq!(last(), "is durable: true");
 }
 
+#[test]
+fn a_message_that_a_shutdown_interrupts_runs_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let (rt, files) = (crate::in_folder(folder.path()), [(); 16].map(|()| tempfile::NamedTempFile::new().unwrap()));
+    let all_have = |step: &str| files.iter().all(|file| lines(file.path()).contains(&step.to_owned()));
+    files.iter().for_each(|file| drop(SlowStarter::of(file.path().to_owned()).tell().wait_once()));
+    wait_until("the messages run", || all_have("waiting"));
+    rt.shutdown();
+    assert!(crate::in_folder(folder.path()).drain(PATIENCE) && all_have("again"));
+}
+
 both! {
     fn a_drain_delivers_messages_after_failed_activations(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let entity = SlowStarter::of(file.path().to_owned());
-        rt.get((0..50).map(|_| entity.tell().note()).collect::<Vec<_>>()).unwrap();
+        // On a cluster, the job has no host yet.
+        (0..50).for_each(|_| drop(entity.tell().note()));
         assert!(rt.drain(PATIENCE));
         assert_eq!(lines(file.path()).iter().filter(|line| *line == "note").count(), 50);
     }

@@ -187,9 +187,12 @@ impl CoreWorker {
         let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.is_driver()));
         // Read first, so that the host of an actor that starts meanwhile is known.
         let has_starting = step.is_some() && self.actors.has_starting();
+        // A message that waits for a host is no task yet.
+        let has_requests =
+            step.zip(engine.actors.port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step));
         let own = self.work_for(job, step);
         // A busy process does not end the round, since all others must get the step.
-        let mut is_busy = self.actors.has_ending() || has_starting;
+        let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
         let (mut asked, mut next) = (BTreeSet::from([self.me()]), own.known);
         let mut submitted = own.submitted;
         loop {

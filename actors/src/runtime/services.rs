@@ -62,6 +62,7 @@ pub struct ServicePort {
     deferred: Mutex<Vec<Weak<dyn Task>>>,
     is_passivating: AtomicBool,
     is_ending: AtomicBool,
+    is_grace_over: AtomicBool,
     /// Read-locked within [`ServicePort::unless_ending`].
     submitting: RwLock<()>,
     side_work: Arc<()>,
@@ -117,6 +118,17 @@ impl ServicePort {
     #[inline]
     pub fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::SeqCst)
+    }
+
+    /// Whether the shutdown no longer waits for running tasks. Their waits can then fail because of it.
+    #[must_use]
+    #[inline]
+    pub fn is_grace_over(&self) -> bool {
+        self.is_grace_over.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn end_grace(&self) {
+        self.is_grace_over.store(true, Ordering::SeqCst);
     }
 
     /// Runs `submit`, unless the shutdown has begun. So its calls never follow calls that the shutdown has dropped.

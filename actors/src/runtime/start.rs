@@ -205,6 +205,7 @@ impl RunningEngine {
         self.node.actors.port.begin_shutdown(until);
         self.node.config.cluster.iter().for_each(|cluster| cluster.clone().withdraw_calls());
         shutdown::let_running_end(&self.node, until);
+        self.node.actors.port.end_grace();
         // In a cluster, the job ends when its driver disconnects.
         if let Some(cluster) = &self.node.config.cluster {
             cluster.finish_job(until.max(Instant::now() + THREADS_GRACE));

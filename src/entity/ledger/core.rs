@@ -37,7 +37,7 @@ const NUMBER_BITS: u32 = 40;
 const RETRY_MS: (u64, u64) = (50, 60_000);
 /// After this many failures that it has caused itself, about ten minutes, a message waits until its partition is opened again.
 const ATTEMPTS_MAX: u32 = 20;
-/// A drain waits for so many retries of a message to an unavailable entity, which take 1.6 s.
+/// A drain waits for so many retries of a message to an unavailable entity. Their pauses take 1.6 s.
 const DRAIN_RETRIES_MAX: u32 = 5;
 /// The time for which the receipts of a silent caller are kept. It exceeds the time in which a caller repeats a call.
 const SESSION_MS: u64 = 600_000;
@@ -145,6 +145,7 @@ struct Outbox {
     delayed: usize,
     /// For each unavailable entity: the message that is sent again, and those that wait for it.
     held: BTreeMap<u128, (u64, BTreeSet<u64>)>,
+    has_drain_begun: bool,
 }
 
 struct Reminder {
@@ -282,6 +283,19 @@ impl LedgerCore {
     pub(crate) fn is_sending(&self) -> bool {
         let outbox = &self.outbox;
         outbox.messages.len() > outbox.delayed || outbox.held.values().any(|(first, _)| outbox.delays_drain(*first))
+    }
+
+    /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so. Returns whether there were any.
+    pub(crate) fn begin_drain(&mut self, now: UnixMs) -> bool {
+        let Outbox { held, messages, retries, has_drain_begun, .. } = &mut self.outbox;
+        if std::mem::replace(has_drain_begun, true) {
+            return false;
+        }
+        let firsts: BTreeSet<u64> = held.values().map(|(first, _)| *first).collect();
+        firsts.iter().for_each(|first| _ = messages.entry(*first).and_modify(|message| message.attempts = 0));
+        *retries =
+            retries.iter().map(|&(due, number)| (if firsts.contains(&number) { now } else { due }, number)).collect();
+        !firsts.is_empty()
     }
 
     /// Replaces [`LedgerCore::on_time`] during a drain. Returns the due retries for which the drain waits.

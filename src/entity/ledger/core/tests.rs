@@ -258,6 +258,9 @@ fn a_drain_waits_for_a_bounded_number_of_retries() {
         sent = core.retry_for_drain(now);
     }
     assert_eq!((attempts, core.is_sending()), (1 + DRAIN_RETRIES_MAX, false));
+    // Failures from before the drain do not count.
+    assert_eq!([core.begin_drain(0), core.begin_drain(0), core.is_sending()], [true, false, true]);
+    assert_eq!(core.retry_for_drain(0).len(), 1);
     assert_eq!((core.on_delivered(first, &mut Vec::new()).len(), core.is_sending()), (1, true));
 }
 
