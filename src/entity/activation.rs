@@ -34,7 +34,7 @@ use super::{
     address::Address,
     class::{Durability, EntityType},
     host::Host,
-    ledger::core::{Receipt, Seen},
+    ledger::core::{Failure, Receipt, Seen},
     passivation::core::Cause,
     rows::{self, Change, STATE},
     tenure::{Tenure, Transaction, EARLY},
@@ -443,6 +443,7 @@ pub(super) struct Attempt {
     receipt: Option<Receipt>,
     /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
     is_late_call: bool,
+    has_returned: bool,
     is_committed: bool,
 }
 
@@ -499,6 +500,7 @@ impl Attempt {
             tenure,
             receipt,
             is_late_call,
+            has_returned: false,
             is_committed: false,
         })
     }
@@ -521,6 +523,7 @@ impl Attempt {
         event: Option<Vec<u8>>,
         answer: impl FnOnce() -> Bytes,
     ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+        self.has_returned = true;
         let Some(tenure) = self.tenure.clone() else {
             self.is_committed = true;
             return Ok(None);
@@ -603,7 +606,9 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
-            tenure.forget(receipt);
+            // Otherwise a restart or a shutdown has interrupted it.
+            let is_own = self.has_returned || std::thread::panicking();
+            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Unavailable });
         }
         if !self.is_committed {
             drop(self.take_effects());

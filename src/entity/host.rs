@@ -39,7 +39,7 @@ use super::{
     client::Client,
     clock::{Clock, Watched},
     journal::Journal,
-    ledger::core::{Receipt, Seen},
+    ledger::core::{Failure, Receipt, Seen},
     passivation::core::{Cause, PassivationCore},
     rows::PARTITIONS,
     tenure::{warn, Tenure, Transaction, EARLY},
@@ -398,7 +398,9 @@ impl Host {
         } else {
             let receipt = delivery.receipt.clone().map(|receipt| (receipt, Bytes::new()));
             let committed = tenure.commit(self, Transaction { changes: Vec::new(), messages: vec![message], receipt });
-            committed.inspect_err(|_| delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt)))?
+            committed.inspect_err(|_| {
+                delivery.receipt.iter().for_each(|receipt| tenure.forget(receipt, Failure::OfMessage))
+            })?
         };
         self.when_stored(node, Some((tenure, ticket)), move |_, stored| {
             delivery.end(stored.map_or_else(

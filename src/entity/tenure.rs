@@ -159,8 +159,8 @@ impl Tenure {
         self.ledger.lock().begin(receipt, now_ms())
     }
 
-    pub(super) fn forget(&self, receipt: &Receipt) {
-        self.ledger.lock().forget(receipt);
+    pub(super) fn forget(&self, receipt: &Receipt, failure: Failure) {
+        self.ledger.lock().forget(receipt, failure);
     }
 
     /// Changes the ledger, and queues the changes of its rows in the same order. Returns the ticket of the last change.

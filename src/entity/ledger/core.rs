@@ -87,7 +87,7 @@ struct Sender {
     floor: Floor,
     /// `None` while the message runs.
     receipts: BTreeMap<u64, Option<Bytes>>,
-    /// The messages of an outbox that have begun, and have had no effect. Later ones overtake them.
+    /// The messages of an outbox that have caused their own failure. Later ones overtake them.
     failed: BTreeSet<u64>,
     seen_at: UnixMs,
 }
@@ -228,10 +228,10 @@ impl LedgerCore {
     }
 
     /// A message has had no effect, so a repetition runs.
-    pub(crate) fn forget(&mut self, receipt: &Receipt) {
+    pub(crate) fn forget(&mut self, receipt: &Receipt, failure: Failure) {
         let Some(sender) = self.senders.get_mut(&receipt.sender) else { return };
         sender.receipts.remove(&receipt.number);
-        sender.failed.extend(receipt.is_of_outbox().then_some(receipt.number));
+        sender.failed.extend((failure == Failure::OfMessage && receipt.is_of_outbox()).then_some(receipt.number));
     }
 
     /// A message has taken effect.

@@ -234,9 +234,11 @@ fn a_message_overtakes_only_one_that_has_failed_by_itself() {
     let [mut sender, mut receiver] = [0, 1].map(|partition| loaded(partition, 1, &Rows::new()));
     ["a1", "a2", "b1", "b2"].into_iter().for_each(|message| sender.post(1, message.into(), &mut Vec::new()));
     let sent: Vec<_> = sender.release(sender.outbox_end()).into_iter().map(|outgoing| outgoing.receipt).collect();
-    // The method of `a1` panics.
+    // The method of `a1` is interrupted. In its second attempt, it panics.
+    assert_eq!(receiver.begin(&sent[0], 0), Seen::Never);
+    receiver.forget(&sent[0], Failure::Unavailable);
     assert_eq!([1, 0].map(|at| receiver.begin(&sent[at], 0)), [Seen::Early, Seen::Never]);
-    receiver.forget(&sent[0]);
+    receiver.forget(&sent[0], Failure::OfMessage);
     assert_eq!([1, 3].map(|at| receiver.begin(&sent[at], 0)), [Seen::Never, Seen::Early]);
     // `b1` cannot be decoded, so it never begins.
     sender.on_failed(sent[2].number, Failure::OfMessage, 0);
