@@ -117,7 +117,8 @@ const NAME_BYTES_MAX: usize = 255;
 ///
 /// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
 /// is logged. If it panics, the message is sent again, for about ten minutes and after each restart. While the entity or the storage is
-/// not available, its messages wait. Messages from one entity to another keep their order, except that later ones overtake one that panics.
+/// not available, its messages wait. Messages from one entity to another keep their order, if their methods take `&mut self`.
+/// Later ones overtake one that panics.
 pub trait Entity: Handle<Actor: EntityClass> {
     /// The key of the entity.
     ///

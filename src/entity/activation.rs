@@ -505,7 +505,7 @@ impl Attempt {
         })
     }
 
-    /// Whether a shutdown may have failed its waits. It must then write nothing, as after a crash.
+    /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
     pub(super) fn is_interrupted(&self, node: &Engine) -> bool {
         self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
     }

@@ -107,6 +107,26 @@ impl SlowStarter {
         let _ = tape.never().get();
     }
 
+    /// Its first attempt never returns.
+    async fn hang_once(&self) {
+        if !lines(&self.0).contains(&"waiting".to_owned()) {
+            append(&self.0, "waiting");
+            std::future::pending::<()>().await;
+        }
+        append(&self.0, "again");
+    }
+
+    /// Panics once `hang_once` runs, and another call waits behind it.
+    async fn crash_meanwhile(&self) {
+        append(&self.0, "ready");
+        while !lines(&self.0).contains(&"waiting".to_owned())
+            || SlowStarterHandle::current().unwrap().load().unwrap().0 == 0
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        std::panic::resume_unwind(Box::new("on purpose"));
+    }
+
     fn outlast(&mut self) {
         append(&self.0, "waiting");
         wait_until("the runtime has ended", || lines(&self.0).contains(&"ended".to_owned()));
@@ -202,6 +222,19 @@ fn a_message_that_a_shutdown_interrupts_runs_again() {
 }
 
 both! {
+    fn no_message_overtakes_one_that_a_restart_interrupts(_rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (entity, steps) = (SlowStarter::of(file.path().to_owned()), || lines(file.path()).join(" "));
+        // Two lines, so that its first activation succeeds.
+        append(file.path(), "new\nnew");
+        entity.crash_meanwhile();
+        wait_until("the call runs", || steps().contains("ready"));
+        entity.tell().hang_once();
+        entity.tell().note();
+        wait_until("the last message runs", || steps().contains("note"));
+        assert!(steps().ends_with("again note"), "{}", steps());
+    }
+
     fn a_drain_delivers_messages_after_failed_activations(rt: Runtime) {
         let file = tempfile::NamedTempFile::new().unwrap();
         let entity = SlowStarter::of(file.path().to_owned());

@@ -136,7 +136,7 @@ struct Outbox {
     released: u64,
     messages: BTreeMap<u64, Message>,
     by_partition: BTreeSet<(u16, u64)>,
-    /// The messages that no later one may overtake: all but ticks, and those that have caused their own failure.
+    /// The messages that no later one may overtake. It has no ticks, and no message that has caused its own failure.
     ordered: BTreeSet<(Addressee, u64)>,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: BTreeSet<(Bytes, u64)>,
