@@ -463,10 +463,7 @@ impl Attempt {
         }
         host.wait_for_room();
         // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
-        let mut receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
-        if !is_exclusive && activation.class.has_parallel_readers() {
-            receipt.iter_mut().for_each(|receipt| receipt.previous = None);
-        }
+        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
         let tenure = match &receipt {
             _ if is_durable => activation.saved.lock().tenure.clone(),
             Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),

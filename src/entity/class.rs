@@ -15,7 +15,7 @@ use actinic_actors::{
     runtime::{
         actor::{
             cell::{replaying, ActorParts},
-            ActorCell, AnyActor, Extras,
+            ActorCell, AnyActor, Extras, MethodInfo,
         },
         context::{self, ThreadState},
         engine::Engine,
@@ -30,6 +30,7 @@ use super::{
     activation::Activation,
     address::Address,
     call, direct,
+    ledger::core::Lane,
     member::Member,
     upcast::Upcast,
     wire::{from_stored, stored, to_stored, Delivery, Input},
@@ -242,7 +243,7 @@ impl EntityType {
             Input::Stored(args)
                 if has_upcast
                     && (1..self.version()).contains(&version)
-                    && found.is_none_or(|found| !found.is_async) =>
+                    && found.is_none_or(|found| !found.info.is_async) =>
             {
                 Ok((self.deliver_upcast, Input::Stored(stored(&((version, method, args),))?)))
             }
@@ -263,10 +264,18 @@ impl EntityType {
         self.settings().options.concurrency_limits((self.methods)().has_async_readers)[0]
     }
 
-    /// Whether methods on `&self` run on several threads, so that they begin in any order.
-    pub(super) fn has_parallel_readers(&self) -> bool {
-        let options = &self.settings().options;
-        options.max_concurrency.is_some_and(|limit| limit > 1) || !options.concurrency_groups.is_empty()
+    /// `None` if the class has no such method.
+    pub(super) fn lane(&self, method: &str) -> Option<Lane> {
+        let info = self.method(method)?.info;
+        let ActorOptions { concurrency_groups: groups, max_concurrency, .. } = &self.settings().options;
+        let group = groups.iter().zip(1..).find(|((name, _), _)| Some(&name[..]) == info.group);
+        Some(match (group, max_concurrency) {
+            _ if info.exclusive => Lane::Exclusive,
+            (Some(((_, 1), number)), _) => Lane::Serial(number),
+            (None, Some(1)) => Lane::Serial(0),
+            (None, None) if groups.is_empty() || !info.is_async => Lane::Serial(0),
+            _ => Lane::Parallel,
+        })
     }
 
     /// `None` if the method takes no direct calls.
@@ -379,7 +388,7 @@ pub(crate) struct EntityMethod {
     deliver: Deliver,
     /// `None` if the method has a `Reply`.
     direct: Option<DirectMethod>,
-    is_async: bool,
+    info: &'static MethodInfo,
     /// Runs the method with stored arguments, and discards the result.
     replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
     is_event: bool,
@@ -406,7 +415,7 @@ impl EntityMethod {
         } else {
             Some(DirectMethod { name: own_name(M::INFO), deliver: call::deliver_direct::<M>, park: direct::park::<M> })
         };
-        Self { deliver: call::deliver::<M>, direct, is_async: M::INFO.is_async, replay, is_event: M::IS_EVENT }
+        Self { deliver: call::deliver::<M>, direct, info: M::INFO, replay, is_event: M::IS_EVENT }
     }
 }
 

@@ -233,7 +233,8 @@ impl Client {
     }
 
     fn send(&self, (host, generation): &Route, number: u64, floor: Floor, call: &Outbound) -> ObjectRef<Outcome> {
-        let receipt = call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: None });
+        let receipt =
+            call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
         let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
         host.call(Request { generation: *generation, id, receipt, urgency, message })
     }

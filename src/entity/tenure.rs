@@ -16,8 +16,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
+    class,
     host::Host,
-    ledger::core::{Addressee, Failure, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    ledger::core::{Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
     rows::{self, Change},
     wire::{from_stored, stored, Action, Message, Outcome},
 };
@@ -47,6 +48,18 @@ pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
     if is_on_cluster || !tracing::dispatcher::has_been_set() {
         eprintln!("actinic: {text}");
     }
+}
+
+fn addressee(message: &[u8]) -> Addressee {
+    let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
+    let lane = match action {
+        // A method of another version of the program gets the strictest order.
+        Action::Call { method, .. } => {
+            class::named(to.class_name()).and_then(|class| class.lane(&method)).unwrap_or(Lane::Exclusive)
+        }
+        _ => Lane::Ledger,
+    };
+    Addressee { entity: to.id().0, lane }
 }
 
 /// The effects of one call, which are written together.
@@ -84,10 +97,7 @@ impl Tenure {
     /// Loads the ledger of a partition that was just claimed.
     pub(super) fn load(storage: &Arc<dyn Storage>, partition: u16, epoch: u64) -> Result<Arc<Self>, StorageError> {
         let now = now_ms();
-        let mut ledger = LedgerCore::new(partition, epoch, now, |message| {
-            let Ok(Message { to, action }) = from_stored(message) else { return Addressee::default() };
-            Addressee { entity: to.id().0, is_mailbox: matches!(action, Action::Call { .. }) }
-        });
+        let mut ledger = LedgerCore::new(partition, epoch, now, addressee);
         each_row(&**storage, partition, rows::ledger(), |(key, value)| {
             let damaged = || {
                 StorageError::new(

@@ -42,6 +42,42 @@ impl Tape {
     }
 }
 
+/// Passes numbers on to a [`Tape`], through methods of each kind. Its activations fail at random.
+#[remote(durable, concurrency_group("serial", 1), concurrency_group("parallel", 4))]
+#[derive(Serialize, Deserialize)]
+struct TapeRelay(TapeHandle);
+
+#[remote]
+impl TapeRelay {
+    fn new(key: u64) -> Self {
+        Self(Tape::of((key, false)))
+    }
+
+    #[hook]
+    fn started(&mut self) {
+        if fastrand::u8(..3) == 0 {
+            self.crash();
+        }
+    }
+
+    fn crash(&self) {
+        std::panic::resume_unwind(Box::new("on purpose"));
+    }
+
+    fn exclusive(&mut self, number: u64) {
+        self.0.tell().put(number);
+    }
+
+    #[remote(concurrency_group = "serial")]
+    async fn serial(&self, number: u64) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        self.0.tell().put(number);
+    }
+
+    #[remote(concurrency_group = "parallel")]
+    fn parallel(&self) {}
+}
+
 #[remote]
 struct FileTape(PathBuf);
 
@@ -233,6 +269,21 @@ both! {
         entity.tell().note();
         wait_until("the last message runs", || steps().contains("note"));
         assert!(steps().ends_with("again note"), "{}", steps());
+    }
+
+    fn messages_keep_their_order_among_concurrency_groups(_rt: Runtime) {
+        for seed in seeds(5) {
+            let (relay, mut random) = (TapeRelay::of(seed), fastrand::Rng::with_seed(seed));
+            for number in 0..NUMBERS {
+                relay.tell().parallel();
+                let stored = if random.bool() { relay.tell().exclusive(number) } else { relay.tell().serial(number) };
+                if random.u8(..20) == 0 {
+                    stored.get().unwrap();
+                    relay.crash();
+                }
+            }
+            wait_for_all(&Tape::of((seed, false)));
+        }
     }
 
     fn a_drain_delivers_messages_after_failed_activations(rt: Runtime) {

@@ -34,7 +34,7 @@ use super::{
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 8] = *b"ACTGCS\r\n";
 /// The version of the protocol. Both sides must have the same.
-pub const PROTOCOL_VERSION: u16 = 34;
+pub const PROTOCOL_VERSION: u16 = 35;
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 /// Size limit of a frame during the handshake.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;

@@ -15,17 +15,22 @@
 //! - Numbers grow from one epoch to the next.
 //! - The stored receipts of a sender always include one with all its closed numbers.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
-//!   Some are already under way. So each message names the previous one, and the receiver refuses it until that one has begun.
+//!   The receiver refuses those that are already under way: see [`order`].
 //! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
 mod floor;
+mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::floor::Floor;
+use self::order::Order;
+pub(crate) use self::{
+    floor::Floor,
+    order::{Addressee, Lane},
+};
 use crate::entity::rows::{self, Change, OUTBOX, PARTITIONS, RECEIPT, REMINDER};
 
 /// Milliseconds since 1970.
@@ -55,8 +60,8 @@ pub(crate) struct Receipt {
     pub(crate) sender: u128,
     pub(crate) number: u64,
     pub(crate) floor: Floor,
-    /// The number of a message that must begin before this one.
-    pub(crate) previous: Option<u64>,
+    /// The numbers of the messages that must begin before this one.
+    pub(crate) previous: Vec<u64>,
 }
 
 impl Receipt {
@@ -68,7 +73,7 @@ impl Receipt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Never,
-    /// The previous message has not begun, so this one must be sent again.
+    /// A previous message has not begun, so this one must be sent again.
     Early,
     Running,
     /// It has taken effect. The answer is empty if it was not stored.
@@ -118,14 +123,6 @@ pub(crate) enum Failure {
     OfMessage,
 }
 
-/// The messages for one addressee begin in their order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Addressee {
-    pub(crate) entity: u128,
-    /// Calls wait in the mailbox, but changes of reminders do not.
-    pub(crate) is_mailbox: bool,
-}
-
 /// Reads the addressee of an encoded message.
 pub(crate) type ReceiverOf = fn(&[u8]) -> Addressee;
 
@@ -136,8 +133,8 @@ struct Outbox {
     released: u64,
     messages: BTreeMap<u64, Message>,
     by_partition: BTreeSet<(u16, u64)>,
-    /// The messages that no later one may overtake. It has no ticks, and no message that has caused its own failure.
-    ordered: BTreeSet<(Addressee, u64)>,
+    /// It has no ticks, and no message that has caused its own failure.
+    order: Order,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: BTreeSet<(Bytes, u64)>,
     retries: BTreeSet<(UnixMs, u64)>,
@@ -219,7 +216,7 @@ impl LedgerCore {
             Some(Some(answer)) => Seen::Done(answer.clone()),
             Some(None) => Seen::Running,
             None if sender.floor.is_closed(receipt.number) => Seen::Done(Bytes::new()),
-            None if receipt.previous.is_some_and(|previous| !sender.has_begun(previous)) => Seen::Early,
+            None if !receipt.previous.iter().all(|previous| sender.has_begun(*previous)) => Seen::Early,
             None => {
                 sender.receipts.insert(receipt.number, None);
                 Seen::Never
@@ -329,8 +326,7 @@ impl LedgerCore {
         let open = self.outbox.by_partition.range((*partition, 0)..=(*partition, number));
         let is_delayed = |number| self.outbox.messages.get(number).is_some_and(|message| message.is_delayed);
         let floor = Floor::of(number, open.map(|(_, number)| (*number, is_delayed(number))));
-        let previous =
-            self.outbox.ordered.range((*receiver, 0)..(*receiver, number)).next_back().map(|(_, number)| *number);
+        let previous = self.outbox.order.previous(*receiver, number);
         Some(Outgoing {
             receipt: Receipt { sender: self.partition.into(), number, floor, previous },
             message: message.clone(),
@@ -342,7 +338,7 @@ impl LedgerCore {
         let released = self.stop_holding(number);
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
-            self.outbox.ordered.remove(&(message.receiver, number));
+            self.outbox.order.remove(message.receiver, number);
             self.outbox.delayed -= usize::from(message.is_delayed);
             changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
             self.outbox.ticks.remove(&(message.reminder, number));
@@ -367,7 +363,7 @@ impl LedgerCore {
         let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
         if failure == Failure::OfMessage {
-            self.outbox.ordered.remove(&(message.receiver, number));
+            self.outbox.order.remove(message.receiver, number);
         } else {
             let (first, waiting) = self.outbox.held.entry(message.receiver.entity).or_insert((number, BTreeSet::new()));
             if *first < number {
@@ -423,8 +419,12 @@ impl LedgerCore {
     pub(crate) fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
         for tick in ticks {
-            let receipt =
-                Receipt { sender: self.partition.into(), number: tick.1, floor: Floor::default(), previous: None };
+            let receipt = Receipt {
+                sender: self.partition.into(),
+                number: tick.1,
+                floor: Floor::default(),
+                previous: Vec::new(),
+            };
             match self.begin(&receipt, now) {
                 Seen::Never => self.record(&receipt, Bytes::new(), changes),
                 // It is sent again if it fails.
@@ -502,9 +502,9 @@ impl Outbox {
 
     fn insert(&mut self, number: u64, message: Message) {
         match message.reminder.is_empty() {
-            true => self.ordered.insert((message.receiver, number)),
-            false => self.ticks.insert((message.reminder.clone(), number)),
-        };
+            true => self.order.insert(message.receiver, number),
+            false => _ = self.ticks.insert((message.reminder.clone(), number)),
+        }
         self.by_partition.insert((message.partition, number));
         self.messages.insert(number, message);
     }

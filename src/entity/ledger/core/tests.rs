@@ -25,9 +25,29 @@ fn apply(disk: &mut Rows, changes: Vec<Change>) {
     }
 }
 
+/// The third byte of a simulated message chooses its lane.
+fn lane(message: &[u8]) -> Lane {
+    match message.get(2) {
+        Some(&group @ 0..2) => Lane::Serial(group.into()),
+        Some(2) => Lane::Parallel,
+        _ => Lane::Exclusive,
+    }
+}
+
+/// Asserts that the messages of a sender are in the order of their steps, unless their methods can overlap.
+fn assert_order(effects: &[Bytes], seed: u64) {
+    for (at, first) in effects.iter().enumerate() {
+        for overtaken in effects[at..].iter().filter(|second| second[1] == first[1] && second[3..] < first[3..]) {
+            let lanes = [lane(first), lane(overtaken)];
+            assert!(!lanes.contains(&Lane::Exclusive), "seed {seed}");
+            assert!(lanes[0] != lanes[1] || lanes[0] == Lane::Parallel, "seed {seed}");
+        }
+    }
+}
+
 fn loaded(partition: u16, epoch: u64, disk: &Rows) -> LedgerCore {
     let mut core =
-        LedgerCore::new(partition, epoch, 0, |message| Addressee { entity: message[0].into(), is_mailbox: true });
+        LedgerCore::new(partition, epoch, 0, |message| Addressee { entity: message[0].into(), lane: lane(message) });
     disk.iter().for_each(|(key, value)| core.load(key, value, 0).unwrap());
     core
 }
@@ -99,7 +119,7 @@ impl World {
                 let to = random.u8(..self.nodes.len() as u8);
                 self.nodes[at].core.post(
                     to.into(),
-                    [&[to, at as u8][..], &step.to_be_bytes()].concat().into(),
+                    [&[to, at as u8, random.u8(..5)][..], &step.to_be_bytes()].concat().into(),
                     &mut changes,
                 );
                 self.append(at, changes, None, None);
@@ -139,9 +159,7 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
             std::mem::take(&mut world.network).into_iter().for_each(|message| world.deliver(message));
             (0..3).for_each(|at| world.write(at, false));
         }
-        for (node, sender) in world.nodes.iter().flat_map(|node| (0..3).map(move |sender| (node, sender))) {
-            assert!(node.effects.iter().filter(|message| message[1] == sender).is_sorted(), "seed {seed}");
-        }
+        world.nodes.iter().for_each(|node| assert_order(&node.effects, seed));
         let mut effects: Vec<&Bytes> = world.nodes.iter().flat_map(|node| &node.effects).collect();
         effects.sort();
         assert_eq!(effects, world.stored.iter().collect::<Vec<_>>(), "seed {seed}");
@@ -157,7 +175,7 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
             Receipt {
                 sender: caller,
                 number,
-                previous: None,
+                previous: Vec::new(),
                 floor: Floor::of(
                     number,
                     [(3, true), (number.saturating_sub(1), false)]
@@ -176,11 +194,11 @@ fn receipts_below_the_floor_and_of_silent_callers_are_deleted() {
     assert_eq!(disk.len(), 3);
     let mut core = loaded(0, 2, &disk);
     assert_eq!(
-        core.begin(&Receipt { sender: caller, number: 99, floor: Floor::default(), previous: None }, 0),
+        core.begin(&Receipt { sender: caller, number: 99, floor: Floor::default(), previous: Vec::new() }, 0),
         Seen::Done(vec![99].into())
     );
     assert_eq!(
-        core.begin(&Receipt { sender: caller, number: 5, floor: Floor::default(), previous: None }, 0),
+        core.begin(&Receipt { sender: caller, number: 5, floor: Floor::default(), previous: Vec::new() }, 0),
         Seen::Done(Bytes::new())
     );
     let mut changes = Vec::new();

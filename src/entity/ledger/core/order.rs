@@ -1,0 +1,71 @@
+//! `Order`: the messages of an outbox that later ones must not overtake.
+//!
+//! A shutdown, a restart or a failed activation can drop a message while later ones are under way. So each message names the earlier
+//! ones that must begin before it, and the receiver refuses it until they have.
+//!
+//! Invariants:
+//! - If the methods of two messages cannot overlap, the later message names the earlier one, directly or through others.
+//! - The first attempts of `n` messages name at most `3 n` messages.
+
+use std::collections::BTreeSet;
+
+/// The way in which an entity starts a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    /// A change of a reminder. It does not wait in the mailbox.
+    #[default]
+    Ledger,
+    /// A method on `&mut self`.
+    Exclusive,
+    /// A method on `&self`. The methods with the same number begin in their order.
+    Serial(u32),
+    /// A method on `&self` that can begin on several threads at once.
+    Parallel,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Addressee {
+    pub(crate) entity: u128,
+    pub(crate) lane: Lane,
+}
+
+#[derive(Default)]
+pub(super) struct Order {
+    by_lane: BTreeSet<(Addressee, u64)>,
+    /// The messages to methods on `&self`, by their entity.
+    readers: BTreeSet<(u128, u64)>,
+}
+
+impl Order {
+    pub(super) fn insert(&mut self, to: Addressee, number: u64) {
+        self.by_lane.insert((to, number));
+        if matches!(to.lane, Lane::Serial(_) | Lane::Parallel) {
+            self.readers.insert((to.entity, number));
+        }
+    }
+
+    pub(super) fn remove(&mut self, to: Addressee, number: u64) {
+        self.by_lane.remove(&(to, number));
+        self.readers.remove(&(to.entity, number));
+    }
+
+    /// The numbers of the messages that must begin before this one.
+    pub(super) fn previous(&self, to: Addressee, number: u64) -> Vec<u64> {
+        let last_of = |lane| {
+            let to = Addressee { lane, ..to };
+            self.by_lane.range((to, 0)..(to, number)).next_back().map(|(_, number)| *number)
+        };
+        let barrier = last_of(if to.lane == Lane::Ledger { Lane::Ledger } else { Lane::Exclusive });
+        let mut previous = Vec::from_iter(barrier);
+        match to.lane {
+            Lane::Serial(_) => previous.extend(last_of(to.lane)),
+            // A message outside of the order is no barrier. Many of them would each name the same readers.
+            Lane::Exclusive if !self.readers.is_empty() && self.by_lane.contains(&(to, number)) => {
+                let readers = self.readers.range((to.entity, barrier.unwrap_or(0))..(to.entity, number));
+                previous.extend(readers.map(|(_, number)| *number));
+            }
+            _ => {}
+        }
+        previous
+    }
+}
