@@ -66,6 +66,7 @@ struct ClusterSettings {
     address: Option<String>,
     env: Vec<(String, String)>,
     log_to_driver: bool,
+    host_entities: bool,
     max_lineage_bytes: u64,
     priority: i32,
     weight: u32,
@@ -77,6 +78,7 @@ impl Default for ClusterSettings {
             address: None,
             env: Vec::new(),
             log_to_driver: true,
+            host_entities: true,
             max_lineage_bytes: LINEAGE_BYTES_MAX,
             priority: 0,
             weight: 1,
@@ -254,6 +256,15 @@ impl RuntimeBuilder {
         self
     }
 
+    /// Whether this job hosts entities and topics on a cluster. The default is `true`. An embedded runtime always hosts them.
+    ///
+    /// With `false`, the job only calls those of the other jobs in its namespace, like a client in Orleans. Its start and its end
+    /// then move no entity, which suits a short tool. A call fails after two minutes without a host.
+    pub fn host_entities(mut self, host_entities: bool) -> Self {
+        self.cluster.host_entities = host_entities;
+        self
+    }
+
     /// Connects to a cluster instead of running embedded. The address is `host:port` of any node of the cluster, or `auto` for the
     /// cluster on this machine. One node must run on this machine. The environment variable `ACTINIC_ADDRESS` has the same effect.
     ///
@@ -336,11 +347,12 @@ impl RuntimeBuilder {
             (!address.is_empty() && Runtime::current().is_err()).then_some(address)
         });
         let storage = self.storage.clone().or_else(StorageUrl::of_environment);
+        let has_hosts = self.cluster.host_entities;
         let runtime = match address {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
-        Services::of(&runtime.node).entities.start(&runtime.node, storage)?;
+        Services::of(&runtime.node).entities.start(&runtime.node, storage, has_hosts)?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
         Ok(runtime)

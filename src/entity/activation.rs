@@ -554,6 +554,8 @@ impl Attempt {
             }
         }
         if deletes_state {
+            // The call has succeeded, so the restart needs no pause.
+            self.activation.cell.on_served();
             // The constructor and the hook `started` run as at any other start.
             self.activation.reload("its state was deleted");
         }

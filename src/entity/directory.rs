@@ -8,7 +8,7 @@ use actinic_actors::{core_worker::CoreWorker, gcs::client::GcsError, runtime::en
 use actinic_gcs::{
     spec::{ActorState, JobState},
     tables::{JobRead, NodeRead, Reply},
-    ActorId,
+    ActorId, JobId,
 };
 use bytes::Bytes;
 
@@ -51,7 +51,11 @@ pub(super) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> R
 pub(super) fn is_dead(node: &Engine, member: &Member) -> Result<bool, GcsError> {
     Ok(node.gcs.actor(member.actor)?.is_none_or(|actor| actor.state == ActorState::Dead)
         || matches!(node.gcs.read(NodeRead::Get(member.node))?, Reply::Node(Some(node)) if !node.is_alive())
-        || matches!(node.gcs.read(JobRead::Get(member.job))?, Reply::Job(Some(job)) if job.state != JobState::Running))
+        || has_ended(node, member.job)?)
+}
+
+pub(super) fn has_ended(node: &Engine, job: JobId) -> Result<bool, GcsError> {
+    Ok(matches!(node.gcs.read(JobRead::Get(job))?, Reply::Job(Some(job)) if job.state != JobState::Running))
 }
 
 /// A handle to a host. `None` if it has ended or cannot be reached.

@@ -154,6 +154,8 @@ pub(crate) struct Host {
     /// On a cluster: the way to all hosts, and the lease.
     pub(super) cluster: Option<(Arc<Client>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
+    /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
+    pub(super) is_upgrading: AtomicBool,
     is_closed: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -199,6 +201,7 @@ impl Host {
             clock: Clock::default(),
             cluster: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
+            is_upgrading: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             threads: Mutex::default(),
         });

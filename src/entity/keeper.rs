@@ -19,12 +19,17 @@ use actinic_actors::{
     },
     supervision::Exit,
 };
-use actinic_gcs::NodeId;
+use actinic_gcs::{JobId, NodeId};
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     class,
-    directory::{self, core::Member, NAMESPACE},
+    directory::{
+        self,
+        core::{Build, Directory, Member},
+        NAMESPACE,
+    },
     host::spawn,
     member::{EntityHost, EntityHostHandle},
     tenure::warn,
@@ -39,6 +44,8 @@ use crate::{
 const TICK: Duration = Duration::from_millis(250);
 /// The longest wait before a host is started again on a node where it keeps failing.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The longest wait of a new job for the partitions of an older build.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(10);
 
 struct Started {
     host: EntityHostHandle,
@@ -48,7 +55,8 @@ struct Started {
 }
 
 pub(super) struct Keeper {
-    url: StorageUrl,
+    /// `None` if the job hosts no entities.
+    url: Option<StorageUrl>,
     hosts: Mutex<BTreeMap<NodeId, Started>>,
     /// In a drain: the time until which the requests of this process delay a move to another job. `None` has no limit.
     requests_until: OnceLock<Option<Instant>>,
@@ -60,7 +68,28 @@ pub(super) fn class_names() -> BTreeSet<String> {
     class::of_program().map(|class| class.name.to_owned()).collect()
 }
 
+pub(super) fn own_build(node: &Arc<Engine>) -> Build {
+    let class_count = class::of_program().count();
+    let core = CoreWorker::of(node).filter(|_| class_count > 0);
+    Build {
+        class_count,
+        versions: class::of_program().map(|class| u64::from(class.version())).sum(),
+        executable: core.map_or(0, |core| xxh3_64(&core.hello.code.exe.0)),
+    }
+}
+
 impl Keeper {
+    /// Waits while an older build hosts entities, since that may lack methods of this one.
+    pub(super) fn wait_for_takeover(node: &Arc<Engine>) {
+        let build = own_build(node);
+        let is_done = || directory::read(node).is_ok_and(|directory| !directory.has_older_owner(build));
+        if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
+            warn(false, || {
+                "an older build still hosts entities; until they move, calls of new methods fail".to_owned()
+            });
+        }
+    }
+
     /// Checks that the storage can be opened, and that the running jobs of the namespace belong to the same application.
     pub(super) fn check(node: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
         drop(url.open(node, Role::Driver)?);
@@ -84,7 +113,7 @@ impl Keeper {
         Ok(())
     }
 
-    pub(super) fn start(node: &Arc<Engine>, url: StorageUrl) -> Result<Arc<Self>, TaskError> {
+    pub(super) fn start(node: &Arc<Engine>, url: Option<StorageUrl>) -> Result<Arc<Self>, TaskError> {
         let keeper = Arc::new(Self {
             url,
             hosts: Mutex::default(),
@@ -104,7 +133,7 @@ impl Keeper {
             // After a failure, such as an election in the control store, the next tick tries again.
             let _ = self.tick(node);
             // Another job can start during a drain.
-            if self.requests_until.get().is_some() && self.may_hand_over(node) && Self::has_successor(node) {
+            if self.requests_until.get().is_some() && self.may_hand_over(node) {
                 self.hand_over(node);
             }
             std::thread::sleep(TICK);
@@ -112,7 +141,7 @@ impl Keeper {
     }
 
     fn tick(&self, node: &Arc<Engine>) -> Result<()> {
-        let Some(core) = CoreWorker::of(node) else { return Ok(()) };
+        let (Some(core), Some(url)) = (CoreWorker::of(node), &self.url) else { return Ok(()) };
         let (draining, staying): (Vec<_>, Vec<_>) =
             core.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
@@ -128,7 +157,7 @@ impl Keeper {
                 Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),
                 _ => TICK,
             };
-            hosts.insert(id, Started { host: self.start_host(node, id, peers), at: Instant::now(), backoff });
+            hosts.insert(id, Started { host: Self::start_host(node, url, id, peers), at: Instant::now(), backoff });
         }
         node.config.cluster.iter().for_each(|cluster| cluster.flush());
         if !draining.is_empty() && !staying.is_empty() {
@@ -140,12 +169,12 @@ impl Keeper {
         Ok(())
     }
 
-    fn start_host(&self, node: &Engine, on: NodeId, peers: usize) -> EntityHostHandle {
+    fn start_host(node: &Engine, url: &StorageUrl, on: NodeId, peers: usize) -> EntityHostHandle {
         let options =
             EntityHost::options().namespace(NAMESPACE).name(format!("job {} on node {}", node.config.job, on.short()));
         let options =
             options.get_if_exists(true).scheduling_strategy(SchedulingStrategy::NodeAffinity { node: on, soft: false });
-        let host = options.remote(self.url.clone(), peers);
+        let host = options.remote(url.clone(), peers);
         host.after_death(move |exit| match exit {
             Exit::Failed(reason) if reason.contains("constructor") => {
                 warn(true, || format!("node {} cannot host entities: {reason}", on.short()))
@@ -160,7 +189,7 @@ impl Keeper {
     pub(super) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {
         let now = Instant::now();
         self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
-        if Self::has_successor(node) {
+        if Self::successor(node).is_some() {
             wait_until(None, || self.may_hand_over(node));
             self.hand_over(node);
         }
@@ -172,12 +201,12 @@ impl Keeper {
         });
     }
 
-    /// Whether another job of the namespace has a host that stays.
-    fn has_successor(node: &Arc<Engine>) -> bool {
+    /// Another job of the namespace with a host that stays.
+    fn successor(node: &Engine) -> Option<JobId> {
         let stays = |member: &Member| {
             member.job != node.config.job && !member.is_leaving && !directory::is_dead(node, member).unwrap_or(true)
         };
-        directory::read(node).is_ok_and(|directory| directory.members.iter().any(stays))
+        directory::read(node).ok()?.members.into_iter().find(stays).map(|member| member.job)
     }
 
     fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
@@ -185,32 +214,43 @@ impl Keeper {
         is_late || !Services::of(node).entities.has_requests()
     }
 
+    /// Has no effect without a successor.
     fn hand_over(&self, node: &Engine) {
-        self.is_closed.store(true, Ordering::Release);
-        self.leave(node);
+        let (job, Some(successor)) = (node.config.job, Self::successor(node)) else { return };
+        let updated = directory::update(node, |directory| directory.hand_over(job, successor));
+        if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
+            self.is_closed.store(true, Ordering::Release);
+        }
     }
 
     fn hosts(&self) -> Vec<EntityHostHandle> {
         self.hosts.lock().values().map(|started| started.host.clone()).collect()
     }
 
-    fn leave(&self, node: &Engine) {
-        let is_own = |member: &&mut Member| member.job == node.config.job;
-        let _ = directory::update(node, |directory| {
-            directory.members.iter_mut().filter(is_own).for_each(|member| member.is_leaving = true)
-        });
+    /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
+    fn try_leave(&self, node: &Engine, until: Option<Instant>) -> bool {
+        let job = node.config.job;
+        let is_free_after = |change: &dyn Fn(&mut Directory)| {
+            directory::update(node, change).is_ok_and(|directory| !directory.is_needed(job))
+        };
+        let runs = |job: &JobId| !directory::has_ended(node, *job).unwrap_or(false);
+        self.hand_over(node);
+        let is_free = is_free_after(&|directory| directory.dependents.retain(runs));
+        // The passivation follows that check, since the last calls of a dependent can activate entities.
+        let_all_end(node, until) && is_free && is_free_after(&|directory| directory.leave_unless_needed(job))
     }
 
     /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
     pub(super) fn drain(&self, node: &Engine, until: Option<Instant>) -> bool {
         node.actors.port.begin_passivation();
-        if !let_all_end(node, until) {
+        if !wait_until(until, || self.try_leave(node, until)) {
             return false;
         }
         self.is_closed.store(true, Ordering::Release);
         let hosts = self.hosts();
         wait_until(until, || {
-            self.leave(node);
+            // A host can join late.
+            let _ = directory::update(node, |directory| directory.leave(node.config.job));
             hosts.iter().all(|host| host.is_dead())
         })
     }

@@ -41,7 +41,7 @@ use super::{
     direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
     directory::{self, core::Directory},
     host::{spawn, Host, Lease},
-    keeper::class_names,
+    keeper::{class_names, own_build},
     ledger::core::Receipt,
     parking::{Parking, ParkingStep},
     passivation::core::Cause,
@@ -136,6 +136,7 @@ impl EntityHost {
             node: cluster.me().node,
             job,
             classes: class_names(),
+            build: own_build(&node),
             storage,
             is_leaving: false,
         };
@@ -150,11 +151,7 @@ impl EntityHost {
         // Its drop closes the host if the start fails.
         let state = Self { member: member.clone() };
         member.host.open()?;
-        let join = |directory: &mut Directory| {
-            directory.remove(actor);
-            directory.members.push(entry.clone());
-        };
-        *member.latest.lock() = directory::update(&node, join)?;
+        *member.latest.lock() = directory::update(&node, |directory| directory.join(entry.clone()))?;
         *Services::of(&node).entities.hosted.lock() = Some(member.host.clone());
         *Services::of(&node).entities.member.lock() = Arc::downgrade(&member);
         Services::of(&node).entities.first_member.get_or_init(|| member.clone());
@@ -349,6 +346,7 @@ impl Member {
                 self.host.close("its host has left the cluster", began);
                 return node.actors.get(self.actor).into_iter().for_each(|cell| cell.stop());
             }
+            self.host.is_upgrading.store(directory.is_upgrading(), Ordering::Release);
             self.host.cluster.iter().for_each(|(_, lease)| lease.renew(began_ms + LEASE.as_millis() as u64));
             let next = directory
                 .successor(self.actor)

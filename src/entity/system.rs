@@ -176,14 +176,17 @@ impl EntitySystem {
     }
 
     /// Starts what must run before the first call, so that stored reminders fire and a bad setting shows at once.
-    pub(crate) fn start(&self, node: &Arc<Engine>, url: Option<StorageUrl>) -> Result<()> {
+    pub(crate) fn start(&self, node: &Arc<Engine>, url: Option<StorageUrl>, has_hosts: bool) -> Result<()> {
         class::check()?;
         let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
         if node.config.cluster.is_some() {
-            if is_set || has_classes {
+            if !has_hosts {
+                self.keeper.get_or_init(|| Keeper::start(node, None)).clone()?;
+            } else if is_set || has_classes {
                 Keeper::check(node, url)?;
                 self.keeper(node)?;
+                Keeper::wait_for_takeover(node);
             }
         } else if is_set
             || class::of_program().any(|class| class.is_durable())
@@ -198,7 +201,7 @@ impl EntitySystem {
 
     /// Starts the keeper of this process, if it has none.
     pub(super) fn keeper(&self, node: &Arc<Engine>) -> Result<(), TaskError> {
-        self.keeper.get_or_init(|| Keeper::start(node, self.url(node))).as_ref().map(drop).map_err(Clone::clone)
+        self.keeper.get_or_init(|| Keeper::start(node, Some(self.url(node)))).as_ref().map(drop).map_err(Clone::clone)
     }
 
     pub(crate) fn begin_drain(&self, node: &Arc<Engine>, until: Option<Instant>) {

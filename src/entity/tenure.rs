@@ -302,11 +302,11 @@ impl Tenure {
         let (now, mut ledger) = (now_ms(), self.ledger.lock());
         let failure = match &outcome {
             Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
-            Outcome::Failed(error)
-                if matches!(error.kind(), TaskErrorKind::Codec { .. } | TaskErrorKind::LimitExceeded { .. }) =>
-            {
-                Failure::OfMessage
-            }
+            Outcome::Failed(error) => match error.kind() {
+                TaskErrorKind::Codec { .. } if !host.is_upgrading.load(Ordering::Acquire) => Failure::OfMessage,
+                TaskErrorKind::LimitExceeded { .. } => Failure::OfMessage,
+                _ => Failure::Unavailable,
+            },
             _ => Failure::Unavailable,
         };
         let ((is_repeated, released), next) = (ledger.on_failed(number, failure, now), ledger.next_due(now));

@@ -33,6 +33,8 @@ mod skips;
 mod stores;
 mod topics;
 mod tree_model;
+#[cfg(target_os = "linux")]
+mod upgrades;
 #[cfg(feature = "web")]
 mod web;
 

@@ -6,6 +6,8 @@
 //! Invariants:
 //! - A partition passes from a member to another one only after the first has released it.
 //! - A partition of a removed member passes on only when that member's lease has certainly ended.
+//! - Only the hosts of the newest [`Build`] are eligible. An older one would drop the fields that it lacks from the stored states.
+//! - A job hands over only to one that stays. The last job leaves only after the drains that have handed over.
 //! - Each change of an owner has a new generation.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,18 @@ use crate::entity::rows::PARTITIONS;
 
 /// The number of jobs with a keeper that are remembered.
 const KEPT_JOBS_MAX: usize = 64;
+/// The number of executables of which the order is remembered after their hosts have ended.
+const EXECUTABLES_MAX: usize = 64;
+
+/// A version of the program. The newer one has more classes, or else higher versions, or else its first host has joined later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Build {
+    pub(crate) class_count: usize,
+    /// The sum of the versions of its classes.
+    pub(crate) versions: u64,
+    /// The hash of its executable. Zero if it defines no class.
+    pub(crate) executable: u64,
+}
 
 /// A host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +41,8 @@ pub(crate) struct Member {
     pub(crate) job: JobId,
     /// The names of the classes in its executable.
     pub(crate) classes: BTreeSet<String>,
+    #[serde(default)]
+    pub(crate) build: Build,
     /// The URL of its storage, without secrets.
     pub(crate) storage: String,
     /// Whether it releases its partitions and ends.
@@ -46,6 +62,12 @@ pub(crate) struct Directory {
     generation: u64,
     /// The latest jobs in which the driver starts the hosts.
     pub(crate) kept_jobs: BTreeSet<JobId>,
+    /// In the order in which their first hosts have joined.
+    #[serde(default)]
+    executables: Vec<u64>,
+    /// The draining jobs that have handed over. Their tasks and hooks can still call entities.
+    #[serde(default)]
+    pub(crate) dependents: BTreeSet<JobId>,
 }
 
 impl Directory {
@@ -53,8 +75,66 @@ impl Directory {
         self.members.iter().find(|member| member.actor == actor)
     }
 
+    pub(crate) fn join(&mut self, mut member: Member) {
+        member.is_leaving |= self.dependents.contains(&member.job);
+        self.remove(member.actor);
+        if !self.executables.contains(&member.build.executable) {
+            self.executables.push(member.build.executable);
+        }
+        self.members.push(member);
+        let excess = self.executables.len().saturating_sub(EXECUTABLES_MAX);
+        let is_unused = |executable: &mut u64| self.members.iter().all(|member| member.build.executable != *executable);
+        self.executables.extract_if(..excess, is_unused).for_each(drop);
+    }
+
+    /// A newer build has a higher rank.
+    fn rank(&self, build: Build) -> (usize, u64, usize) {
+        let earlier = self.executables.iter().take_while(|executable| **executable != build.executable);
+        (build.class_count, build.versions, earlier.count())
+    }
+
+    /// Whether a host of an older build owns a partition, or could take one.
+    pub(crate) fn has_older_owner(&self, build: Build) -> bool {
+        let owners = self.owners.values().map(|owner| owner.actor).chain(self.assignment().into_iter().flatten());
+        owners.filter_map(|actor| self.member(actor)).any(|member| self.rank(member.build) < self.rank(build))
+    }
+
+    /// Whether partitions must still move to a newer build.
+    pub(crate) fn is_upgrading(&self) -> bool {
+        let builds = || self.members.iter().map(|member| member.build);
+        let newest = builds().max_by_key(|build| self.rank(*build));
+        newest.is_some_and(|newest| builds().any(|build| build != newest) && self.has_older_owner(newest))
+    }
+
     pub(crate) fn remove(&mut self, actor: ActorId) {
         self.members.retain(|member| member.actor != actor);
+    }
+
+    fn has_staying_host(&self, job: JobId) -> bool {
+        self.members.iter().any(|member| member.job == job && !member.is_leaving)
+    }
+
+    pub(crate) fn leave(&mut self, job: JobId) {
+        self.members.iter_mut().filter(|member| member.job == job).for_each(|member| member.is_leaving = true);
+    }
+
+    /// Makes a draining job a dependent, unless `successor` has left meanwhile.
+    pub(crate) fn hand_over(&mut self, job: JobId, successor: JobId) {
+        if self.has_staying_host(successor) {
+            self.dependents.insert(job);
+            self.leave(job);
+        }
+    }
+
+    /// Whether the hosts of a job must stay for the drain of another one.
+    pub(crate) fn is_needed(&self, job: JobId) -> bool {
+        !self.dependents.is_empty() && self.has_staying_host(job)
+    }
+
+    pub(crate) fn leave_unless_needed(&mut self, job: JobId) {
+        if !self.is_needed(job) {
+            self.leave(job);
+        }
     }
 
     pub(crate) fn keep(&mut self, job: JobId) {
@@ -70,15 +150,12 @@ impl Directory {
         Some(&self.members[(at + 1) % self.members.len()]).filter(|next| next.actor != actor)
     }
 
-    /// The host that each partition is meant for. A member is not eligible if it leaves, or another one has its classes and more.
+    /// The host that each partition is meant for. A member is not eligible if it leaves, or a newer build stays.
     pub(crate) fn assignment(&self) -> Vec<Option<ActorId>> {
         let staying = || self.members.iter().filter(|member| !member.is_leaving);
-        let class_sets: BTreeSet<&BTreeSet<String>> = staying().map(|member| &member.classes).collect();
-        let is_outdated = |member: &Member| {
-            class_sets.iter().any(|more| more.len() > member.classes.len() && more.is_superset(&member.classes))
-        };
+        let newest = staying().map(|member| self.rank(member.build)).max();
         let eligible: Vec<ActorId> =
-            staying().filter(|member| !is_outdated(member)).map(|member| member.actor).collect();
+            staying().filter(|member| Some(self.rank(member.build)) == newest).map(|member| member.actor).collect();
         let best = |partition: u16| {
             eligible.iter().copied().max_by_key(|actor| xxh3_64_with_seed(&actor.0.to_be_bytes(), partition.into()))
         };
@@ -118,16 +195,68 @@ impl Directory {
 mod tests {
     use super::*;
 
-    fn directory(hosts: u128) -> Directory {
-        let member = |id| Member {
+    fn member(id: u128, executable: u64) -> Member {
+        Member {
             actor: ActorId(id),
             node: NodeId(id),
             job: JobId(1),
             classes: BTreeSet::new(),
+            build: Build { executable, ..Build::default() },
             storage: String::new(),
             is_leaving: false,
-        };
-        Directory { members: (1..=hosts).map(member).collect(), ..Directory::default() }
+        }
+    }
+
+    fn directory(hosts: u128) -> Directory {
+        let mut directory = Directory::default();
+        (1..=hosts).for_each(|id| directory.join(member(id, 9)));
+        directory
+    }
+
+    fn assigned(directory: &Directory) -> BTreeSet<u128> {
+        directory.assignment().into_iter().flatten().map(|actor| actor.0).collect()
+    }
+
+    #[test]
+    fn no_partition_returns_to_an_older_build() {
+        let (mut directory, new) = (directory(1), member(2, 5));
+        assert!(directory.has_older_owner(new.build));
+        directory.take(ActorId(1), 0);
+        directory.join(new.clone());
+        assert!(directory.is_upgrading());
+        // The old program ends and starts again, and a node joins.
+        directory.remove(ActorId(1));
+        [member(3, 5), member(4, 9)].into_iter().for_each(|member| directory.join(member));
+        assert_eq!((assigned(&directory), directory.is_upgrading()), ([2, 3].into(), false));
+        (100..400).for_each(|executable| directory.join(member(5, executable)));
+        directory.remove(ActorId(5));
+        assert_eq!((assigned(&directory), directory.executables.len()), ([2, 3].into(), EXECUTABLES_MAX + 2));
+    }
+
+    #[test]
+    fn a_host_stays_until_the_last_dependent_has_ended() {
+        for seed in 0..200 {
+            let (mut directory, mut random) = (Directory::default(), fastrand::Rng::with_seed(seed));
+            (0..3).for_each(|job| directory.join(Member { job: JobId(job), ..member(job.into(), 9) }));
+            for _ in 0..20 {
+                let job = JobId(random.u32(..3));
+                match random.u8(..3) {
+                    0 => directory.hand_over(job, JobId((job.0 + random.u32(1..3)) % 3)),
+                    1 => directory.leave_unless_needed(job),
+                    _ => _ = directory.dependents.remove(&job),
+                }
+                assert!(directory.dependents.is_empty() || !assigned(&directory).is_empty(), "seed {seed}");
+                assert!(!directory.dependents.iter().any(|job| directory.is_needed(*job)), "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_later_build_with_lower_versions_gets_no_partition() {
+        let mut directory = directory(1);
+        directory.members[0].build.versions = 2;
+        directory.join(member(2, 5));
+        assert_eq!(assigned(&directory), [1].into());
     }
 
     #[test]
@@ -153,7 +282,7 @@ mod tests {
     #[test]
     fn a_host_with_fewer_classes_gets_no_partition() {
         let mut directory = directory(2);
-        directory.members[1].classes.insert("Account".to_owned());
+        directory.members[1].build.class_count = 1;
         assert!(directory.assignment().iter().all(|host| *host == Some(ActorId(2))));
         directory.members[1].is_leaving = true;
         assert!(directory.assignment().iter().all(|host| *host == Some(ActorId(1))));
