@@ -269,6 +269,9 @@ pub fn delete_state() -> bool {
 /// next loaded. Messages and reminders that an earlier version has stored also pass through `upcast_event`, unless their method is
 /// `async`. A program refuses to load an entity that a later version has stored.
 ///
+/// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. Unless that returns
+/// `Ok(false)`, the call is refused and has no effect.
+///
 /// ```
 /// use actinic::{entity::Stored, prelude::*};
 /// use serde::{Deserialize, Serialize};

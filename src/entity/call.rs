@@ -36,6 +36,7 @@ use super::{
     remote_call::{self, Origin},
     system::{self, Access},
     wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
+    Stored,
 };
 use crate::{
     actor::{remote::own_name, ActorHandle, Place},
@@ -288,6 +289,29 @@ impl<M: Method> EntityCall<M> {
             .is_some_and(|receipt| receipt.is_of_outbox())
     }
 
+    /// See [`Input::Earlier`]. `None` once the call has begun.
+    fn earlier_version(&self) -> Option<u32> {
+        match *self.received.as_ref()?.input.lock() {
+            Some(Input::Earlier(version, _)) if M::INFO.exclusive => Some(version),
+            _ => None,
+        }
+    }
+
+    /// Refuses a call that `upcast_event` would convert, since that gives no result. Runs user code.
+    fn check_version(&self, state: &mut M::Actor, version: u32, params: &Params<M>) -> Result<(), TaskError> {
+        let (Activation { class, address, cell, .. }, method) = (&*self.activation, own_name(M::INFO));
+        match stored(params) {
+            Ok(bytes) if !class.needs_no_upcast(state, Stored { version, method, bytes: &bytes }) => {
+                // The state is loaded again without a pause.
+                cell.on_served();
+                let reason =
+                    format!("the method has changed since version {version}; use `tell`, or the newer program");
+                Err(address.not_run(M::INFO.name, reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn actor(&self) -> &Arc<ActorCell<M::Actor>> {
         self.activation.actor()
     }
@@ -537,9 +561,13 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
         if let Some(args) = self.kind.take_direct_args() {
             return self.run_direct(args, |params| M::run(state, params));
         }
-        let node = self.kind.actor().node();
+        let (node, earlier) = (self.kind.actor().node(), self.kind.earlier_version());
         let Some((attempt, params, event)) = self.begin(node) else { return Ran::Done };
         let ran = panics::catch(|| {
+            if let Some(Err(error)) = earlier.map(|version| self.kind.check_version(state, version, &params)) {
+                self.end_without_retry(node, error);
+                return drop(attempt);
+            }
             let body = self.observed(|| M::run(state, params));
             self.commit(node, (attempt, event), Some(state), body);
         });

@@ -220,6 +220,11 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
+    /// Whether it is the class of a topic.
+    pub(super) fn is_built_in(&self) -> bool {
+        self.module.starts_with("actinic::")
+    }
+
     /// Zero if the class is not durable.
     pub(super) fn version(&self) -> u32 {
         self.settings().durability.as_ref().map_or(0, |durability| durability.version)
@@ -235,16 +240,15 @@ impl EntityType {
     ) -> Result<(Deliver, Input), TaskError> {
         let has_upcast =
             self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
-        let found = self.method(method);
+        let (found, is_earlier) = (self.method(method), (1..self.version()).contains(&version));
         match input {
-            _ if version > self.version() => {
-                Err(to.not_run(method, format!("the message is of version {version}; run the newer program")))
-            }
-            Input::Stored(args)
-                if has_upcast
-                    && (1..self.version()).contains(&version)
-                    && found.is_none_or(|found| !found.info.is_async) =>
-            {
+            _ if version > self.version() => Err(to.not_run(
+                method,
+                format!(
+                    "its sender has version {version} of the class, and its host an earlier one; run the newer program"
+                ),
+            )),
+            Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
                 Ok((self.deliver_upcast, Input::Stored(stored(&((version, method, args),))?)))
             }
             input => {
@@ -253,6 +257,10 @@ impl EntityType {
                         &format!("{to}.{method}"),
                         "the program of its host has no such method".to_owned(),
                     )
+                };
+                let input = match input {
+                    Input::Live(args) if has_upcast && is_earlier => Input::Earlier(version, args),
+                    input => input,
                 };
                 Ok((found.ok_or_else(unknown)?.deliver, input))
             }
@@ -326,6 +334,12 @@ impl EntityType {
         replaying(task, || self.apply(state, Stored { version, method, bytes }))
     }
 
+    /// Whether `upcast_event` leaves this call to its method. If not, it may have changed the state.
+    pub(super) fn needs_no_upcast(&self, state: &mut dyn Any, call: Stored<'_>) -> bool {
+        let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
+        upcast.is_none_or(|upcast| matches!(upcast(state, call), Ok(false)))
+    }
+
     /// Applies an event or a message to a state: by `upcast_event` if it has an earlier version, or else by its method.
     pub(super) fn apply(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<(), String> {
         let Stored { version, method, bytes } = event;
@@ -337,12 +351,12 @@ impl EntityType {
                 return Ok(());
             }
         }
+        const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
         let applied = match self.method(method) {
             Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
             None => Err("the class has no such method".to_owned()),
         };
-        applied
-            .map_err(|why| format!("`{method}` of version {version}: {why}; raise `version` and give `upcast_event`"))
+        applied.map_err(|why| format!("`{method}` of version {version}: {why}; {HINT}"))
     }
 }
 
@@ -429,7 +443,7 @@ fn all() -> impl Iterator<Item = &'static EntityType> {
 
 /// The classes that the program defines.
 pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
-    all().filter(|class| !class.module.starts_with("actinic::"))
+    all().filter(|class| !class.is_built_in())
 }
 
 pub(super) fn named(name: &str) -> Option<&'static EntityType> {

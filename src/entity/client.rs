@@ -314,9 +314,7 @@ impl Client {
                     directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
                 });
                 for partition in &waiting {
-                    let Some(owner) =
-                        directory.owners.get(partition).filter(|owner| directory.member(owner.actor).is_some())
-                    else {
+                    let Some(owner) = directory.route(node.config.job.origin(), *partition) else {
                         continue;
                     };
                     if let Some(host) =

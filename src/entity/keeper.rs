@@ -38,6 +38,7 @@ use crate::{
     error::{Error, Result},
     services::Services,
     storage::{Role, StorageUrl},
+    ObjectRef,
 };
 
 /// The time between two checks of the nodes.
@@ -191,14 +192,10 @@ impl Keeper {
         self.requests_until.get_or_init(|| until.map(|until| now + until.saturating_duration_since(now) / 2));
         if Self::successor(node).is_some() {
             wait_until(None, || self.may_hand_over(node));
-            self.hand_over(node);
         }
+        self.hand_over(node);
         // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
-        let hosts = self.hosts();
-        node.call_back("the drain of entities", move |node| {
-            hosts.iter().for_each(|host| drop(host.ping()));
-            node.config.cluster.iter().for_each(|cluster| cluster.flush());
-        });
+        self.call_hosts(node, EntityHostHandle::ping);
     }
 
     /// Another job of the namespace with a host that stays.
@@ -211,16 +208,30 @@ impl Keeper {
 
     fn may_hand_over(&self, node: &Arc<Engine>) -> bool {
         let is_late = self.requests_until.get().copied().flatten().is_some_and(|until| Instant::now() >= until);
-        is_late || !Services::of(node).entities.has_requests()
+        is_late || self.url.is_none() || !Services::of(node).entities.has_requests()
     }
 
-    /// Has no effect without a successor.
-    fn hand_over(&self, node: &Engine) {
-        let (job, Some(successor)) = (node.config.job, Self::successor(node)) else { return };
-        let updated = directory::update(node, |directory| directory.hand_over(job, successor));
+    /// Passes the partitions to a successor. Without one, it closes the hosts to clients.
+    fn hand_over(&self, node: &Arc<Engine>) {
+        let (job, successor, mut has_closed) = (node.config.job, Self::successor(node), false);
+        let updated = directory::update(node, |directory| {
+            successor.iter().for_each(|successor| directory.hand_over(job, *successor));
+            has_closed = directory.close(job);
+        });
         if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
             self.is_closed.store(true, Ordering::Release);
+        } else if has_closed {
+            self.call_hosts(node, EntityHostHandle::close_to_clients);
         }
+    }
+
+    /// A drain refuses the calls of this thread, but not those of a callback.
+    fn call_hosts(&self, node: &Arc<Engine>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
+        let hosts = self.hosts();
+        node.call_back("the drain of entities", move |node| {
+            hosts.iter().for_each(|host| drop(call(host)));
+            node.config.cluster.iter().for_each(|cluster| cluster.flush());
+        });
     }
 
     fn hosts(&self) -> Vec<EntityHostHandle> {
@@ -228,7 +239,7 @@ impl Keeper {
     }
 
     /// Returns whether the hosts of this job leave. They stay while the drain of another job needs them.
-    fn try_leave(&self, node: &Engine, until: Option<Instant>) -> bool {
+    fn try_leave(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
         let job = node.config.job;
         let is_free_after = |change: &dyn Fn(&mut Directory)| {
             directory::update(node, change).is_ok_and(|directory| !directory.is_needed(job))
@@ -241,7 +252,7 @@ impl Keeper {
     }
 
     /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
-    pub(super) fn drain(&self, node: &Engine, until: Option<Instant>) -> bool {
+    pub(super) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
         node.actors.port.begin_passivation();
         if !wait_until(until, || self.try_leave(node, until)) {
             return false;

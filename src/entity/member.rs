@@ -39,8 +39,11 @@ use super::{
     address::Address,
     class,
     direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
-    directory::{self, core::Directory},
-    host::{spawn, Host, Lease},
+    directory::{
+        self,
+        core::{Directory, PRIVILEGED},
+    },
+    host::{spawn, Host, Lease, Partition},
     keeper::{class_names, own_build},
     ledger::core::Receipt,
     parking::{Parking, ParkingStep},
@@ -93,6 +96,8 @@ struct Gate {
     latest: LatestTarget,
     /// `None` if the host does not own the partition.
     generation: Option<u64>,
+    /// Whether it admits only [`PRIVILEGED`] requests.
+    is_closed: bool,
     parked: Option<Vec<Arrival>>,
     /// See [`Parking::slow`].
     slow: Option<HashSet<Address>>,
@@ -139,6 +144,7 @@ impl EntityHost {
             build: own_build(&node),
             storage,
             is_leaving: false,
+            is_closed: false,
         };
         let member = Arc::new(Member {
             actor,
@@ -173,6 +179,14 @@ impl EntityHost {
 
     /// Makes this process known to its caller.
     fn ping(&mut self) {}
+
+    /// Rejects further calls of clients. It also passivates the topics, which ends the requests of their subscribers.
+    fn close_to_clients(&mut self) {
+        let Member { gates, host, .. } = &*self.member;
+        gates.iter().for_each(|gate| gate.lock().is_closed = true);
+        let topics = host.partitions.iter().flat_map(Partition::activations).filter(|found| found.class.is_built_in());
+        topics.for_each(|topic| host.clock.stop_when_idle(&topic, Cause::Forced));
+    }
 
     fn cancel(&mut self, partition: u16, id: (u128, u64)) {
         self.member.cancel(partition, id);
@@ -248,7 +262,9 @@ impl Member {
     }
 
     fn serves(&self, gate: &Gate, generation: u64) -> bool {
-        gate.generation == Some(generation) && !self.host.is_closed()
+        gate.generation == Some(generation & !PRIVILEGED)
+            && (!gate.is_closed || generation & PRIVILEGED != 0)
+            && !self.host.is_closed()
     }
 
     /// As [`Member::admit`], for a direct call.

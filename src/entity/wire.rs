@@ -15,6 +15,7 @@ use serde::{
 
 use super::{
     address::Address,
+    class::{self, EntityType},
     ledger::core::{Receipt, UnixMs},
 };
 use crate::opaque::Opaque;
@@ -29,13 +30,15 @@ pub(crate) enum Input {
     Live(Opaque),
     /// From [`to_stored`].
     Stored(Bytes),
+    /// As `Live`, from a caller with this earlier version of a class that has `upcast_event`.
+    Earlier(u32, Opaque),
 }
 
 impl Input {
     /// Runs user code.
     pub(crate) fn decode<T: DeserializeOwned + 'static>(&self) -> Result<T, TaskError> {
         match self {
-            Self::Live(value) => value.decode(),
+            Self::Live(value) | Self::Earlier(_, value) => value.decode(),
             Self::Stored(value) => from_stored(value),
         }
     }
@@ -46,7 +49,7 @@ pub(crate) enum Action {
     Call {
         method: String,
         input: Input,
-        /// The version of the class in the sending program. Zero for a caller that waits, and for a class that is not durable.
+        /// The version of the class in the sending program. Zero for a class that is not durable.
         version: u32,
     },
     /// Add this encoded [`Message`] to the outbox of the entity's partition.
@@ -76,7 +79,8 @@ pub(crate) struct Message {
 impl Message {
     /// The call of a caller that waits.
     pub(super) fn of_call(to: Address, method: &str, args: Opaque) -> Self {
-        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version: 0 } }
+        let version = class::named(to.class_name()).map_or(0, EntityType::version);
+        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version } }
     }
 }
 

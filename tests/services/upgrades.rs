@@ -3,10 +3,12 @@
 use std::{
     collections::BTreeSet,
     io::{BufRead, BufReader},
-    process::{Command, Stdio},
+    os::unix::fs::FileExt,
+    process::{Child, Command, Stdio},
+    sync::atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
-use actinic::{cluster::Cluster, prelude::*};
+use actinic::{cluster::Cluster, entity::Stored, prelude::*, topic::DurableTopic};
 
 use crate::{
     durable::{Account, OPENING_BALANCE},
@@ -50,34 +52,109 @@ fn count_hosts(build: u64) -> usize {
     hosts.len()
 }
 
+/// The job of a build that has one more byte. It drains when its input ends.
+struct NewerBuild {
+    process: Child,
+    _folder: tempfile::TempDir,
+}
+
+impl NewerBuild {
+    /// Returns when all entities have moved there.
+    fn start(cluster: &Cluster, last_byte: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let executable = folder.path().join("newer");
+        // Another process writes it, since a fork of this one could keep the file busy.
+        let mut copy = Command::new("sh");
+        copy.args(["-c", r#"cp "$1" "$2" && printf "$0" >> "$2""#, last_byte]);
+        assert!(copy.arg(std::env::current_exe().unwrap()).arg(&executable).status().unwrap().success());
+        let mut command = Command::new(executable);
+        command.args(["--exact", "upgrades::entities_stay_with_the_newest_build", "--nocapture"]);
+        command.env(CLUSTER_ADDRESS, cluster.address()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+        assert!(BufReader::new(process.stdout.as_mut().unwrap()).lines().any(|line| line.unwrap() == "upgraded"));
+        Self { process, _folder: folder }
+    }
+
+    fn run(address: String) {
+        let rt = Runtime::builder().address(address).init().unwrap();
+        // A slow machine can exceed the wait of `init`.
+        for key in 0..1_000 {
+            wait_until("it moves", || BuildProbe::of(key).host().get().unwrap()[0] == own_build());
+        }
+        println!("\nupgraded");
+        std::io::stdin().lines().for_each(drop);
+        assert!(rt.drain(PATIENCE));
+    }
+
+    fn drain(mut self) {
+        assert!(self.process.wait().unwrap().success());
+    }
+}
+
 #[test]
 fn entities_stay_with_the_newest_build() {
     if let Ok(address) = std::env::var(CLUSTER_ADDRESS) {
-        let rt = Runtime::builder().address(address).init().unwrap();
-        // A slow machine can exceed the wait of `init`.
-        (0..200).for_each(|key| wait_until("it moves", || BuildProbe::of(key).host().get().unwrap()[0] == own_build()));
-        println!("\nupgraded");
-        std::io::stdin().lines().for_each(drop);
-        return assert!(rt.drain(PATIENCE));
+        return NewerBuild::run(address);
     }
-    let (mut cluster, folder) = (Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
-    let (_rt, executable) = (on_cluster(&cluster), folder.path().join("newer"));
+    let mut cluster = Cluster::local(1).unwrap();
+    let _rt = on_cluster(&cluster);
     count_hosts(own_build());
-    // Another process writes it, since a fork of this one could keep the file busy.
-    let mut copy = Command::new("sh");
-    copy.args(["-c", r#"cp "$0" "$1" && echo >> "$1""#]).arg(std::env::current_exe().unwrap()).arg(&executable);
-    assert!(copy.status().unwrap().success());
-    let mut newer = Command::new(executable);
-    newer.args(["--exact", "upgrades::entities_stay_with_the_newest_build", "--nocapture"]);
-    newer.env(CLUSTER_ADDRESS, cluster.address()).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut newer = newer.spawn().unwrap();
-    let mut output = BufReader::new(newer.stdout.take().unwrap()).lines().map_while(Result::ok);
-    assert!(output.any(|line| line == "upgraded"));
+    let newer = NewerBuild::start(&cluster, "1");
     cluster.add_node(&[("CPU", 1.0)]).unwrap();
     wait_until("the new node hosts entities", || count_hosts(own_build() + 1) == 2);
-    // The wait closes its input, so it drains.
-    assert!(newer.wait().unwrap().success());
+    newer.drain();
     count_hosts(own_build());
+}
+
+/// The last byte of the executable chooses the version.
+fn price_version() -> u32 {
+    let mut last = [0];
+    std::fs::File::open("/proc/self/exe").unwrap().read_exact_at(&mut last, own_build() - 1).unwrap();
+    1 + u32::from(last == *b"2")
+}
+
+/// In version 1, `raise` takes euros. In version 2, it takes cents.
+#[remote(durable, version = price_version(), upcast_event = upcast_price)]
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Price(u64);
+
+#[remote]
+impl Price {
+    fn new(_key: u64) -> Self {
+        Self(0)
+    }
+
+    fn raise(&mut self, amount: u64) {
+        self.0 += amount;
+    }
+
+    fn double(&mut self) -> u64 {
+        self.0 *= 2;
+        self.0
+    }
+}
+
+fn upcast_price(price: &mut Price, message: Stored<'_>) -> Result<bool, TaskError> {
+    if message.method() == "raise" {
+        price.raise(100 * message.decode::<(u64,)>()?.0);
+        Account::of(0).tell().deposit(1);
+    }
+    Ok(message.method() == "raise")
+}
+
+#[test]
+fn an_older_build_can_call_only_unchanged_methods() {
+    let cluster = Cluster::local(1).unwrap();
+    let _rt = on_cluster(&cluster);
+    let (newer, price) = (NewerBuild::start(&cluster, "2"), Price::of(0));
+    let error = price.raise(5).get().unwrap_err();
+    assert!(error.is_safe_to_retry() && error.to_string().contains("has changed since version 1"), "{error}");
+    assert_eq!(price.double().get(), Ok(0));
+    price.tell().raise(1);
+    wait_until("the message is converted", || Account::of(0).deposit(0).get() != Ok(OPENING_BALANCE));
+    assert_eq!(price.double().get(), Ok(200));
+    newer.drain();
+    assert_eq!(Account::of(0).deposit(0).get(), Ok(OPENING_BALANCE + 1));
 }
 
 #[test]
@@ -161,4 +238,41 @@ fn jobs_that_drain_together_deliver_their_hooks() {
         (0..16).for_each(|account| assert_eq!(Account::of(account).deposit(0).get(), Ok(expected), "seed {seed}"));
         assert!(rt.drain(PATIENCE));
     }
+}
+
+#[test]
+fn a_client_waits_while_the_last_job_drains() {
+    let cluster = Cluster::local(1).unwrap();
+    let client = Runtime::builder().address(cluster.address()).host_entities(false).init().unwrap();
+    let (paid, is_done, topic) = (AtomicI64::new(0), AtomicBool::new(false), || DurableTopic::<u8>::new("news"));
+    let start_service = || {
+        let (service, before) = (on_cluster(&cluster), paid.load(Ordering::Relaxed));
+        wait_until("the client is served", || paid.load(Ordering::Relaxed) > before + 20);
+        service
+    };
+    std::thread::scope(|scope| {
+        let payer = scope.spawn(|| {
+            let _entered = client.enter();
+            while !is_done.load(Ordering::Relaxed) {
+                client.get([0, 1, 2, 3].map(|account| Till::of(account).add())).unwrap();
+                paid.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        scope.spawn(|| {
+            let _entered = client.enter();
+            assert_eq!(topic().subscribe("reader").unwrap().recv(), Ok(7));
+        });
+        let have_drained = crate::model::seeds(3).all(|_| start_service().drain(PATIENCE / 2));
+        let service = start_service();
+        is_done.store(true, Ordering::Relaxed);
+        payer.join().unwrap();
+        topic().publish(7).get().unwrap();
+        assert!(have_drained);
+        for account in 0..4 {
+            Till::of(account).stop().get().unwrap();
+            let expected = OPENING_BALANCE + paid.load(Ordering::Relaxed);
+            wait_until("each cent arrives", || Account::of(account).deposit(0).get() == Ok(expected));
+        }
+        service
+    });
 }

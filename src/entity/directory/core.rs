@@ -23,6 +23,9 @@ const KEPT_JOBS_MAX: usize = 64;
 /// The number of executables of which the order is remembered after their hosts have ended.
 const EXECUTABLES_MAX: usize = 64;
 
+/// Set in the generation of a request that a closed host still serves. It rejects all others from then on, so each sender keeps its order.
+pub(crate) const PRIVILEGED: u64 = 1 << 63;
+
 /// A version of the program. The newer one has more classes, or else higher versions, or else its first host has joined later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Build {
@@ -47,6 +50,9 @@ pub(crate) struct Member {
     pub(crate) storage: String,
     /// Whether it releases its partitions and ends.
     pub(crate) is_leaving: bool,
+    /// Whether its job drains without a successor. The calls of a client would keep that drain from ending.
+    #[serde(default)]
+    pub(crate) is_closed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +129,28 @@ impl Directory {
         if self.has_staying_host(successor) {
             self.dependents.insert(job);
             self.leave(job);
+        }
+    }
+
+    /// Closes the hosts of a job that has not handed over. Returns whether any was open.
+    pub(crate) fn close(&mut self, job: JobId) -> bool {
+        let mut had_open = false;
+        for member in self.members.iter_mut().filter(|member| member.job == job && !self.dependents.contains(&job)) {
+            had_open |= !std::mem::replace(&mut member.is_closed, true);
+        }
+        had_open
+    }
+
+    /// The host and the generation for the requests of `job`. `None` if they must wait.
+    ///
+    /// A *client* is a job without hosts that does not drain.
+    pub(crate) fn route(&self, job: JobId, partition: u16) -> Option<Owner> {
+        let owner = *self.owners.get(&partition)?;
+        let is_closed = self.member(owner.actor)?.is_closed;
+        let is_client = !self.dependents.contains(&job) && self.members.iter().all(|member| member.job.origin() != job);
+        match is_client {
+            true => (!is_closed).then_some(owner),
+            false => Some(Owner { generation: owner.generation | PRIVILEGED, ..owner }),
         }
     }
 
@@ -204,6 +232,7 @@ mod tests {
             build: Build { executable, ..Build::default() },
             storage: String::new(),
             is_leaving: false,
+            is_closed: false,
         }
     }
 
@@ -249,6 +278,18 @@ mod tests {
                 assert!(!directory.dependents.iter().any(|job| directory.is_needed(*job)), "seed {seed}");
             }
         }
+    }
+
+    #[test]
+    fn a_client_reaches_a_closed_host_only_in_its_own_drain() {
+        let (mut directory, own, client) = (directory(1), JobId(1), JobId(2));
+        let generations = |directory: &Directory| [own, client].map(|job| Some(directory.route(job, 0)?.generation));
+        directory.take(ActorId(1), 0);
+        assert_eq!(generations(&directory), [Some(1 | PRIVILEGED), Some(1)]);
+        assert_eq!([directory.close(own), directory.close(own)], [true, false]);
+        assert_eq!(generations(&directory), [Some(1 | PRIVILEGED), None]);
+        directory.hand_over(client, own);
+        assert_eq!(generations(&directory), [Some(1 | PRIVILEGED); 2]);
     }
 
     #[test]
