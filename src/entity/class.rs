@@ -25,6 +25,7 @@ use actinic_actors::{
 };
 use actinic_gcs::ActorId;
 use serde::{de::DeserializeOwned, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     activation::Activation,
@@ -230,6 +231,13 @@ impl EntityType {
         self.settings().durability.as_ref().map_or(0, |durability| durability.version)
     }
 
+    /// A hash of its name, its version and the names of its methods.
+    pub(super) fn interface_hash(&self) -> u64 {
+        let seed = xxh3_64_with_seed(self.name.as_bytes(), self.version().into());
+        let methods = (self.methods)().by_name.keys().map(|name| xxh3_64_with_seed(name.as_bytes(), seed));
+        methods.fold(seed, u64::wrapping_add)
+    }
+
     /// How a call from a program with this version of the class reaches an activation.
     pub(super) fn delivery_of(
         &self,
@@ -242,12 +250,14 @@ impl EntityType {
             self.settings().durability.as_ref().is_some_and(|durability| durability.upcast_event.is_some());
         let (found, is_earlier) = (self.method(method), (1..self.version()).contains(&version));
         match input {
-            _ if version > self.version() => Err(to.not_run(
-                method,
-                format!(
-                    "its sender has version {version} of the class, and its host an earlier one; run the newer program"
-                ),
-            )),
+            _ if version > self.version() => {
+                let reason = format!("its sender has the later version {version} of the class; run the newer program");
+                Err(match input {
+                    // The entity is available, so the message must not delay later ones for ever.
+                    Input::Stored(_) => TaskErrorKind::codec(&format!("{to}.{method}"), reason),
+                    _ => to.not_run(method, reason),
+                })
+            }
             Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
                 Ok((self.deliver_upcast, Input::Stored(stored(&((version, method, args),))?)))
             }

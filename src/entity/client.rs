@@ -44,6 +44,8 @@ use crate::{
 
 /// The time between two reads of the directory while requests wait.
 const TICK: Duration = Duration::from_millis(10);
+/// How long a process avoids the hosts of an older build. Their moves may wait for its calls.
+const UPGRADE_WAIT: Duration = Duration::from_secs(5);
 /// How long a worker waits for the driver to start hosts.
 const KEEPER_WAIT: Duration = Duration::from_secs(1);
 
@@ -300,7 +302,7 @@ impl Client {
     /// The loop of the thread that finds the hosts for waiting requests.
     fn find_routes(self: &Arc<Self>, node: &Arc<Engine>) {
         let (began, mut hosts) = (Instant::now(), BTreeMap::new());
-        let (mut waits_since, mut expired_at) = (None, began);
+        let (mut waits_since, mut avoids_since, mut expired_at) = (None, None, began);
         while !self.is_closed.load(Ordering::Acquire) && !node.is_down() {
             let waiting: Vec<u16> =
                 (0..PARTITIONS).filter(|at| self.lanes[usize::from(*at)].core.lock().needs_route()).collect();
@@ -317,6 +319,11 @@ impl Client {
                     let Some(owner) = directory.route(node.config.job.origin(), *partition) else {
                         continue;
                     };
+                    if directory.is_outdated_for(node.config.job, owner.actor)
+                        && avoids_since.get_or_insert_with(Instant::now).elapsed() < UPGRADE_WAIT
+                    {
+                        continue;
+                    }
                     if let Some(host) =
                         hosts.entry(owner.actor).or_insert_with(|| directory::handle_of(node, owner.actor))
                     {

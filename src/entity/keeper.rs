@@ -75,6 +75,7 @@ pub(super) fn own_build(node: &Arc<Engine>) -> Build {
     Build {
         class_count,
         versions: class::of_program().map(|class| u64::from(class.version())).sum(),
+        interface: class::of_program().map(class::EntityType::interface_hash).fold(0, u64::wrapping_add),
         executable: core.map_or(0, |core| xxh3_64(&core.hello.code.exe.0)),
     }
 }
@@ -86,7 +87,8 @@ impl Keeper {
         let is_done = || directory::read(node).is_ok_and(|directory| !directory.has_older_owner(build));
         if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
             warn(false, || {
-                "an older build still hosts entities; until they move, calls of new methods fail".to_owned()
+                "an older build still hosts entities; until they move, calls of new methods and versions fail"
+                    .to_owned()
             });
         }
     }

@@ -38,6 +38,15 @@ impl BuildProbe {
         [own_build(), std::process::id().into()]
     }
 
+    /// Calls a price with the version of its host.
+    fn read_price(&self, key: u64) -> Result<u64, TaskError> {
+        Price::of(key).read().get()
+    }
+
+    fn remind_price(&self, key: u64, delay: Duration) -> Result<(), TaskError> {
+        Price::of(key).remind_every("again", delay).read().get()
+    }
+
     fn count(&mut self) -> u64 {
         self.0 += 1;
         self.0
@@ -128,6 +137,10 @@ impl Price {
         self.0 += amount;
     }
 
+    fn read(&self) -> u64 {
+        self.0
+    }
+
     fn double(&mut self) -> u64 {
         self.0 *= 2;
         self.0
@@ -155,6 +168,34 @@ fn an_older_build_can_call_only_unchanged_methods() {
     assert_eq!(price.double().get(), Ok(200));
     newer.drain();
     assert_eq!(Account::of(0).deposit(0).get(), Ok(OPENING_BALANCE + 1));
+}
+
+#[test]
+fn a_reminder_of_a_later_version_delays_no_message() {
+    let cluster = Cluster::local(1).unwrap();
+    let _rt = on_cluster(&cluster);
+    let newer = NewerBuild::start(&cluster, "2");
+    BuildProbe::of(0).remind_price(0, Duration::from_millis(1)).get().unwrap();
+    newer.drain();
+    for sum in 1..=20 {
+        Price::of(0).tell().raise(1);
+        wait_until("the message arrives", || Price::of(0).read().get() == Ok(sum));
+    }
+}
+
+#[test]
+fn calls_between_entities_succeed_during_an_upgrade() {
+    let cluster = Cluster::local(2).unwrap();
+    let rt = on_cluster(&cluster);
+    let read_all = || rt.get((0..16).map(|key| BuildProbe::of(key).read_price(key)).collect::<Vec<_>>()).unwrap();
+    read_all();
+    std::thread::scope(|scope| {
+        let newer = scope.spawn(|| NewerBuild::start(&cluster, "2"));
+        while !newer.is_finished() {
+            read_all();
+        }
+        newer.join().unwrap().drain();
+    });
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub(crate) struct Build {
     pub(crate) class_count: usize,
     /// The sum of the versions of its classes.
     pub(crate) versions: u64,
+    /// A hash of the names, versions and method names of its classes.
+    pub(crate) interface: u64,
     /// The hash of its executable. Zero if it defines no class.
     pub(crate) executable: u64,
 }
@@ -152,6 +154,14 @@ impl Directory {
             true => (!is_closed).then_some(owner),
             false => Some(Owner { generation: owner.generation | PRIVILEGED, ..owner }),
         }
+    }
+
+    /// Whether `host` may refuse calls of `job`, and must pass its partitions to a newer build.
+    pub(crate) fn is_outdated_for(&self, job: JobId, host: ActorId) -> bool {
+        let own = self.members.iter().find(|member| member.job == job && !member.is_leaving);
+        own.zip(self.member(host)).is_some_and(|(own, host)| {
+            own.build.interface != host.build.interface && self.rank(host.build) < self.rank(own.build)
+        })
     }
 
     /// Whether the hosts of a job must stay for the drain of another one.
@@ -290,6 +300,17 @@ mod tests {
         assert_eq!(generations(&directory), [Some(1 | PRIVILEGED), None]);
         directory.hand_over(client, own);
         assert_eq!(generations(&directory), [Some(1 | PRIVILEGED); 2]);
+    }
+
+    #[test]
+    fn only_an_older_host_with_another_interface_is_outdated() {
+        let mut directory = directory(1);
+        directory.join(Member { job: JobId(2), ..member(2, 5) });
+        assert!(!directory.is_outdated_for(JobId(2), ActorId(1)));
+        directory.members[1].build.interface = 1;
+        assert!(directory.is_outdated_for(JobId(2), ActorId(1)) && !directory.is_outdated_for(JobId(1), ActorId(2)));
+        directory.leave(JobId(2));
+        assert!(!directory.is_outdated_for(JobId(2), ActorId(1)));
     }
 
     #[test]
