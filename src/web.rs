@@ -207,13 +207,20 @@ pub async fn ready(rt: Runtime) -> Result<&'static str> {
 }
 
 /// Completes at `SIGTERM` or `SIGINT`. It must be awaited within a Tokio or Actix runtime.
-pub async fn termination() {
-    #[cfg(unix)]
-    if let Ok(mut terminate) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
-        future::select(pin!(terminate.recv()), pin!(tokio::signal::ctrl_c())).await;
-        return;
+///
+/// If it is also called within one, it catches the signals from then on. So call it before `Runtime::init` to cover a slow start.
+pub fn termination() -> impl Future<Output = ()> {
+    use tokio::signal::unix::{signal, SignalKind};
+    let listen = || signal(SignalKind::terminate()).ok().zip(signal(SignalKind::interrupt()).ok());
+    let early = tokio::runtime::Handle::try_current().ok().and_then(|_| listen());
+    async move {
+        match early.or_else(listen) {
+            Some((mut terminate, mut interrupt)) => {
+                future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
+            }
+            None => _ = tokio::signal::ctrl_c().await,
+        }
     }
-    let _ = tokio::signal::ctrl_c().await;
 }
 
 /// Runs a server until `stop` completes. Then it [drains](Runtime::drain) the runtime within `timeout`, and stops the server. Meanwhile

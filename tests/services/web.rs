@@ -295,3 +295,19 @@ both! {
         wait_until("the subscription ends", || Topic::<String>::new("chat").subscribers().get().unwrap() == 0);
     }
 }
+
+#[test]
+fn termination_catches_a_signal_before_its_first_poll() {
+    // A signal handler stays for the whole process.
+    const IS_CHILD: &str = "ACTINIC_TEST_TERMINATION";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return actix::System::new().block_on(async {
+            let termination = actinic::web::termination();
+            crate::processes::signal("-TERM", std::process::id());
+            termination.await;
+        });
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", "web::termination_catches_a_signal_before_its_first_poll"]).env(IS_CHILD, "1");
+    assert!(child.output().unwrap().status.success());
+}
