@@ -607,7 +607,7 @@ impl Drop for Attempt {
         if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
             // Otherwise a restart or a shutdown has interrupted it.
             let is_own = self.has_returned || std::thread::panicking();
-            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Unavailable });
+            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Interrupted });
         }
         if !self.is_committed {
             drop(self.take_effects());

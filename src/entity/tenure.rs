@@ -304,6 +304,7 @@ impl Tenure {
             Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
             Outcome::Failed(error) => match error.kind() {
                 TaskErrorKind::Codec { .. } if !host.is_upgrading.load(Ordering::Acquire) => Failure::OfMessage,
+                TaskErrorKind::ActorUnavailable { .. } => Failure::Interrupted,
                 TaskErrorKind::LimitExceeded { .. } => Failure::OfMessage,
                 _ => Failure::Unavailable,
             },

@@ -163,6 +163,20 @@ impl SlowStarter {
         std::panic::resume_unwind(Box::new("on purpose"));
     }
 
+    async fn panic_soon(&self) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        std::panic::resume_unwind(Box::new("on purpose"));
+    }
+
+    /// Outlasts `panic_soon`, and returns once both sides have run.
+    async fn meet(&self, own: String, other: String) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        append(&self.0, &own);
+        while !lines(&self.0).contains(&other) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     fn outlast(&mut self) {
         append(&self.0, "waiting");
         wait_until("the runtime has ended", || lines(&self.0).contains(&"ended".to_owned()));
@@ -284,6 +298,17 @@ both! {
             }
             wait_for_all(&Tape::of((seed, false)));
         }
+    }
+
+    fn overlapping_messages_pass_one_that_keeps_panicking(_rt: Runtime) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let entity = SlowStarter::of(file.path().to_owned());
+        append(file.path(), "new\nnew");
+        entity.tell().panic_soon();
+        entity.tell().meet("left".to_owned(), "right".to_owned());
+        entity.tell().meet("right".to_owned(), "left".to_owned());
+        entity.tell().note();
+        wait_until("the last message runs", || lines(file.path()).contains(&"note".to_owned()));
     }
 
     fn a_drain_delivers_messages_after_failed_activations(rt: Runtime) {

@@ -119,6 +119,8 @@ struct Message {
 pub(crate) enum Failure {
     /// The entity, its host or the storage is not available. Any message to the entity would fail.
     Unavailable,
+    /// A restart, a shutdown or a failed write has undone the attempt.
+    Interrupted,
     /// The method has panicked, or the message does not fit it.
     OfMessage,
 }
@@ -300,7 +302,7 @@ impl LedgerCore {
         let due = self.outbox.retries.range(..(now + 1, 0)).copied();
         let due: Vec<_> = due.filter(|(_, number)| self.outbox.delays_drain(*number)).collect();
         due.iter().for_each(|retry| _ = self.outbox.retries.remove(retry));
-        due.into_iter().filter_map(|(_, number)| self.outgoing(number)).collect()
+        due.into_iter().flat_map(|(_, number)| self.retry(number)).collect()
     }
 
     /// The messages before `end` are stored. Returns those that were not sent, in their order.
@@ -309,6 +311,20 @@ impl LedgerCore {
         self.outbox.released = self.outbox.released.max(end);
         let stored: Vec<u64> = self.outbox.messages.range(start..end).map(|(number, _)| *number).collect();
         stored.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
+    }
+
+    /// Returns a message for its next attempt. A method on `&self` may wait for later messages, so those follow at once.
+    fn retry(&mut self, number: u64) -> Vec<Outgoing> {
+        // Otherwise it was released with an earlier message.
+        let Some(message) = self.outbox.messages.get(&number).filter(|message| message.is_delayed) else {
+            return Vec::new();
+        };
+        if !(message.receiver.lane.is_shared() && self.outbox.is_holding(number)) {
+            return Vec::from_iter(self.send_unless_held(number));
+        }
+        let released = self.stop_holding(number);
+        self.outbox.set_delayed(number, false);
+        [number].into_iter().chain(released).filter_map(|number| self.outgoing(number)).collect()
     }
 
     fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
@@ -374,9 +390,14 @@ impl LedgerCore {
             waiting.extend((*first != number).then(|| std::mem::replace(first, number)));
         }
         message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
-        let is_repeated = message.attempts < ATTEMPTS_MAX || failure == Failure::Unavailable;
+        let is_repeated = message.attempts < ATTEMPTS_MAX || failure != Failure::OfMessage;
+        let pause_ms = match failure {
+            // With equal pauses, a message that panics would interrupt each attempt.
+            Failure::Interrupted => RETRY_MS.0 * u64::from(message.attempts),
+            _ => (RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1),
+        };
         if is_repeated {
-            self.outbox.retries.insert((now + (RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1), number));
+            self.outbox.retries.insert((now + pause_ms, number));
         }
         (is_repeated, released.into_iter().filter_map(|number| self.outgoing(number)).collect())
     }
@@ -487,7 +508,7 @@ impl LedgerCore {
         let mut numbers: Vec<u64> =
             std::mem::replace(&mut self.outbox.retries, later).into_iter().map(|(_, number)| number).collect();
         numbers.sort_unstable();
-        numbers.into_iter().filter_map(|number| self.send_unless_held(number)).collect()
+        numbers.into_iter().flat_map(|number| self.retry(number)).collect()
     }
 }
 
@@ -517,7 +538,13 @@ impl Outbox {
 
     /// Whether this is the first message for an entity that has been unavailable for a short time.
     fn delays_drain(&self, number: u64) -> bool {
-        let message = self.messages.get(&number).filter(|message| message.attempts <= DRAIN_RETRIES_MAX);
+        self.is_holding(number)
+            && self.messages.get(&number).is_some_and(|message| message.attempts <= DRAIN_RETRIES_MAX)
+    }
+
+    /// Whether later messages wait for this one.
+    fn is_holding(&self, number: u64) -> bool {
+        let message = self.messages.get(&number);
         message.and_then(|message| self.held.get(&message.receiver.entity)).is_some_and(|(first, _)| *first == number)
     }
 }

@@ -23,6 +23,12 @@ pub(crate) enum Lane {
     Parallel,
 }
 
+impl Lane {
+    pub(super) fn is_shared(self) -> bool {
+        matches!(self, Self::Serial(_) | Self::Parallel)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Addressee {
     pub(crate) entity: u128,
@@ -39,7 +45,7 @@ pub(super) struct Order {
 impl Order {
     pub(super) fn insert(&mut self, to: Addressee, number: u64) {
         self.by_lane.insert((to, number));
-        if matches!(to.lane, Lane::Serial(_) | Lane::Parallel) {
+        if to.lane.is_shared() {
             self.readers.insert((to.entity, number));
         }
     }

@@ -82,6 +82,7 @@ impl World {
             let (sender, mut changes) = (receipt.sender as usize, Vec::new());
             let core = &mut self.nodes[sender].core;
             self.network.extend(match loses_answers {
+                true if receipt.number % 3 == 0 => core.on_failed(receipt.number, Failure::Interrupted, self.now).1,
                 true if receipt.number % 2 == 0 => core.on_failed(receipt.number, Failure::Unavailable, self.now).1,
                 true => core.on_failed(receipt.number, Failure::OfMessage, self.now).1,
                 false => core.on_delivered(receipt.number, &mut changes),
@@ -105,9 +106,13 @@ impl World {
     }
 
     fn crash(&mut self, at: usize) {
+        for receipt in std::mem::take(&mut self.nodes[at].unwritten).into_iter().filter_map(|write| write.3) {
+            let sender = &mut self.nodes[receipt.sender as usize].core;
+            self.network.extend(sender.on_failed(receipt.number, Failure::Unavailable, self.now).1);
+        }
         let node = &mut self.nodes[at];
         node.epoch += 1;
-        (node.core, node.unwritten) = (loaded(at as u16, node.epoch, &node.disk), Vec::new());
+        node.core = loaded(at as u16, node.epoch, &node.disk);
         self.network.extend(node.core.release(node.core.outbox_end()));
     }
 
@@ -154,8 +159,11 @@ fn each_stored_message_takes_effect_once_despite_crashes() {
         let (mut world, mut random) =
             (World { nodes: (0..3).map(node).collect(), ..World::default() }, fastrand::Rng::with_seed(seed));
         (0..400).for_each(|step| world.step(&mut random, step));
-        (0..3).for_each(|at| world.crash(at));
-        for _ in 0..3 {
+        // Without a crash, only the retries can deliver the rest.
+        (0..3).filter(|_| seed % 2 == 0).for_each(|at| world.crash(at));
+        for _ in 0..50 {
+            world.now += RETRY_MS.1;
+            world.network.extend(world.nodes.iter_mut().flat_map(|node| node.core.on_time(world.now, &mut Vec::new())));
             std::mem::take(&mut world.network).into_iter().for_each(|message| world.deliver(message));
             (0..3).for_each(|at| world.write(at, false));
         }
@@ -263,6 +271,20 @@ fn a_message_overtakes_only_one_that_has_failed_by_itself() {
     sender.on_failed(sent[3].number, Failure::Unavailable, 0);
     let again = sender.on_time(RETRY_MS.1, &mut Vec::new());
     assert_eq!(receiver.begin(&again[1].receipt, 0), Seen::Never);
+}
+
+#[test]
+fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
+    let (mut core, mut now) = (loaded(0, 1, &Rows::new()), 0);
+    ["a1\0", "a2\0", "a3\0"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    let numbers = |sent: Vec<Outgoing>| sent.iter().map(|sent| sent.receipt.number).collect::<Vec<_>>();
+    let all = numbers(core.release(core.outbox_end()));
+    for expected in [&all[..], &all[..], &all[1..]] {
+        core.on_failed(all[0], Failure::OfMessage, now);
+        all[1..].iter().for_each(|number| drop(core.on_failed(*number, Failure::Interrupted, now)));
+        now = core.next_due(now);
+        assert_eq!(numbers(core.on_time(now, &mut Vec::new())), expected);
+    }
 }
 
 #[test]
