@@ -298,7 +298,7 @@ impl EntityType {
 
     /// `None` if the method takes no direct calls.
     pub(super) fn direct_method(&self, name: &[u8]) -> Option<DirectMethod> {
-        self.method(std::str::from_utf8(name).ok()?)?.direct.filter(|_| !self.is_durable())
+        self.method(std::str::from_utf8(name).ok()?)?.direct
     }
 
     fn method(&self, name: &str) -> Option<&'static EntityMethod> {
@@ -363,6 +363,7 @@ impl EntityType {
         }
         const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
         let applied = match self.method(method) {
+            Some(found) if found.info.is_async => Err("an `async` method cannot apply a stored event".to_owned()),
             Some(found) => (found.replay)(state, bytes).map_err(|error| error.to_string()),
             None => Err("the class has no such method".to_owned()),
         };
@@ -482,6 +483,9 @@ pub(super) fn check() -> Result<(), Error> {
                 "entity_name",
                 "another class has this name, so they would share their data; set `entity_name = \"..\"` on one",
             );
+        }
+        if class.is_durable() && class.version() == 0 {
+            return invalid("version", "the first version is 1");
         }
         if options.max_pending_calls == 0 {
             return invalid("max_pending_calls", "the limit must be at least 1");

@@ -263,7 +263,7 @@ impl LatestTarget {
                 && !activation.is_closed()
         };
         if !self.0.as_ref().is_some_and(is_target) {
-            let activation = partition.find(header.to)?;
+            let activation = partition.find(header.to).filter(|found| !found.class.is_durable())?;
             self.0 = activation.class.direct_method(header.method).map(|method| (activation, method));
         }
         self.0.as_ref()

@@ -51,7 +51,7 @@ use super::{
     rows::PARTITIONS,
     system::{self, Access},
     tenure::warn,
-    wire::{Delivery, Message, Outcome, Urgency},
+    wire::{Action, Delivery, Input, Message, Outcome, Urgency},
 };
 use crate::{
     error::{Error, Result},
@@ -170,10 +170,13 @@ impl EntityHost {
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
         let Request { generation, id, receipt, urgency, message } = request;
         let partition = message.to.partition();
+        // If the class is not durable in the caller's build, the floors of that caller pass this call while it waits.
+        let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
+        let receipt = (!is_sent_once).then_some(receipt);
         self.member.host.wait_for_room();
         // Locked first: the release of the partition reports each open request as lost.
         let mut gate = self.member.gate(partition);
-        let delivery = self.member.open_request((partition, id), Some(receipt), urgency, |outcome| reply.send(outcome));
+        let delivery = self.member.open_request((partition, id), receipt, urgency, |outcome| reply.send(outcome));
         self.member.admit(&mut gate, Arrival { generation, message, delivery });
     }
 
@@ -296,10 +299,11 @@ impl Member {
         let to = Address::from_bytes(to);
         let class = class::named(to.class_name()).ok_or_else(rejection)?;
         let method = class.direct_method(method).ok_or_else(rejection)?;
-        if let Some(parked) = &mut gate.parked {
+        // The class may be durable in this build only.
+        if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), origin, call.run);
             let message = Message::of_call(to, method.name, opaque_args(call.args().into()));
-            parked.push(Arrival { generation, message, delivery });
+            self.admit(gate, Arrival { generation, message, delivery });
             return Ok(received);
         }
         if !self.serves(gate, generation) {

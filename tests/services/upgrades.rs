@@ -19,6 +19,9 @@ use crate::{
 
 const CLUSTER_ADDRESS: &str = "ACTINIC_TEST_UPGRADED_CLUSTER";
 
+/// A script for `sed`. The newer build swaps the classes of which the names begin with these prefixes.
+const SWAP: &str = "s/swap-old-/swap-tmp-/g; s/swap-new-/swap-old-/g; s/swap-tmp-/swap-new-/g";
+
 /// The builds differ in the size of their executable.
 fn own_build() -> u64 {
     std::fs::metadata("/proc/self/exe").unwrap().len()
@@ -74,7 +77,7 @@ impl NewerBuild {
         let executable = folder.path().join("newer");
         // Another process writes it, since a fork of this one could keep the file busy.
         let mut copy = Command::new("sh");
-        copy.args(["-c", r#"cp "$1" "$2" && printf "$0" >> "$2""#, last_byte]);
+        copy.args(["-c", r#"cp "$2" "$3" && LC_ALL=C sed -i "$1" "$3" && printf "$0" >> "$3""#, last_byte, SWAP]);
         assert!(copy.arg(std::env::current_exe().unwrap()).arg(&executable).status().unwrap().success());
         let mut command = Command::new(executable);
         command.args(["--exact", "upgrades::entities_stay_with_the_newest_build", "--nocapture"]);
@@ -196,6 +199,47 @@ fn calls_between_entities_succeed_during_an_upgrade() {
         }
         newer.join().unwrap().drain();
     });
+}
+
+/// Declares a counter, with the options of its class and the kind of its method `add`.
+macro_rules! counter {
+    ($name:ident($($options:tt)*), $($kind:tt)*) => {
+        #[remote($($options)*)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        struct $name(u64);
+
+        #[remote]
+        impl $name {
+            fn new(_key: u64) -> Self {
+                Self(0)
+            }
+
+            $($kind)* fn add(&mut self) -> u64 {
+                self.0 += 1;
+                self.0
+            }
+        }
+    };
+}
+
+counter!(Volatile(entity, entity_name = "swap-old-storage"),);
+counter!(MadeDurable(durable, entity_name = "swap-new-storage"),);
+counter!(WithEvents(durable, entity_name = "swap-old-events"), #[remote(event)]);
+counter!(MadeAsync(durable, entity_name = "swap-new-events"), async);
+
+#[test]
+fn a_changed_kind_of_class_or_method_loses_nothing() {
+    let cluster = Cluster::local(1).unwrap();
+    let rt = on_cluster(&cluster);
+    (1..=3).for_each(|sum| assert_eq!(WithEvents::of(0).add().get(), Ok(sum)));
+    let newer = NewerBuild::start(&cluster, "1");
+    assert!(WithEvents::of(0).add().get().unwrap_err().to_string().contains("cannot apply a stored event"));
+    for sum in 1..=5 {
+        let calls = (0..500).map(|key| (Volatile::of(key).add(), Account::of(key).deposit(1)).0);
+        assert_eq!(rt.get(calls.collect::<Vec<_>>()).unwrap(), [sum; 500]);
+    }
+    newer.drain();
+    assert_eq!(WithEvents::of(0).add().get(), Ok(4));
 }
 
 #[test]
