@@ -278,7 +278,7 @@ impl Client {
         }
         match (ended, outcome) {
             // An earlier attempt may have taken effect, although this one has not.
-            (Some(ended), Outcome::Failed(error)) if ended.may_have_run && error.is_safe_to_retry() => abandon(ended),
+            (Some(ended), Outcome::Failed(error)) if ended.may_have_run && is_refusal(&error) => abandon(ended),
             (Some(ended), outcome) if attempted == Attempted::Answered => ended.call.1.end(outcome),
             (ended, _) => ended.into_iter().for_each(abandon),
         }
@@ -376,6 +376,11 @@ impl Client {
         let stalled = std::mem::take(&mut *self.stalled.lock());
         actinic_actors::panics::contain_drop(stalled);
     }
+}
+
+/// Whether a host can give this error without a look at its receipts. `Codec` comes from a build that does not fit the call.
+fn is_refusal(error: &TaskError) -> bool {
+    error.is_safe_to_retry() || matches!(error.kind(), TaskErrorKind::Codec { .. })
 }
 
 fn abandon(Abandoned { call, may_have_run }: Abandoned<Outbound>) {

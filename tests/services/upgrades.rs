@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     io::{BufRead, BufReader},
     os::unix::fs::FileExt,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
 };
@@ -144,6 +145,11 @@ impl Price {
         self.0
     }
 
+    fn lose_host(&mut self, file: ExistingFile) {
+        std::fs::remove_file(file.0).unwrap();
+        crate::processes::signal("-KILL", std::process::id());
+    }
+
     fn double(&mut self) -> u64 {
         self.0 *= 2;
         self.0
@@ -240,6 +246,27 @@ fn a_changed_kind_of_class_or_method_loses_nothing() {
     }
     newer.drain();
     assert_eq!(WithEvents::of(0).add().get(), Ok(4));
+}
+
+/// Without its file it cannot be decoded, like an argument from another build.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "PathBuf")]
+struct ExistingFile(PathBuf);
+
+impl TryFrom<PathBuf> for ExistingFile {
+    type Error = std::io::Error;
+
+    fn try_from(file: PathBuf) -> std::io::Result<Self> {
+        file.metadata().map(|_| Self(file))
+    }
+}
+
+#[test]
+fn a_repeated_call_that_no_longer_fits_may_have_run() {
+    let (cluster, file) = (Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let _rt = on_cluster(&cluster);
+    let error = Price::of(0).lose_host(ExistingFile(file.path().to_owned())).get().unwrap_err();
+    assert!(error.to_string().contains("may have run"), "{error}");
 }
 
 #[test]
