@@ -269,8 +269,9 @@ pub fn delete_state() -> bool {
 /// next loaded. Messages and reminders that an earlier version has stored also pass through `upcast_event`, unless their method is
 /// `async`. A program refuses to load an entity that a later version has stored.
 ///
-/// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. Unless that returns
-/// `Ok(false)`, the call is refused and has no effect.
+/// The calls of an earlier version to synchronous methods on `&mut self` pass through `upcast_event`, too. If that returns
+/// `Ok(true)`, the call takes effect without a result. Unless the method returns nothing, its caller gets an error that says so.
+/// `upcast` runs at each load until the state is stored again, so it must have no effects.
 ///
 /// ```
 /// use actinic::{entity::Stored, prelude::*};

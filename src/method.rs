@@ -56,6 +56,8 @@ pub trait Method: Send + Sync + 'static {
     const IS_INLINE: bool = false;
     /// Whether it answers by a [`Reply`](crate::Reply).
     const HAS_REPLY: bool = false;
+    /// Whether it returns a `Result`.
+    const IS_FALLIBLE: bool = false;
     /// Whether it is the request to stop an actor of another process.
     const IS_STOP: bool = false;
     /// The id. The macro computes it once.

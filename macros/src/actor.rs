@@ -557,7 +557,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let _ = (__state, __params);
         ::actinic::__private::Body::Now(::std::result::Result::Err("this method is not called this way".into()))
     };
-    let has_reply = method.has_reply;
+    let (has_reply, is_fallible) = (method.has_reply, returned.fallible);
     let now = if has_reply {
         quote! {
             let (#(#names,)*) = __params;
@@ -639,6 +639,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             const IS_EVENT: bool = #is_event;
             const IS_INLINE: bool = #is_inline;
             const HAS_REPLY: bool = #has_reply;
+            const IS_FALLIBLE: bool = #is_fallible;
 
             #id
 

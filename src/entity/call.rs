@@ -297,19 +297,11 @@ impl<M: Method> EntityCall<M> {
         }
     }
 
-    /// Refuses a call that `upcast_event` would convert, since that gives no result. Runs user code.
-    fn check_version(&self, state: &mut M::Actor, version: u32, params: &Params<M>) -> Result<(), TaskError> {
-        let (Activation { class, address, cell, .. }, method) = (&*self.activation, own_name(M::INFO));
-        match stored(params) {
-            Ok(bytes) if !class.needs_no_upcast(state, Stored { version, method, bytes: &bytes }) => {
-                // The state is loaded again without a pause.
-                cell.on_served();
-                let reason =
-                    format!("the method has changed since version {version}; use `tell`, or the newer program");
-                Err(address.not_run(M::INFO.name, reason))
-            }
-            _ => Ok(()),
-        }
+    /// See [`EntityType::upcast_event`](super::class::EntityType::upcast_event). Runs user code.
+    fn upcast(&self, state: &mut M::Actor, version: u32, params: &Params<M>) -> Result<bool, String> {
+        // No event or message can have such arguments.
+        let Ok(bytes) = stored(params) else { return Ok(false) };
+        self.activation.class.upcast_event(state, Stored { version, method: own_name(M::INFO), bytes: &bytes })
     }
 
     fn actor(&self) -> &Arc<ActorCell<M::Actor>> {
@@ -475,6 +467,23 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         }
     }
 
+    /// As [`TaskCell::commit`], for a call that `upcast_event` has applied. That gives no result, so only `()` can be answered.
+    fn commit_upcast(self: &Arc<Self>, node: &Arc<Engine>, attempt: Attempt, state: &mut M::Actor) {
+        const NO_RESULT: &str =
+            "the call of an earlier version has taken effect by `upcast_event`, which gives no result";
+        let unit = (Box::new(()) as Box<dyn Any>).downcast().ok().filter(|_| !M::IS_FALLIBLE && !M::HAS_REPLY);
+        if unit.is_some() || attempt.is_interrupted(node) {
+            let given = unit.map(|unit| *unit).ok_or_else(|| NO_RESULT.into());
+            return self.commit(node, (attempt, None), Some(state), Body::Now(given));
+        }
+        let Activation { host, address, .. } = &*self.kind.activation;
+        let answer = self.answer_with(Ended::Encoded(Err(address.unavailable(M::INFO.name, NO_RESULT))));
+        match attempt.commit(Some(state), None, Bytes::new) {
+            Ok(written) => host.when_stored(node, written, answer),
+            Err(error) => self.end_without_retry(node, error),
+        }
+    }
+
     /// The method has returned. Queues its effects, and plans its answer. Runs user code.
     fn commit(
         self: &Arc<Self>,
@@ -564,9 +573,11 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
         let (node, earlier) = (self.kind.actor().node(), self.kind.earlier_version());
         let Some((attempt, params, event)) = self.begin(node) else { return Ran::Done };
         let ran = panics::catch(|| {
-            if let Some(Err(error)) = earlier.map(|version| self.kind.check_version(state, version, &params)) {
-                self.end_without_retry(node, error);
-                return drop(attempt);
+            match earlier.map_or(Ok(false), |version| self.kind.upcast(state, version, &params)) {
+                Ok(false) => {}
+                Ok(true) => return self.commit_upcast(node, attempt, state),
+                // As for a message, the panic rolls the state back.
+                Err(why) => panic!("{why}"),
             }
             let body = self.observed(|| M::run(state, params));
             self.commit(node, (attempt, event), Some(state), body);

@@ -344,23 +344,20 @@ impl EntityType {
         replaying(task, || self.apply(state, Stored { version, method, bytes }))
     }
 
-    /// Whether `upcast_event` leaves this call to its method. If not, it may have changed the state.
-    pub(super) fn needs_no_upcast(&self, state: &mut dyn Any, call: Stored<'_>) -> bool {
+    /// Offers an event, a message or a call to `upcast_event`, if it has an earlier version. Returns whether that has applied it.
+    pub(super) fn upcast_event(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<bool, String> {
         let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
-        upcast.is_none_or(|upcast| matches!(upcast(state, call), Ok(false)))
+        let Some(upcast) = upcast.filter(|_| event.version < self.version()) else { return Ok(false) };
+        upcast(state, event)
+            .map_err(|error| format!("`upcast_event` has failed for `{}`: {}", event.method, sentence(&*error)))
     }
 
     /// Applies an event or a message to a state: by `upcast_event` if it has an earlier version, or else by its method.
     pub(super) fn apply(&self, state: &mut dyn Any, event: Stored<'_>) -> Result<(), String> {
-        let Stored { version, method, bytes } = event;
-        let upcast = self.settings().durability.as_ref().and_then(|durability| durability.upcast_event.as_ref());
-        if let Some(upcast) = upcast.filter(|_| version < self.version()) {
-            if upcast(state, event)
-                .map_err(|error| format!("`upcast_event` has failed for `{method}`: {}", sentence(&*error)))?
-            {
-                return Ok(());
-            }
+        if self.upcast_event(state, event)? {
+            return Ok(());
         }
+        let Stored { version, method, bytes } = event;
         const HINT: &str = "raise `version` and give `upcast_event`, or run the newer build that has stored it";
         let applied = match self.method(method) {
             Some(found) if found.info.is_async => Err("an `async` method cannot apply a stored event".to_owned()),

@@ -141,6 +141,11 @@ impl Price {
         self.0 += amount;
     }
 
+    fn try_raise(&mut self, amount: u64) -> Result<(), String> {
+        self.0 = self.0.checked_add(amount).ok_or("too much")?;
+        Ok(())
+    }
+
     fn read(&self) -> u64 {
         self.0
     }
@@ -156,27 +161,26 @@ impl Price {
     }
 }
 
-fn upcast_price(price: &mut Price, message: Stored<'_>) -> Result<bool, TaskError> {
-    if message.method() == "raise" {
-        price.raise(100 * message.decode::<(u64,)>()?.0);
-        Account::of(0).tell().deposit(1);
+fn upcast_price(price: &mut Price, call: Stored<'_>) -> Result<bool, TaskError> {
+    if call.method().ends_with("raise") {
+        price.raise(100 * call.decode::<(u64,)>()?.0);
+        Account::of(0).deposit(1).get()?;
     }
-    Ok(message.method() == "raise")
+    Ok(call.method().ends_with("raise"))
 }
 
 #[test]
-fn an_older_build_can_call_only_unchanged_methods() {
+fn the_calls_of_an_earlier_version_are_upcast_once() {
     let cluster = Cluster::local(1).unwrap();
     let _rt = on_cluster(&cluster);
     let (newer, price) = (NewerBuild::start(&cluster, "2"), Price::of(0));
-    let error = price.raise(5).get().unwrap_err();
-    assert!(error.is_safe_to_retry() && error.to_string().contains("has changed since version 1"), "{error}");
-    assert_eq!(price.double().get(), Ok(0));
-    price.tell().raise(1);
-    wait_until("the message is converted", || Account::of(0).deposit(0).get() != Ok(OPENING_BALANCE));
-    assert_eq!(price.double().get(), Ok(200));
+    assert_eq!(price.raise(5).get(), Ok(()));
+    let error = price.try_raise(1).get().unwrap_err();
+    assert!(!error.is_safe_to_retry() && error.to_string().contains("has taken effect"), "{error}");
+    price.stop().get().unwrap();
+    assert_eq!(price.double().get(), Ok(1_200));
     newer.drain();
-    assert_eq!(Account::of(0).deposit(0).get(), Ok(OPENING_BALANCE + 1));
+    assert_eq!(Account::of(0).deposit(0).get(), Ok(OPENING_BALANCE + 2));
 }
 
 #[test]
