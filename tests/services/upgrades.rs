@@ -363,6 +363,8 @@ fn a_client_waits_while_the_last_job_drains() {
     let (paid, is_done, topic) = (AtomicI64::new(0), AtomicBool::new(false), || DurableTopic::<u8>::new("news"));
     let start_service = || {
         let (service, before) = (on_cluster(&cluster), paid.load(Ordering::Relaxed));
+        // A subscription reports an error after nine quick interruptions without a message.
+        topic().publish(0).get().unwrap();
         wait_until("the client is served", || paid.load(Ordering::Relaxed) > before + 20);
         service
     };
@@ -376,7 +378,8 @@ fn a_client_waits_while_the_last_job_drains() {
         });
         scope.spawn(|| {
             let _entered = client.enter();
-            assert_eq!(topic().subscribe("reader").unwrap().recv(), Ok(7));
+            let mut reader = topic().subscribe("reader").unwrap();
+            while reader.recv().unwrap() != 7 {}
         });
         let have_drained = crate::model::seeds(3).all(|_| start_service().drain(PATIENCE / 2));
         let service = start_service();
