@@ -170,7 +170,7 @@ impl EntityHost {
     fn call(&mut self, request: Request, reply: Reply<Outcome>) {
         let Request { generation, id, receipt, urgency, message } = request;
         let partition = message.to.partition();
-        // If the class is not durable in the caller's build, the floors of that caller pass this call while it waits.
+        // If the class is not durable in the caller's build, its floors omit this call. A receipt would then mark it as a duplicate.
         let is_sent_once = matches!(message.action, Action::Call { input: Input::Live(_), version: 0, .. });
         let receipt = (!is_sent_once).then_some(receipt);
         self.member.host.wait_for_room();

@@ -326,6 +326,7 @@ impl Cashier {
 
     #[hook]
     fn stopping(&mut self) {
+        // Varies the order in which the drains end. The test passes with any delay.
         std::thread::sleep(self.0);
         self.pay();
     }
