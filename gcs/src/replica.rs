@@ -61,6 +61,7 @@ mod entry;
 mod fault;
 mod log;
 mod message;
+mod salvage;
 mod seed;
 mod single;
 mod transfer;
@@ -74,17 +75,18 @@ use thiserror::Error;
 
 #[cfg(any(test, feature = "suite"))]
 pub use self::fault::Fault;
+pub use self::{
+    core::{can_spare, MembershipError, ReplicaCore, ReplicaStatus, ReplicaWork},
+    disk::{DiskCore, Recovered},
+    message::{PeerMessage, WireError},
+    salvage::{salvage, Salvaged},
+    single::SingleReplica,
+};
 pub(crate) use self::{
     core::{pack_addresses, unpack_addresses},
     disk::{PositionRow, Truncated},
     entry::{parse_row, row, Proposal, ProposalRef},
     message::parse,
-};
-pub use self::{
-    core::{MembershipError, ReplicaCore, ReplicaStatus, ReplicaWork},
-    disk::{DiskCore, Recovered},
-    message::{PeerMessage, WireError},
-    single::SingleReplica,
 };
 use crate::{
     shard::{ClientId, Effect, Filter, RequestError, RequestId, ShardFailed, SubscriptionId},

@@ -37,7 +37,7 @@ use self::{
 };
 pub use self::{
     commands::MembershipError,
-    status::{ReplicaStatus, ReplicaWork},
+    status::{can_spare, ReplicaStatus, ReplicaWork},
 };
 use super::{
     entry,

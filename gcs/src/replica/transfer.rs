@@ -16,8 +16,10 @@ use crate::store::{Column, Cursor};
 /// Ticks without an answer after which a chunk is sent again. The gap doubles each time, up to [`GAP_TICKS_MAX`].
 const AGAIN_TICKS: usize = 10;
 const GAP_TICKS_MAX: usize = 500;
-/// Ticks without an answer after which a transfer fails. The receiver may have a slow disk or a slow connection.
+/// Ticks without an answer after which a transfer fails. The receiver may have a slow disk or a slow connection, so each
+/// such failure doubles the limit, until a transfer succeeds.
 const ANSWER_TICKS_MAX: usize = 3_000;
+const DOUBLINGS_MAX: u32 = 5;
 /// Ticks for which an unused view is kept for the next receiver.
 const KEPT_TICKS: usize = 100;
 /// Ticks within which a receiver should have installed a snapshot.
@@ -84,6 +86,8 @@ pub(super) struct Transfers {
     /// Transfers that could not start, until they are reported.
     failed: Vec<Ended>,
     taking: bool,
+    /// Doublings of [`ANSWER_TICKS_MAX`].
+    doublings: u32,
     next_view: u64,
     made: u64,
     chunk_bytes_max: usize,
@@ -193,6 +197,7 @@ impl Transfers {
             return None;
         }
         if sending.last {
+            self.doublings = 0;
             self.installing.insert(from, (sending.index(), 0));
             self.end(from, effects);
             return Some(Ended::Arrived(from));
@@ -229,7 +234,7 @@ impl Transfers {
             // The time in which the disk reads a chunk does not count.
             let Some(chunk) = &transfer.chunk else { continue };
             transfer.ticks += 1;
-            if transfer.ticks >= ANSWER_TICKS_MAX {
+            if transfer.ticks >= ANSWER_TICKS_MAX << self.doublings {
                 failed.push(*to);
             } else if transfer.ticks >= transfer.again {
                 transfer.again += transfer.ticks.min(GAP_TICKS_MAX);
@@ -237,6 +242,7 @@ impl Transfers {
             }
         }
         for to in failed {
+            self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
             self.end(to, effects);
             ended.push(Ended::Failed(to));
         }
@@ -345,6 +351,9 @@ mod tests {
         assert_eq!(transfers.on_staged(TO, number, 0, &mut Vec::new()), None);
         transfers.on_chunk(number, TO, Vec::new(), false, &mut Vec::new());
         assert_eq!(run(&mut transfers, 10_000).1, Some(ANSWER_TICKS_MAX));
+        transfers.start(TO, 1, Message::default(), &mut Vec::new());
+        transfers.on_chunk(transfer(&transfers), TO, Vec::new(), false, &mut Vec::new());
+        assert_eq!(run(&mut transfers, 10_000).1, Some(2 * ANSWER_TICKS_MAX));
     }
 
     #[test]

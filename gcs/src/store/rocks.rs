@@ -99,6 +99,20 @@ impl RocksStore {
         open::open(path, identity, options).map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
     }
 
+    /// The replica that the store in `path` belongs to. No file changes.
+    ///
+    /// # Errors
+    /// [`StoreError::Unusable`].
+    pub fn identity_of(path: &Path) -> Result<StoreIdentity, StoreError> {
+        let row = Db::open_for_read_only(&rocksdb::Options::default(), path, false)
+            .and_then(|db| db.get(identity::IDENTITY_KEY));
+        let missing = || super::Unusable::Damaged("it has no identity".to_owned());
+        let identity = row
+            .map_err(failure::unusable)
+            .and_then(|row| StoreIdentity::decoded(&row.unwrap_or_default()).ok_or_else(missing));
+        identity.map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
+    }
+
     /// The size of the store's files in bytes, without those that only a [view](Store::view) needs.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {

@@ -9,7 +9,9 @@ use crate::{replica::ReplicaId, Millis};
 /// The interval of the checks for expired node leases.
 const LEASES_EVERY_MS: u64 = 500;
 /// The time for which a leader ignores expired leases after it was elected or paused: nodes could not renew them before.
-const LEASE_GRACE_MS: u64 = 3_000;
+const LEASE_GRACE_MS: u64 = 8_000;
+/// A longer gap between two checks is a pause.
+const PAUSE_MS_MIN: u64 = 3_000;
 /// A replica is silent after this number of election timeouts without an answer.
 const SILENT_TIMEOUTS: usize = 2;
 
@@ -68,7 +70,7 @@ impl Leadership {
         if !self.leads || gap < LEASES_EVERY_MS {
             return false;
         }
-        let was_paused = gap > LEASE_GRACE_MS;
+        let was_paused = gap > PAUSE_MS_MIN;
         self.leases_checked = if was_paused { now.after(LEASE_GRACE_MS) } else { now };
         !was_paused
     }
@@ -84,10 +86,10 @@ mod tests {
         let mut leadership = Leadership::default();
         assert_eq!(leadership.on_leader(Millis(0), Some(ReplicaId(1)), true), Some(false));
         let mut due_at = |now| leadership.is_lease_check_due(Millis(now));
-        assert_eq!([3_000, 4_000, 4_100, 4_500].map(&mut due_at), [false, true, false, true]);
-        let resumed = 4_500 + HOUR;
+        assert_eq!([8_000, 9_000, 9_100, 9_500].map(&mut due_at), [false, true, false, true]);
+        let resumed = 9_500 + HOUR;
         assert_eq!(
-            [0, 500, 3_000, 3_500, 4_000].map(|after| due_at(resumed + after)),
+            [0, 500, 8_000, 8_500, 9_000].map(|after| due_at(resumed + after)),
             [false, false, false, true, true]
         );
     }

@@ -37,6 +37,15 @@ pub struct ReplicaStatus {
     pub work: ReplicaWork,
 }
 
+/// Whether a group stays available without the member `leaving`: most other voters have all committed entries. The arguments are
+/// those of the leader's [`ReplicaStatus`].
+#[must_use]
+pub fn can_spare(leaving: ReplicaId, voters: &[ReplicaId], matched: &[(ReplicaId, u64)], committed: u64) -> bool {
+    let others = || voters.iter().filter(|voter| **voter != leaving);
+    let is_current = |voter: &&ReplicaId| matched.iter().any(|(id, index)| id == *voter && *index >= committed);
+    others().filter(is_current).count() > others().count() / 2
+}
+
 /// Counters of a replica since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaWork {
