@@ -3,15 +3,20 @@
 //! [`Cluster`] starts the nodes of a cluster on this machine, for tests and programs. Any executable that links this crate can also
 //! run as a worker or a node. In that case the environment names the role, and the process takes it before `main`, which then never
 //! runs.
+//!
+//! [`NodeBuilder`] starts one node. [`Backup`] copies the state of a cluster, and [`restore`] prepares a new cluster with it.
 
 mod drain;
+mod launch;
 mod local;
+mod node_builder;
 mod role;
 
 pub use actinic_actors::{
     core_worker::connect::{ask, node_of, ConnectError},
     node::{
         address::{own_address, Misadvertised},
+        backup::{restore, verify_backup, Backup, BackupError, BackupSummary},
         credentials::NodeTls,
         error::NodeError,
         restart::{has_saved_node, MAJORITY_WAIT_MAX},
@@ -35,5 +40,6 @@ pub(crate) use self::role::{functions, EVENTS_VARIABLE, LINEAGE_VARIABLE};
 pub use self::{
     drain::{drain_node, DrainError},
     local::{run_node, spawn_node, Cluster, ClusterBuilder, ClusterError, LocalNode, MEMORY_THRESHOLD},
+    node_builder::NodeBuilder,
     role::play_role,
 };

@@ -21,6 +21,7 @@ mod request_map;
 pub mod server;
 mod shard;
 
+pub(crate) use self::shard::TakeView;
 pub use self::{
     client::Pending,
     leader_link::{LeaderUpdate, LinkSetup, LinkUpdate, ShardLink},
@@ -28,3 +29,6 @@ pub use self::{
     server::{GcsServer, ServerConfig, ServerStatus, ShardSpec},
     shard::{GcsShard, PeerLinks, ShardSetup, ShardStore, TICK as REPLICA_TICK},
 };
+
+/// The label, with the value `true`, of a node that has a folder for the control store.
+pub const FOLDER_LABEL: &str = "actinic/gcs-folder";

@@ -14,6 +14,8 @@
 //! | `drainer` | moves actors and objects away before the node ends |
 //! | `state_server` | the node's task events and output; requests of the state API |
 //! | `gcs_membership` | the node's replica of the control store |
+//! | `entry` | founds, joins or continues a cluster |
+//! | [`backup`] | copies of the control store, and new clusters from them |
 //! | [`restart`] | the folder from which a node starts again |
 //!
 //! The first five are Actix actors with a deterministic core each. All share a [`NodeShared`].
@@ -24,21 +26,23 @@
 //!
 //! - A node that cannot start reports why and leaves nothing behind.
 //! - The workers of a node end with it, however it ends.
-//! - A node that was declared dead, or may be soon, ends itself (`fence`).
+//! - A node that may be declared dead soon pauses its workers (`fence`). One that was declared dead ends itself.
 
 mod actor_addresses;
 pub mod actor_manager;
 pub mod address;
+pub mod backup;
 mod cgroups;
 mod cluster_view;
 pub mod credentials;
 mod detect;
 mod dispatch;
 mod drainer;
+mod entry;
 pub mod error;
 pub mod executables;
 mod fence;
-pub(crate) mod gcs_membership;
+pub mod gcs_membership;
 pub mod global_scheduler;
 pub mod input_monitor;
 mod lifecycle;
@@ -59,7 +63,7 @@ pub mod takeover;
 pub mod topology;
 pub mod worker_pool;
 
-use std::{io, net::TcpListener, path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 use actix::prelude::*;
@@ -70,17 +74,16 @@ use self::{
     actor_addresses::ActorAddresses,
     actor_manager::ActorManagerEvent,
     cluster_view::ClusterState,
-    credentials::Trusted,
     dispatch::Callers,
+    entry::Connected,
     executables::ExecutableStore,
     gcs_membership::LocalReplicas,
     global_scheduler::GlobalSchedulerEvent,
     input_monitor::InputMonitor,
-    lifecycle::Lifecycle,
+    lifecycle::{Fenced, Lifecycle},
     local_scheduler::LocalSchedulerEvent,
     object_manager::store_config,
     process_table::ProcessTable,
-    restart::{NodeFolder, SavedNode, MAJORITY_WAIT_MAX},
     router::Router,
     sessions::NodeSessions,
     state_server::{Reporter, StateEvent},
@@ -93,11 +96,11 @@ pub use self::{
     detect::machine_memory,
     error::NodeError,
     gcs_membership::GcsMembers,
-    settings::{check_name, check_resource, check_text, NodeSettings, WorkerLimits},
+    settings::{check_name, check_resource, check_text, NodeOptions, NodeSettings, WorkerLimits},
 };
 use crate::{
-    gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
-    net::{tls::TlsFiles, Membership, NetError},
+    gcs::{GcsServer, RemoteGcs},
+    net::{tls::TlsFiles, Membership},
     protocol::{
         placement_groups::PlacementGroupMessage,
         run_dir::{NodeCard, NodeRunDir},
@@ -105,6 +108,12 @@ use crate::{
     },
     state::archive::ArchiveWriter,
 };
+
+/// The longest orderly end of a node: another node copies its replica of the control store, and then the group removes it.
+pub const STOP_MAX: Duration = Duration::from_secs(2 * crate::gcs::server::HAND_OVER_MAX.as_secs() + 5);
+
+/// The number of nodes without a replica through which a successor tries to join.
+const CONTACTS_MAX: usize = 16;
 
 /// State that all components of a node share.
 pub struct NodeShared {
@@ -267,112 +276,67 @@ pub fn run_in_session(
     settings: NodeSettings,
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
 ) -> Result<(), NodeError> {
+    run_with(settings, NodeOptions::default(), ready).map(drop)
+}
+
+/// Like [`run_in_session`], with further options. If the node was declared dead and should join again, this returns the settings of its
+/// successor.
+///
+/// # Errors
+/// [`NodeError`]: nothing is left of the node.
+pub fn run_with(
+    settings: NodeSettings,
+    options: NodeOptions,
+    ready: impl FnOnce(&NodeCard) -> io::Result<()>,
+) -> Result<Option<NodeSettings>, NodeError> {
     // First, because a start can take long, too.
     let input = settings.attached.then(|| InputMonitor::start(io::stdin(), || ()));
     let input = input.transpose().map_err(NodeError::Folder)?;
-    let (shared, server, callers) = assemble(settings.clone())?;
+    let (shared, server, callers) = assemble(settings.clone(), options)?;
     let system = System::new();
-    let mut ended = system.block_on(serve(shared.clone(), &settings, &callers, input.as_ref(), ready));
-    if let Some(why) = shared.lifecycle.fenced() {
-        // The node cannot write to the control store any more.
-        ended = Err(NodeError::Fenced(why.to_owned()));
-    } else {
-        members::leave(&shared);
-        server.leave();
-        drop(server);
-    }
-    // An ending thread may still hold a reference to `shared`, so its drop is not awaited.
-    shared.folder.remove();
-    ended
-}
-
-/// Checks the settings against the machine.
-fn check(settings: &NodeSettings) -> Result<(), NodeError> {
-    address::check(settings)?;
-    Ok(detect::check_resources(settings)?)
-}
-
-/// A node that has reached the control store of its cluster.
-struct Connected {
-    id: NodeId,
-    address: String,
-    folder: NodeRunDir,
-    trusted: Trusted,
-    server: Arc<GcsServer>,
-    gcs: RemoteGcs,
-    replicas: LocalReplicas,
-    cgroups: Option<cgroups::Cgroups>,
-}
-
-/// Founds, joins or continues a cluster. For a restart, this changes the settings to those of the predecessor.
-fn connect(settings: &mut NodeSettings, callers: &Callers) -> Result<Connected, NodeError> {
-    let (kept, predecessor) = settings.gcs_folder.as_deref().map(NodeFolder::open).transpose()?.unzip();
-    let predecessor = predecessor.flatten();
-    let restart = kept.as_ref().zip(predecessor.as_ref());
-    if let Some((kept, predecessor)) = restart {
-        predecessor.apply(settings).map_err(|why| kept.unusable(why))?;
-    }
-    check(settings)?;
-    let id = restart.map_or_else(fresh_id, |(kept, predecessor)| kept.successor_id(predecessor));
-    let cgroups = settings
-        .limits
-        .cgroup
-        .as_deref()
-        .map(|root| cgroups::Cgroups::open(root, id))
-        .transpose()
-        .map_err(NodeError::Cgroup)?;
-    let listen = settings.listen;
-    let listener = TcpListener::bind(listen).map_err(|source| NodeError::Listen { address: listen, source })?;
-    let bound = listener.local_addr()?;
-    let address = address::advertised(settings, bound)?;
-    let folder = NodeRunDir::make(id)?;
-    let trusted = match (restart, &settings.join) {
-        (Some((kept, before)), _) if before.address != address => return Err(kept.unusable(before.moved())),
-        (Some((_, before)), _) => {
-            let own = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
-            (own.0, own.1, vec![before.contacts(settings)])
+    let served = system.block_on(serve(shared.clone(), &settings, &callers, input.as_ref(), ready));
+    let ended = match shared.lifecycle.fenced() {
+        Some(Fenced::DeclaredDead) if shared.lifecycle.options.rejoins => {
+            Ok(Some(successor(&shared, NodeSettings { listen: server.local_addr(), ..settings })))
         }
-        (None, None) => credentials::found(settings, id.0, (bound, &address), folder.path())?,
-        (None, Some(nodes)) => credentials::join(settings, nodes)?,
+        Some(why) => Err(NodeError::Fenced(why.to_string())),
+        None => {
+            members::leave(&shared);
+            // A replica in a folder keeps its vote, since it can return.
+            match shared.replicas.kept() {
+                Some(_) => server.hand_over(),
+                None => server.leave(),
+            }
+            Ok(None)
+        }
     };
-    let (membership, token, given) = &trusted;
-    address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
-    let (cluster, is_head) = (membership.cluster, settings.join.is_none());
-    let is_founder = is_head && restart.is_none();
-    let gcs_folder = settings.gcs_folder.clone().unwrap_or_else(|| folder.path().join("gcs"));
-    let shards = gcs_membership::at_start(&gcs_folder, cluster, id, is_founder.then_some(&address));
-    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
-    let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
-    let gcs = match restart {
-        Some(_) => reconnect(membership, given.clone())?,
-        None => RemoteGcs::connect(membership, given.clone())?,
-    };
-    if is_founder {
-        members::found(&gcs, settings.cluster)?;
-    }
-    if let Some(kept) = &kept {
-        let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
-        let replicas = given.concat();
-        kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
-    }
-    let replicas = LocalReplicas::new(&server, gcs_folder, kept, predecessor.map(|before| NodeId(before.node)));
-    Ok(Connected { id, address, folder, trusted, server, gcs, replicas, cgroups })
+    // Threads of the arbiters may wait for a control store that has no majority.
+    shared.gcs.disconnect();
+    let served = served.map(|arbiters| arbiters.map(Arbiter::join));
+    drop(server);
+    // An ending thread may still hold a reference to `shared`, so its drop is not awaited.
+    shared.replicas.kept().into_iter().for_each(restart::NodeFolder::release);
+    shared.folder.remove();
+    served.and(ended)
 }
 
-/// Connects a restarted node to the control store, which needs the return of other nodes, too.
-fn reconnect(membership: &Membership, shards: Vec<Vec<String>>) -> Result<RemoteGcs, NodeError> {
-    tracing::info!(replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
-    RemoteGcs::connect_within(membership, shards, MAJORITY_WAIT_MAX).map_err(|error| match error {
-        NetError::NoLeader { .. } => NodeError::NoMajority { source: error },
-        error => error.into(),
-    })
+/// The settings with which a node takes the place of this one. One with a folder finds its cluster there.
+fn successor(shared: &NodeShared, settings: NodeSettings) -> NodeSettings {
+    let mut nodes = shared.gcs_addresses().concat();
+    nodes.extend(shared.card_now().nodes.into_iter().take(CONTACTS_MAX));
+    let join = shared.replicas.kept().is_none().then(|| nodes.join(","));
+    NodeSettings { join, token: Some(shared.card.token.clone()), ..settings }
 }
 
 /// Everything that must exist before the first actor. Errors here are errors of the start.
-fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
-    settings.check().map_err(NodeError::Refused)?;
+fn assemble(
+    mut settings: NodeSettings,
+    options: NodeOptions,
+) -> Result<(Arc<NodeShared>, Arc<GcsServer>, Callers), NodeError> {
+    settings.check().and(options.check()).map_err(NodeError::Refused)?;
     let callers = Callers::default();
-    let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } = connect(&mut settings, &callers)?;
+    let Connected { id, address, folder, trusted, server, gcs, replicas, cgroups } =
+        entry::connect(&mut settings, &options, &callers)?;
     let (membership, token, given) = trusted;
     let (cluster, is_head) = (membership.cluster, settings.join.is_none());
     let head = settings.join.clone().unwrap_or_else(|| address.clone());
@@ -389,7 +353,7 @@ fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServe
         attached: settings.attached,
     };
     let exes = match replicas.kept() {
-        Some(kept) => ExecutableStore::open_durable(&kept.path().join("exe"))?,
+        Some(kept) => ExecutableStore::open_durable(&kept.path().join(restart::EXECUTABLES))?,
         None => ExecutableStore::open(&folder.path().join("exe"))?,
     };
     // Other machines reach an advertised address that is not the node's own only at the node's port, not at its workers.
@@ -401,7 +365,7 @@ fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServe
         cluster: ClusterState::new(given),
         sessions: NodeSessions::default(),
         replicas,
-        lifecycle: Lifecycle::begin(),
+        lifecycle: Lifecycle::begin(options),
         cgroups,
         router: Router::new(spec.id),
         spec,
@@ -415,14 +379,14 @@ fn assemble(mut settings: NodeSettings) -> Result<(Arc<NodeShared>, Arc<GcsServe
     Ok((shared, server, callers))
 }
 
-/// Starts the actors, and waits until the node must end.
+/// Starts the actors, and waits until the node must end. Returns the stopped arbiters that must be awaited.
 async fn serve(
     shared: Arc<NodeShared>,
     settings: &NodeSettings,
     callers: &Callers,
     input: Option<&InputMonitor>,
     ready: impl FnOnce(&NodeCard) -> io::Result<()>,
-) -> Result<(), NodeError> {
+) -> Result<[Arbiter; 2], NodeError> {
     // First, so that a signal during the start ends the node in order.
     let mut asked = signal(SignalKind::terminate()).map_err(NodeError::Folder)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::Folder)?;
@@ -446,28 +410,34 @@ async fn serve(
     members::acquainted(&shared).await;
     shared.folder.publish(|| shared.card_now())?;
     let reported = ready(&shared.card);
+    let mut has_time = true;
     tokio::select! {
         () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),
         () = shared.lifecycle.stopped() => tracing::info!("the node ends as requested"),
         _ = asked.recv() => tracing::info!("the node ends: received SIGTERM"),
         _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
-        () = input_closed(input) => tracing::info!("the node ends: its standard input was closed"),
+        () = input_closed(input) => {
+            tracing::info!("the node ends: its standard input was closed");
+            has_time = false;
+        }
     }
     if shared.lifecycle.fenced().is_none() {
+        if has_time {
+            gcs_membership::hand_over(&shared).await;
+        }
         shared.addresses.save_history().await;
     }
     observing.stop();
     fence.abort();
     memory.abort();
     drop((members, groups));
-    // Dropping the pool closes the standard inputs of the workers, which then exit.
+    // No worker may run once the node has left. Dropping the pool kills them.
+    fence::signal_workers(&shared, rustix::process::Signal::STOP).await;
     processes.stop();
     scheduling.stop();
     bulk.stop();
     store.close();
-    let _ = processes.join();
-    let _ = scheduling.join();
-    Ok(())
+    Ok([processes, scheduling])
 }
 
 async fn input_closed(input: Option<&InputMonitor>) {

@@ -6,25 +6,21 @@
 use std::{
     io::{self, BufRead, BufReader},
     net::{Ipv4Addr, SocketAddr},
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
 use actinic_actors::{
     node::{
-        self,
-        log_file::path_of,
-        restart::has_saved_node,
-        settings::IDLE_WORKER_TIMEOUT,
-        worker_pool::{Role, ROLE},
-        NodeError, NodeSettings, NodeTls, WorkerLimits,
+        self, log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeSettings,
+        NodeTls, WorkerLimits, STOP_MAX,
     },
     protocol::run_dir::NodeCard,
 };
+use rustix::process::{kill_process, Pid, Signal};
 
-use super::{ask, drain_node, node_of, Caller, DrainError};
+use super::{ask, drain_node, launch::NodeLaunch, node_of, Caller, DrainError};
 
 /// After this time, a new cluster is returned although it lacks replicas. Its nodes log the reason.
 const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -67,10 +63,15 @@ impl LocalNode {
         self.child.wait().map(drop)
     }
 
-    /// Ends the node normally, and waits for that. It is killed after six seconds.
+    /// Ends the node normally, and waits for that. A node without a folder first hands its replica of the control store to another
+    /// node, which can take two minutes. After that it is killed.
     pub fn stop(&mut self) {
-        drop(self.child.stdin.take());
-        for _ in 0..600 {
+        if matches!(self.child.try_wait(), Ok(None)) {
+            // It may be paused.
+            let _ = [Signal::TERM, Signal::CONT].map(|signal| kill_process(Pid::from_child(&self.child), signal));
+        }
+        let began = Instant::now();
+        while began.elapsed() < STOP_MAX {
             if !matches!(self.child.try_wait(), Ok(None)) {
                 return;
             }
@@ -423,7 +424,7 @@ impl NodeDashboard {
         Err(io::Error::other("this program was built without the feature `dashboard`"))
     }
 
-    pub(super) fn end(self, ended: Result<(), NodeError>) -> Result<(), NodeError> {
+    pub(super) fn end<T>(self, ended: Result<T, NodeError>) -> Result<T, NodeError> {
         self.failure.map_or(ended, Err)
     }
 }
@@ -434,21 +435,20 @@ impl NodeDashboard {
 /// # Errors
 /// [`ClusterError`].
 pub fn spawn_node(settings: NodeSettings, log: Option<&Path>) -> Result<LocalNode, ClusterError> {
-    let attached = settings.attached;
-    settings.check().map_err(ClusterError::Node)?;
-    let (log, settings) = (log.map(Path::to_owned), Box::new(settings));
-    let name = match &settings.join {
-        Some(join) => format!("actinic-node --join {join}"),
-        None => "actinic-node --head".to_owned(),
-    };
-    let role = Role::Node { settings: settings.clone(), log: log.clone() };
-    let role = serde_json::to_string(&role).map_err(io::Error::other)?;
-    let mut command = Command::new(std::env::current_exe()?);
-    command.env(ROLE, role).env_remove("ACTINIC_ADDRESS").stdout(Stdio::piped());
-    command.stdin(if attached { Stdio::piped() } else { Stdio::null() });
-    command.stderr(Stdio::inherit()).arg0(name);
-    let mut child = command.spawn()?;
-    let log = log.map(|folder| path_of(&folder, child.id()));
+    spawn_launch(NodeLaunch {
+        settings,
+        log: log.map(Path::to_owned),
+        options: Default::default(),
+        is_successor: false,
+    })
+}
+
+pub(super) fn spawn_launch(launch: NodeLaunch) -> Result<LocalNode, ClusterError> {
+    launch.settings.check().and(launch.options.check()).map_err(ClusterError::Node)?;
+    let input = if launch.settings.attached { Stdio::piped() } else { Stdio::null() };
+    let mut child = launch.command()?.stdin(input).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()?;
+    let log = launch.log.map(|folder| path_of(&folder, child.id()));
+    let settings = Box::new(launch.settings);
     let mut line = String::new();
     if let Some(out) = child.stdout.take() {
         BufReader::new(out).read_line(&mut line)?;

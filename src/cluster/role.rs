@@ -14,17 +14,12 @@ use actinic_actors::{
     },
     environment::{self, take_role},
     error::sentence,
-    node::{
-        self,
-        input_monitor::InputMonitor,
-        log_file::LogFile,
-        worker_pool::{Role, ROLE},
-    },
+    node::{input_monitor::InputMonitor, log_file::LogFile, worker_pool::ROLE},
     runtime::log_label,
 };
 use actinic_gcs::FunctionId;
 
-use super::local::NodeDashboard;
+use super::launch::{NodeLaunch, ProcessRole};
 use crate::{builder::RuntimeBuilder, function::RegisteredFunction};
 
 /// The exit code of a process that could not take its role.
@@ -47,9 +42,9 @@ pub(crate) fn functions() -> BTreeMap<FunctionId, Importer> {
 /// Takes the role from the environment, and does not return then. Returns at once in a process without a role.
 pub fn play_role() {
     let Some(role) = take_role() else { return };
-    match serde_json::from_str::<Role>(&role) {
-        Ok(Role::Worker { socket, worker }) => exit(work(PathBuf::from(socket), worker)),
-        Ok(Role::Node { settings, log }) => exit(run_node(*settings, log)),
+    match serde_json::from_str(&role) {
+        Ok(ProcessRole::Worker { socket, worker }) => exit(work(socket, worker)),
+        Ok(ProcessRole::Node(launch)) => exit(run_node(*launch)),
         Err(error) => {
             eprintln!(
                 "actinic: invalid value of {ROLE} ({error}); it is set by nodes for the processes that they start"
@@ -127,15 +122,16 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
 }
 
 /// Runs a node until it is stopped. Its first line of output reports the result of the start.
-fn run_node(settings: node::NodeSettings, log: Option<PathBuf>) -> i32 {
-    match log.map(|folder| LogFile::open(&folder)).transpose() {
+fn run_node(launch: NodeLaunch) -> i32 {
+    match launch.log.as_deref().map(LogFile::open).transpose() {
         #[cfg(feature = "cli")]
         Ok(Some(file)) => tracing_subscriber::fmt().with_writer(Mutex::new(file)).with_ansi(false).init(),
         #[cfg(feature = "cli")]
         Ok(None) => {
             // The lines appear between those of the program that has started the node.
             let level = environment::variable(LOG_VARIABLE).and_then(|level| level.to_str()?.parse().ok());
-            let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(tracing::Level::WARN));
+            let usual = if launch.is_successor { tracing::Level::INFO } else { tracing::Level::WARN };
+            let log = tracing_subscriber::fmt().with_max_level(level.unwrap_or(usual));
             log.with_writer(std::io::stderr).with_ansi(false).init();
         }
         #[cfg(not(feature = "cli"))]
@@ -146,13 +142,20 @@ fn run_node(settings: node::NodeSettings, log: Option<PathBuf>) -> i32 {
             return FAILED;
         }
     }
-    let mut dashboard = NodeDashboard::of(&settings);
-    let ended = node::run(settings, |card| {
-        dashboard.start(card)?;
+    if launch.is_successor {
+        tracing::warn!("the node was declared dead, and joins its cluster again");
+        let ended = launch.run(|_| Ok(())).inspect_err(|error| tracing::error!("{}", sentence(error)));
+        return ended.map_or(FAILED, |()| 0);
+    }
+    if !launch.settings.attached {
+        // Signals from the terminal must not reach the node.
+        let _ = rustix::process::setsid();
+    }
+    let ended = launch.run(|card| {
         // Fails if the process that started the node has ended in the meantime.
         writeln!(std::io::stdout(), "{}", serde_json::to_string(card).unwrap_or_default())
     });
-    match dashboard.end(ended) {
+    match ended {
         Ok(()) => 0,
         Err(error) => {
             // The process that started the node may no longer read its output.

@@ -5,7 +5,7 @@
 //! - No request names a file, and none has a body.
 //! - Requests without a credential have a rate limit of their own, so they cannot use up that of users.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration, time::Instant};
 
 use actinic_actors::{error::sentence, state::now_us};
 use actix_web::{
@@ -17,7 +17,7 @@ use actix_web::{
 };
 use futures::{future::ready, StreamExt};
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use super::{
     access::{is_own_host, Authenticator, Permission, RateLimit},
@@ -25,6 +25,7 @@ use super::{
     live::Sampler,
     openapi, DashboardAccess,
 };
+use crate::cluster::{self, Caller};
 use crate::state::{RowKind, State, StateError, StateQuery, KINDS};
 
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -88,6 +89,8 @@ pub(super) struct Site {
     users: RateLimit,
     strangers: RateLimit,
     open: Semaphore,
+    /// Whether the node has reached a majority of the control store at the latest check.
+    majority: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Site {
@@ -100,6 +103,7 @@ impl Site {
             users: RateLimit::new(REQUESTS_PER_SECOND),
             strangers: RateLimit::new(REQUESTS_PER_SECOND),
             open: Semaphore::new(OPEN_MAX),
+            majority: Mutex::default(),
         })
     }
 
@@ -161,7 +165,7 @@ impl Site {
         }
         let permission = self.authenticator.permission(credential, now_us());
         if path == "/healthz" {
-            return self.check_health().and_then(|()| ok(JSON, "{}".to_owned()));
+            return self.check_health().await.and_then(|()| ok(JSON, "{}".to_owned()));
         }
         if !(if permission.is_some() { &self.users } else { &self.strangers }).admits() {
             return too_many();
@@ -197,11 +201,21 @@ impl Site {
         }
     }
 
-    /// This asks no other process, so it needs neither a credential nor a rate limit.
-    fn check_health(&self) -> Result<(), Rejection> {
-        match self.state.is_running() {
-            true => Ok(()),
-            false => reject(StatusCode::SERVICE_UNAVAILABLE, "no node runs"),
+    /// All requests of a second share one question to the node, so this needs neither a credential nor a rate limit.
+    async fn check_health(&self) -> Result<(), Rejection> {
+        if !self.state.is_running() {
+            return reject(StatusCode::SERVICE_UNAVAILABLE, "no node runs");
+        }
+        let mut latest = self.majority.lock().await;
+        if latest.is_none_or(|(at, _)| at.elapsed().as_secs() >= 1) {
+            let node = self.state.local_nodes().into_iter().next();
+            let has_majority = |node| cluster::ask(&node, Caller::Status).is_ok_and(|status| status.gcs.has_majority());
+            let answer = web::block(move || node.is_none_or(has_majority)).await;
+            *latest = Some((Instant::now(), answer.unwrap_or(false)));
+        }
+        match *latest {
+            Some((_, true)) => Ok(()),
+            _ => reject(StatusCode::SERVICE_UNAVAILABLE, "the node reaches no majority of the control store"),
         }
     }
 }

@@ -39,6 +39,7 @@ use tokio::{
 use self::start::{check_store, serve, Common};
 pub use self::{
     admin::{ask_admin, AdminReply, AdminRequest, ReplicaSummary},
+    leave::HAND_OVER_MAX,
     listener::{ConnectionSink, InboundConnection},
 };
 use crate::{

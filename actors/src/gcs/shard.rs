@@ -25,6 +25,7 @@ use actinic_gcs::{
         ReplicaId, ReplicaStatus,
     },
     shard::{ClientId, Effect, RequestError, ShardLimits},
+    store::{StoreError, View},
     Millis,
 };
 use actix::prelude::*;
@@ -511,6 +512,21 @@ impl Handler<GetStatus> for GcsShard {
 
     fn handle(&mut self, _: GetStatus, _: &mut Context<Self>) -> Self::Result {
         self.status()
+    }
+}
+
+/// Requests a view of the rows, with all entries that the replica has applied. A closed replica drops the sender.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct TakeView(pub(crate) std::sync::mpsc::Sender<Result<Box<dyn View>, StoreError>>);
+
+impl Handler<TakeView> for GcsShard {
+    type Result = ();
+
+    fn handle(&mut self, request: TakeView, _: &mut Context<Self>) {
+        if let Some(disk) = &self.disk {
+            disk.take_view(request);
+        }
     }
 }
 

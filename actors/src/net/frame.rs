@@ -128,6 +128,8 @@ pub enum Purpose {
         /// one, and the number of the attempt.
         closed_connections: Vec<(actinic_gcs::NodeId, actinic_gcs::WorkerId, u32)>,
     },
+    /// A tool requests a backup from the node that leads the control store.
+    Backup,
 }
 
 /// Names a session between two nodes.

@@ -14,8 +14,8 @@
 
 pub mod core;
 
-/// A session between nodes ends after this time without a connection, in milliseconds. It is longer than a node's lease, so it only
-/// matters if both nodes still reach the control store.
+/// A session between nodes ends after this time without a connection, in milliseconds. It is longer than a node's default lease, and
+/// only the time counts in which the node reaches the control store.
 pub const SUSPENDED_MS_MAX: u64 = 15_000;
 
 /// The longest time by which a session delays a message, in milliseconds. A time limit that takes a missing message for a lost one

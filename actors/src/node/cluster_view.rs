@@ -1,20 +1,30 @@
 //! A node's copy of the list of nodes and of the control store's replicas. It is replaced as a whole.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use actinic_gcs::{
+    replica::ReplicaId,
     spec::{NodeInfo, NodeSpec},
     NodeId,
 };
 use parking_lot::RwLock;
 
 use super::{
-    gcs_membership::GcsMembers,
+    gcs_membership::{
+        core::{replica_of, voters_for},
+        GcsMembers,
+    },
     takeover::TakeoverEvent,
     topology::{Topology, MESH_NODES_MAX},
     NodeShared,
 };
-use crate::protocol::{run_dir::NodeCard, GcsStatus};
+use crate::{
+    gcs::FOLDER_LABEL,
+    protocol::{run_dir::NodeCard, GcsStatus},
+};
 
 /// The state of the cluster, as this node last read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,21 +44,16 @@ impl ClusterView {
         Self { nodes, row, topology }
     }
 
-    /// The state of the control store's replicas.
-    pub(super) fn gcs_status(&self) -> GcsStatus {
-        let voting: Vec<_> = self.nodes.iter().filter(|info| votes(&self.row, info)).collect();
-        let node_of = |address: &String| voting.iter().copied().find(|info| info.spec.address == *address);
-        let shards: Vec<Vec<(String, bool)>> = self
-            .row
-            .addresses()
-            .into_iter()
-            .map(|addresses| {
-                addresses.into_iter().map(|address| (address.clone(), node_of(&address).is_some())).collect()
-            })
-            .collect();
+    /// The state of the control store's replicas. The rows cannot change without a majority, so only `reachable` nodes count.
+    fn gcs_status(&self, reachable: &BTreeSet<NodeId>) -> GcsStatus {
+        let voting: Vec<_> =
+            self.nodes.iter().filter(|info| votes(&self.row, info) && reachable.contains(&info.spec.id)).collect();
+        let node_of = |replica: &ReplicaId| voting.iter().copied().find(|info| replica_of(info.spec.id) == *replica);
+        let described = |(replica, address): (&ReplicaId, &String)| (address.clone(), node_of(replica).is_some());
+        let shards = self.row.voters.iter().map(|voters| voters.iter().map(described).collect()).collect();
         let survives = |lost: &dyn Fn(&NodeInfo) -> bool| {
             self.row.voters.iter().all(|voters| {
-                let left = voters.values().filter_map(node_of).filter(|info| !lost(info)).count();
+                let left = voters.keys().filter_map(node_of).filter(|info| !lost(info)).count();
                 left > voters.len() / 2
             })
         };
@@ -65,7 +70,7 @@ impl ClusterView {
 
 /// Whether a node has a voting replica of the control store.
 fn votes(row: &GcsMembers, node: &NodeInfo) -> bool {
-    row.voters.iter().flat_map(|voters| voters.values()).any(|address| *address == node.spec.address)
+    row.voters.iter().any(|voters| voters.contains_key(&replica_of(node.spec.id)))
 }
 
 /// What this node knows of the others.
@@ -75,12 +80,46 @@ pub(super) struct ClusterState {
     connected: RwLock<BTreeMap<NodeId, NodeSpec>>,
     /// Addresses of the control store's shards when the node started.
     given: Vec<Vec<String>>,
+    /// The replica ids of all nodes with a folder, also of dead ones. A node is added here before it is in the view.
+    in_folders: RwLock<BTreeSet<ReplicaId>>,
 }
 
 impl ClusterState {
     /// `given` are addresses of the control store's shards.
     pub(super) fn new(given: Vec<Vec<String>>) -> Self {
-        Self { view: RwLock::default(), connected: RwLock::default(), given }
+        Self { view: RwLock::default(), connected: RwLock::default(), given, in_folders: RwLock::default() }
+    }
+
+    /// The row of a node was read.
+    pub(super) fn on_node(&self, node: &NodeSpec) {
+        if node.labels.contains_key(FOLDER_LABEL) {
+            self.in_folders.write().insert(replica_of(node.id));
+        }
+    }
+
+    /// Whether any node has had a folder, from which the control store can return.
+    pub(super) fn has_folders(&self) -> bool {
+        !self.in_folders.read().is_empty()
+    }
+
+    pub(super) fn in_folders(&self) -> BTreeSet<ReplicaId> {
+        self.in_folders.read().clone()
+    }
+
+    /// Why the control store is not yet where it should be, in a cluster that has nodes with folders.
+    pub(super) fn misplacement(&self) -> Option<String> {
+        let view = self.view();
+        let in_folders = self.in_folders();
+        let live: BTreeSet<_> = view.nodes.iter().map(|info| replica_of(info.spec.id)).collect();
+        let folders = Some(live.intersection(&in_folders).count()).filter(|folders| *folders > 0)?;
+        let aim = voters_for(view.row.wanted as usize, folders);
+        view.row.voters.iter().find_map(|voters| match voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
+            Some((_, address)) => {
+                Some(format!("the replica of the control store at {address} has not moved to a folder yet"))
+            }
+            None => (voters.len() < aim)
+                .then(|| format!("only {} of {aim} replicas of the control store vote yet", voters.len())),
+        })
     }
 
     fn view(&self) -> Arc<ClusterView> {
@@ -135,6 +174,11 @@ impl NodeShared {
     #[must_use]
     pub fn cluster_view(&self) -> Arc<ClusterView> {
         self.cluster.view()
+    }
+
+    /// The state of the control store's replicas. Every node stays connected to their nodes.
+    pub(super) fn gcs_status(&self) -> GcsStatus {
+        self.cluster_view().gcs_status(&self.sessions.connected().into_iter().chain([self.spec.id]).collect())
     }
 
     /// Addresses of each shard of the control store, including those from the start of the node.

@@ -6,14 +6,11 @@
 //!
 //! Invariant: a head that other machines can reach encrypts its connections, whatever its settings say.
 
-use std::{
-    net::SocketAddr,
-    path::{Path, PathBuf},
-};
+use std::{net::SocketAddr, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::{members, NodeError, NodeSettings};
+use super::{members, restart::IDENTITY, NodeError, NodeSettings};
 use crate::net::{
     ask_identity, is_beyond_loopback,
     tls::{Identity, JoinToken, Tls, TlsFiles, TokenError},
@@ -60,14 +57,18 @@ pub(super) fn found(
     };
     let mut tls = Tls::off();
     if settings.tls.always || is_beyond_loopback(bound) || token.fingerprint.is_some() {
-        let path = settings.gcs_folder.as_deref().map_or_else(|| folder.join("identity.pem"), beside);
-        let identity = Identity::at(&path).map_err(refused)?;
-        if token.fingerprint.is_some_and(|fingerprint| fingerprint != identity.fingerprint()) {
-            return Err(NodeError::Refused(format!(
-                "the token names another certificate than the one in {}; pass only the secret (the part before .sha256-)",
-                path.display()
-            )));
-        }
+        let folder = settings.gcs_folder.as_deref().unwrap_or(folder);
+        let identity = match (identity_in(folder)?, token.fingerprint) {
+            (None, None) => Identity::at(&folder.join(IDENTITY)).map_err(refused)?,
+            (Some(identity), named) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
+            _ => {
+                return Err(NodeError::Refused(format!(
+                    "the token names another certificate than the one in {}. Its cluster needs `--join`, or that file from \
+                     another node. For a new cluster, pass only the secret (the part before .sha256-)",
+                    folder.join(IDENTITY).display()
+                )))
+            }
+        };
         token.fingerprint = Some(identity.fingerprint());
         tls = Tls::of_identity(identity).map_err(refused)?;
     }
@@ -75,26 +76,37 @@ pub(super) fn found(
     Ok((membership.with_tls(tls), token.to_string(), given_shards))
 }
 
-/// A path next to the folder of the control store, so that the certificate outlives the node as the store does.
-fn beside(gcs_folder: &Path) -> PathBuf {
-    let mut path = gcs_folder.as_os_str().to_owned();
-    path.push(".identity.pem");
-    path.into()
+/// The certificate of a node with this folder. A folder of release a10b2ba6 has it beside itself, and
+/// gets a copy.
+fn identity_in(folder: &Path) -> Result<Option<Identity>, NodeError> {
+    let inside = folder.join(IDENTITY);
+    let mut beside = folder.as_os_str().to_owned();
+    beside.push(".identity.pem");
+    if !inside.exists() && Path::new(&beside).exists() {
+        Identity::at(Path::new(&beside)).map_err(refused)?.keep(&inside)?;
+    }
+    inside.exists().then(|| Identity::at(&inside).map_err(refused)).transpose()
+}
+
+/// Credentials of a process that has not learned the id of its cluster yet.
+pub(super) fn of_caller(token: Option<String>, files: Option<&TlsFiles>) -> Result<Membership, NodeError> {
+    let mut credentials = Membership::new(0, token).map_err(refused)?;
+    if let Some(files) = files {
+        credentials.tls = Tls::of_files(files).map_err(refused)?;
+    }
+    Ok(credentials)
 }
 
 /// Credentials of a node that joins the cluster of `nodes` (separated by commas).
 pub(super) fn join(settings: &NodeSettings, nodes: &str) -> Result<Trusted, NodeError> {
     let token = settings.token.clone().filter(|token| !token.is_empty());
-    let mut credentials = Membership::new(0, token.clone()).map_err(refused)?;
-    if let Some(files) = &settings.tls.files {
-        credentials.tls = Tls::of_files(files).map_err(refused)?;
-    }
+    let credentials = of_caller(token.clone(), settings.tls.files.as_ref())?;
     let (cluster, shards) = members::discover(nodes, &credentials)?;
     let mut membership = Membership { cluster, ..credentials };
     if membership.tls.is_on() && !membership.tls.can_answer() {
         let identity = identity_of(nodes, &membership)?;
         if let Some(folder) = &settings.gcs_folder {
-            identity.keep(&beside(folder))?;
+            identity.keep(&folder.join(IDENTITY))?;
         }
         membership.tls = Tls::of_identity(identity).map_err(refused)?;
     }

@@ -11,6 +11,7 @@ use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 
 use super::NodeSettings;
 use crate::{
+    gcs::FOLDER_LABEL,
     net::NetLimits,
     node::object_manager::{store_config, OBJECT_STORE_MEMORY},
 };
@@ -39,13 +40,18 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
     for (name, units) in settings.resources.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
         resources = resources.with(name, *units);
     }
+    let mut labels = labels(&settings.labels);
+    match settings.gcs_folder {
+        Some(_) => labels.insert(FOLDER_LABEL.to_owned(), "true".to_owned()),
+        None => labels.remove(FOLDER_LABEL),
+    };
     NodeSpec {
         id,
         address: address.to_owned(),
         hostname: crate::gcs::client::hostname(),
         head: settings.join.is_none(),
         resources,
-        labels: labels(&settings.labels),
+        labels,
         object_store_bytes: store_config(settings.resources.get(OBJECT_STORE_MEMORY).copied()).capacity_bytes as u64,
         shared_memory: if settings.apart { None } else { crate::store::shared_memory() },
     }

@@ -291,6 +291,9 @@ impl Callers {
             let Some((shared, arbiter)) = here.0.lock().clone() else { return };
             let request = match inbound {
                 InboundConnection::Node(request) => *request,
+                InboundConnection::Backup => {
+                    return shared.upgrade().map_or((), |shared| super::backup::serve(shared, stream))
+                }
                 InboundConnection::Objects(_) => {
                     let shared = shared.upgrade();
                     return shared.map_or((), |shared| shared.addresses.object_connection(BulkCaller(stream)));

@@ -63,7 +63,7 @@ impl Drainer {
                 others.count() > voters.len() / 2
             };
             // A node that has just started knows no replicas yet.
-            let shards = shared.cluster_view().gcs_status().shards;
+            let shards = shared.gcs_status().shards;
             survey.is_gcs_safe = !shards.is_empty() && shards.iter().all(survives);
             (survey.jobs, survey.nodes) = (shared.processes.jobs(), shared.router.nodes());
             Some(survey)

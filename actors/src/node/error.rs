@@ -73,7 +73,7 @@ pub enum NodeError {
     /// A restarted node has found no leader of the control store.
     #[error(
         "the cluster cannot restart: {source}; start the other nodes with their folders at the same time, or name a running \
-         node in `--join`"
+         node in `--join`. If most folders are lost, `actinic restore` makes a new cluster from this one"
     )]
     NoMajority {
         /// The last error of the search.

@@ -1,4 +1,4 @@
-//! Ends this node if it cannot renew its lease in the control store, before other nodes take over its work. [`core`] decides.
+//! Pauses the workers of this node if it cannot renew its lease in the control store, before other nodes take over its work. [`core`] decides.
 //!
 //! Invariant: nothing here waits for the control store, which may be unavailable.
 
@@ -6,12 +6,12 @@ pub(crate) mod core;
 
 use std::{sync::Arc, time::Duration};
 
-use actinic_gcs::Millis;
 use futures::future::join_all;
+use rustix::process::{kill_process_group, Pid, Signal};
 use tokio::{net::TcpStream, time::timeout};
 
-use self::core::{judge, resumed, LeaseHealth, AWAY_MS_MAX, FENCE_MS};
-use super::{gcs_membership::core::replica_of, NodeShared};
+use self::core::{FenceCore, LeaseHealth};
+use super::{gcs_membership::core::replica_of, lifecycle::Fenced, NodeShared};
 
 /// Interval between checks.
 const LOOK: Duration = Duration::from_millis(200);
@@ -20,35 +20,43 @@ const CALL_MAX: Duration = Duration::from_millis(300);
 
 /// Runs as long as the node.
 pub(super) async fn keep(shared: Arc<NodeShared>) {
-    let (mut waits, mut last_pause) = (false, Millis(0));
+    let options = &shared.lifecycle.options;
+    let mut core = FenceCore::new(options.lease_ms());
+    let mut before = LeaseHealth::Good;
     loop {
-        // Only the sleep is measured: the calls of `unknown_of` take time without a pause of the process.
-        let due = shared.now().after(LOOK.as_millis() as u64);
         tokio::time::sleep(LOOK).await;
-        let renewed = shared.lifecycle.renewed();
-        last_pause = resumed(shared.now(), due, last_pause, renewed);
-        if shared.now().since(renewed) < FENCE_MS {
-            waits = false;
-            continue;
-        }
-        let shards = unknown_of(&shared).await;
-        match judge(shared.now(), renewed, last_pause, &shards) {
-            LeaseHealth::Good => {}
-            LeaseHealth::Waits if !std::mem::replace(&mut waits, true) => {
-                tracing::warn!("the control store is not available; the node continues for {} s", AWAY_MS_MAX / 1_000);
-            }
-            LeaseHealth::Waits => {}
+        core.on_check(shared.now(), shared.lifecycle.renewed());
+        let shards = if core.is_overdue() { unknown_of(&shared).await } else { Vec::new() };
+        let wait = options.gcs_wait(shared.cluster.has_folders());
+        let seconds = wait.as_secs();
+        let health = core.judge(wait.as_millis() as u64, &shards);
+        match health {
+            LeaseHealth::Abandoned => return shared.lifecycle.fence(Fenced::Abandoned { seconds }),
+            _ if health == before => {}
+            LeaseHealth::Good => tracing::info!("the control store answers again"),
+            LeaseHealth::Waits => tracing::warn!("the control store has no majority; the node waits up to {seconds} s"),
             LeaseHealth::CutOff => {
-                let why =
-                    "it could not renew its lease and may be cut off from the cluster, which continues without it; start a \
-                           new node once the network works";
-                return shared.lifecycle.fence(why);
-            }
-            LeaseHealth::Abandoned => {
-                let why = "the control store has lost most of its replicas and has not recovered; start a new cluster";
-                return shared.lifecycle.fence(why);
+                tracing::warn!(
+                    "the control store does not answer; the node pauses its workers and waits up to {seconds} s"
+                );
             }
         }
+        if health == LeaseHealth::CutOff {
+            // At each check, since workers can still be started.
+            signal_workers(&shared, Signal::STOP).await;
+        } else if before == LeaseHealth::CutOff {
+            signal_workers(&shared, Signal::CONT).await;
+        }
+        before = health;
+    }
+}
+
+/// Sends a signal to all workers, and to the processes that they have started.
+pub(super) async fn signal_workers(shared: &NodeShared, signal: Signal) {
+    let (_, workers) = shared.addresses.workers().await.unwrap_or_default();
+    for leader in workers.into_iter().filter_map(|(_, pid)| Pid::from_raw(i32::try_from(pid).ok()?)) {
+        // Fails if the worker has just ended.
+        let _ = kill_process_group(leader, signal);
     }
 }
 
@@ -56,7 +64,7 @@ pub(super) async fn keep(shared: Arc<NodeShared>) {
 async fn unknown_of(shared: &NodeShared) -> Vec<(usize, usize)> {
     let cluster_view = shared.cluster_view();
     let connected: Vec<_> = shared.sessions.connected().into_iter().chain([shared.spec.id]).map(replica_of).collect();
-    // All at once: the node must end before its lease does.
+    // All at once: the workers must pause before the lease ends.
     let shards = cluster_view.row.voters.iter().map(|voters| async {
         let others = voters.iter().filter(|(replica, _)| !connected.contains(replica));
         let have_ended = join_all(others.map(|(_, address)| has_ended(address))).await;

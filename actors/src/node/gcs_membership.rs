@@ -8,12 +8,15 @@
 //! - The group of a shard changes by one replica at a time.
 //! - Only leaders write the row of voters.
 
-pub(crate) mod core;
+pub mod core;
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{mpsc, Arc, Weak},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        mpsc, Arc, Weak,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -28,11 +31,15 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::core::{replica_of, GcsMembershipCore, MembershipStep};
+use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster};
 use super::{restart::NodeFolder, NodeShared};
 use crate::{
     error::sentence,
-    gcs::{client::GcsError, GcsServer, RemoteGcs, ShardSpec, ShardStore},
+    gcs::{
+        client::{messages::TransferLeadership, GcsError},
+        server::HAND_OVER_MAX,
+        GcsServer, RemoteGcs, ShardSpec, ShardStore, REPLICA_TICK,
+    },
     log_rate::LogRateLimit,
     protocol::NodeToNode,
 };
@@ -43,7 +50,25 @@ const LOOK: Duration = Duration::from_millis(200);
 const NAMESPACE: &str = "_actinic";
 const KEY: &[u8] = b"gcs";
 
-/// The replicas of the control store, as stored in it.
+/// Interval of the warnings about a replica that does not catch up.
+const SLOW_LEARNER: Duration = Duration::from_secs(30);
+
+/// Why the row of voters cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VotersError {
+    #[error(transparent)]
+    Gcs(#[from] GcsError),
+    #[error(
+        "the control store's list of voters has version {0}, and this build reads 1; use a newer version of Actinic"
+    )]
+    Newer(u8),
+    #[error(
+        "the control store's list of voters is damaged ({0}); `actinic restore` makes a new cluster from a folder"
+    )]
+    Damaged(rmp_serde::decode::Error),
+}
+
+/// The replicas of the control store, as stored in it. Version 1 is a bare MessagePack array. A later version begins with its number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcsMembers {
     /// Intended number of replicas of each shard.
@@ -57,11 +82,18 @@ pub struct GcsMembers {
 
 impl GcsMembers {
     /// Reads the row; empty if it does not exist.
-    pub(super) fn read(gcs: &RemoteGcs) -> Result<Self, GcsError> {
+    pub(super) fn read(gcs: &RemoteGcs) -> Result<Self, VotersError> {
         let asked = KeyValueRead::Get { namespace: NAMESPACE.into(), key: Bytes::from_static(KEY) };
         match gcs.read(asked)? {
-            Reply::Value(Some(row)) => Ok(actinic_gcs::msgpack::from_slice(&row).unwrap_or_default()),
+            Reply::Value(Some(row)) => Self::decode(&row),
             _ => Ok(Self::default()),
+        }
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, VotersError> {
+        match row.first() {
+            Some(version @ 2..0x80) => Err(VotersError::Newer(*version)),
+            _ => actinic_gcs::msgpack::from_slice(row).map_err(VotersError::Damaged),
         }
     }
 
@@ -87,26 +119,40 @@ pub(super) fn shard_folder(folder: &Path, shard: usize) -> PathBuf {
     folder.join(format!("shard-{shard}"))
 }
 
-/// The replicas with which a node starts: the first one of a new cluster at `founder`, or those of its predecessor.
-pub(super) fn at_start(folder: &Path, cluster: u128, node: NodeId, founder: Option<&String>) -> Vec<ShardSpec> {
-    let Some(address) = founder else {
-        let kept = (0..).take_while(|shard| shard_folder(folder, *shard).exists());
-        return kept.map(|shard| shard_spec(folder, cluster, node, shard)).collect();
-    };
-    let bootstrap = Bootstrap::Found(Addresses::from([(replica_of(node), address.clone())]));
-    vec![ShardSpec { bootstrap, ..shard_spec(folder, cluster, node, 0) }]
+/// The place and the settings of a node's replicas.
+pub(super) struct ReplicaHome {
+    /// Holds a folder for each replica.
+    pub(super) folder: PathBuf,
+    pub(super) cluster: u128,
+    pub(super) node: NodeId,
+    pub(super) election_timeout: Duration,
 }
 
-fn shard_spec(folder: &Path, cluster: u128, node: NodeId, shard: usize) -> ShardSpec {
-    let id = replica_of(node);
-    // The group removes the replica while its node is down, and may add it again after a restart.
-    let mut replica =
-        ReplicaConfig { may_return: true, ..ReplicaConfig::new(id, (node.0 >> 64) as u64 ^ shard as u64) };
-    if crate::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
-        replica.read_lease_ms = 0;
+impl ReplicaHome {
+    /// The replicas with which a node starts: the first one of a new cluster at `founder`, or those of its predecessor.
+    pub(super) fn at_start(&self, founder: Option<&String>) -> Vec<ShardSpec> {
+        let Some(address) = founder else {
+            let kept = (0..).take_while(|shard| shard_folder(&self.folder, *shard).exists());
+            return kept.map(|shard| self.shard_spec(shard)).collect();
+        };
+        let bootstrap = Bootstrap::Found(Addresses::from([(replica_of(self.node), address.clone())]));
+        vec![ShardSpec { bootstrap, ..self.shard_spec(0) }]
     }
-    let store = store(shard_folder(folder, shard), cluster, shard, id);
-    ShardSpec { index: shard, replica, bootstrap: Bootstrap::Join, store }
+
+    fn shard_spec(&self, shard: usize) -> ShardSpec {
+        let id = replica_of(self.node);
+        let mut replica = ReplicaConfig {
+            // The group replaces the replica while its node is down, and may add it again after a restart.
+            may_return: true,
+            election_ticks: (self.election_timeout.as_millis() / REPLICA_TICK.as_millis()) as usize,
+            ..ReplicaConfig::new(id, (self.node.0 >> 64) as u64 ^ shard as u64)
+        };
+        if crate::environment::variable("ACTINIC_READ_LEASES").is_some_and(|value| value == "0") {
+            replica.read_lease_ms = 0;
+        }
+        let store = store(shard_folder(&self.folder, shard), self.cluster, shard, id);
+        ShardSpec { index: shard, replica, bootstrap: Bootstrap::Join, store }
+    }
 }
 
 #[cfg(feature = "rocksdb")]
@@ -124,9 +170,8 @@ fn store(_path: PathBuf, _cluster: u128, _shard: usize, _replica: ReplicaId) -> 
 /// The replicas of the control store on this node.
 pub(super) struct LocalReplicas {
     server: Weak<GcsServer>,
-    /// Holds a folder for each replica.
-    folder: PathBuf,
-    /// The same folder, if it outlives the node.
+    home: ReplicaHome,
+    /// The folder of `home`, if it outlives the node.
     kept: Option<NodeFolder>,
     /// The node that has had this folder before.
     predecessor: Option<NodeId>,
@@ -134,17 +179,26 @@ pub(super) struct LocalReplicas {
     opening: Mutex<()>,
     /// The leader repeats its request several times a second.
     failures: LogRateLimit,
+    is_ending: AtomicBool,
 }
 
 impl LocalReplicas {
     pub(super) fn new(
         server: &Arc<GcsServer>,
-        folder: PathBuf,
+        home: ReplicaHome,
         kept: Option<NodeFolder>,
         predecessor: Option<NodeId>,
     ) -> Self {
         let failures = LogRateLimit::new(1, Duration::from_secs(60));
-        Self { server: Arc::downgrade(server), folder, kept, predecessor, opening: Mutex::new(()), failures }
+        Self {
+            server: Arc::downgrade(server),
+            home,
+            kept,
+            predecessor,
+            opening: Mutex::new(()),
+            failures,
+            is_ending: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn kept(&self) -> Option<&NodeFolder> {
@@ -160,13 +214,13 @@ impl LocalReplicas {
         self.server.upgrade()
     }
 
-    /// Starts an empty replica for `node`, unless there is one. Does nothing while another one is being started.
-    fn open(&self, server: &GcsServer, shard: usize, node: NodeId, cluster: u128) {
+    /// Starts an empty replica, unless there is one. Does nothing while another one is being started.
+    fn open(&self, server: &GcsServer, shard: usize) {
         let Some(_alone) = self.opening.try_lock() else { return };
         if server.shard(shard).is_some() {
             return;
         }
-        match server.open(shard_spec(&self.folder, cluster, node, shard)) {
+        match server.open(self.home.shard_spec(shard)) {
             Ok(()) => tracing::info!(shard, "started a replica of the control store"),
             Err(error) if self.failures.on_event(Instant::now()).is_some() => {
                 tracing::error!(shard, error = sentence(&error), "cannot start a replica of the control store");
@@ -181,8 +235,35 @@ pub(super) fn hold(shared: &Arc<NodeShared>, shard: usize) {
     let Some(server) = shared.replicas.server().filter(|server| server.shard(shard).is_none()) else { return };
     let shared = shared.clone();
     actix_rt::task::spawn_blocking(move || {
-        shared.replicas.open(&server, shard, shared.spec.id, shared.membership.cluster);
+        shared.replicas.open(&server, shard);
     });
+}
+
+/// If the only vote of the control store would end with this node, waits until another node has one.
+pub(super) async fn hand_over(shared: &NodeShared) {
+    if shared.replicas.kept.is_some() {
+        return;
+    }
+    shared.replicas.is_ending.store(true, Ordering::Release);
+    let is_only_voter = || {
+        let status = shared.replicas.server().and_then(|server| server.replica(0));
+        status.is_some_and(|status| status.voters == [status.id])
+    };
+    let began = Instant::now();
+    while !shared.sessions.connected().is_empty() && is_only_voter() {
+        if began.elapsed() > HAND_OVER_MAX {
+            return tracing::error!("the control store ends with this node: no other node has copied it in time");
+        }
+        actix_rt::time::sleep(LOOK / 10).await;
+    }
+}
+
+/// What the leader's node keeps about the group of a shard.
+#[derive(Default)]
+struct LedGroup {
+    core: GcsMembershipCore,
+    /// Since when the group has a learner, or the time of the latest warning about that.
+    learning_since: Option<Instant>,
 }
 
 /// The membership thread. It ends when this is dropped.
@@ -193,7 +274,7 @@ pub(super) struct GcsMembership {
 pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
     let (end, ended) = mpsc::channel();
     thread::Builder::new().name("actinic-groups".to_owned()).spawn(move || {
-        let mut cores: BTreeMap<usize, GcsMembershipCore> = BTreeMap::new();
+        let mut cores: BTreeMap<usize, LedGroup> = BTreeMap::new();
         while matches!(ended.recv_timeout(LOOK), Err(mpsc::RecvTimeoutError::Timeout)) {
             let Some(server) = shared.replicas.server() else { return };
             for shard in 0..shared.cluster_view().row.voters.len().max(1) {
@@ -205,14 +286,31 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
 }
 
 /// Checks the group of one shard.
-fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, core: &mut GcsMembershipCore) {
-    let Some(status) = server.replica(shard).filter(|status| status.leads) else { return core.on_lost() };
+fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGroup) {
+    let Some(status) = server.replica(shard).filter(|status| status.leads) else { return group.core.on_lost() };
+    group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
+    if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {
+        tracing::warn!(
+            shard,
+            term = status.term,
+            "a new replica of the control store has not caught up; if the term keeps rising, raise `--election-timeout`"
+        );
+    }
     let cluster_view = shared.cluster_view();
     let mut nodes = cluster_view.nodes.clone();
     nodes.sort_by_key(|info| (info.registered_at, info.spec.id));
     let nodes: Vec<(NodeId, String)> = nodes.into_iter().map(|info| (info.spec.id, info.spec.address)).collect();
-    for step in core.next(cluster_view.row.wanted as usize, &status, &nodes) {
+    let roster = Roster {
+        wanted: cluster_view.row.wanted as usize,
+        nodes: &nodes,
+        in_folders: &shared.cluster.in_folders(),
+        is_ending: shared.replicas.is_ending.load(Ordering::Acquire),
+    };
+    for step in group.core.next(&status, &roster) {
         match step {
+            MembershipStep::Transfer(to) => {
+                server.shard(shard).into_iter().for_each(|own| own.do_send(TransferLeadership(Some(to))));
+            }
             MembershipStep::Hold(node) => shared.router.to_node(node, &NodeToNode::HostReplica { shard }),
             MembershipStep::Change(change) => {
                 tracing::info!(shard, ?change, "changing the members of a shard's group");
@@ -240,7 +338,7 @@ fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) {
         let shards = row.voters.len().max(shard + 1);
         row.voters.resize_with(shards, Addresses::new);
         row.voters[shard] = voters.clone();
-        row.write(&shared.gcs)
+        Ok(row.write(&shared.gcs)?)
     });
     if let Err(error) = done {
         tracing::warn!(%error, "cannot write the voters to the control store");
@@ -250,4 +348,20 @@ fn write_down(shared: &NodeShared, server: &GcsServer, shard: usize) {
 fn voters_of(status: &ReplicaStatus, mut members: Addresses) -> Addresses {
     members.retain(|id, _| status.voters.contains(id));
     members
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_of_voters_keeps_its_bytes_and_refuses_others() {
+        let voters = vec![Addresses::from([(ReplicaId(7), "a:1".to_owned())])];
+        let row = GcsMembers { wanted: 3, voters, mesh_nodes_max: Some(64) };
+        let bytes = b"\x93\x03\x91\x81\x07\xa3a:1\x40";
+        assert_eq!(rmp_serde::to_vec(&row).unwrap(), bytes);
+        assert_eq!(GcsMembers::decode(bytes).unwrap(), row);
+        assert!(matches!(GcsMembers::decode(b"\x02\x90"), Err(VotersError::Newer(2))));
+        assert!(matches!(GcsMembers::decode(&bytes[..5]), Err(VotersError::Damaged(_))));
+    }
 }

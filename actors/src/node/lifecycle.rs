@@ -12,23 +12,36 @@ use actinic_gcs::Millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::drainer::DrainObservers;
+use super::{drainer::DrainObservers, settings::NodeOptions};
+
+/// Why a node ends itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Fenced {
+    #[error("it was declared dead, and other nodes have taken over its work")]
+    DeclaredDead,
+    #[error(
+        "it has not reached a majority of the control store for {seconds} s (`--gcs-wait`); start it again once the network \
+         and the nodes with a replica work"
+    )]
+    Abandoned { seconds: u64 },
+}
 
 pub(super) struct Lifecycle {
+    pub(super) options: NodeOptions,
     began: Instant,
     /// Time at which the last successful lease renewal was sent.
     renewed: AtomicU64,
     stop: Notify,
-    /// Why other nodes take over the work of this one.
-    fenced: OnceLock<String>,
+    fenced: OnceLock<Fenced>,
     /// They outlast the actors of the node, since a tool can connect while it ends.
     pub(super) drains: Mutex<DrainObservers>,
 }
 
 impl Lifecycle {
     /// A node that starts now.
-    pub(super) fn begin() -> Self {
+    pub(super) fn begin(options: NodeOptions) -> Self {
         Self {
+            options,
             began: Instant::now(),
             renewed: AtomicU64::new(0),
             stop: Notify::new(),
@@ -68,14 +81,14 @@ impl Lifecycle {
     }
 
     /// Ends the node at once, because other nodes take over its work.
-    pub(super) fn fence(&self, why: &str) {
-        tracing::error!(why, "the node ends itself to avoid conflicts with the rest of the cluster");
-        let _ = self.fenced.set(why.to_owned());
+    pub(super) fn fence(&self, why: Fenced) {
+        tracing::error!(%why, "the node ends itself to avoid conflicts with the rest of the cluster");
+        let _ = self.fenced.set(why);
         self.stop();
     }
 
     /// Why the node was fenced. `None` if it was not.
-    pub(super) fn fenced(&self) -> Option<&str> {
-        self.fenced.get().map(String::as_str)
+    pub(super) fn fenced(&self) -> Option<Fenced> {
+        self.fenced.get().copied()
     }
 }

@@ -237,7 +237,7 @@ fn welcome(shared: &NodeShared, process: ProcessId, code: &JobCode) -> HelloRepl
 async fn status(shared: &NodeShared) -> ClusterStatus {
     let mut status = shared.addresses.status().await;
     status.jobs = shared.processes.jobs();
-    status.gcs = shared.cluster_view().gcs_status();
+    status.gcs = shared.gcs_status();
     status.nodes.sort_by_key(|node| node.spec.id != shared.spec.id);
     status
 }

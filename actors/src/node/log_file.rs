@@ -44,6 +44,8 @@ impl LogFile {
     /// An I/O error.
     pub fn open(run: &Path) -> io::Result<Self> {
         remove_old(run);
+        // The log of a predecessor in this process has the reason for its end.
+        let _ = fs::rename(path_of(run, std::process::id()), old(&path_of(run, std::process::id())));
         let log = Self::at(path_of(run, std::process::id()), LOG_BYTES_MAX)?;
         rustix::stdio::dup2_stderr(&log.file)?;
         Ok(Self { is_stderr: true, ..log })

@@ -3,7 +3,7 @@
 //! A thread registers the node in the control store, renews its lease every second, and follows the list of nodes ([`core`]). Of
 //! two nodes that stay connected, the one with the smaller id connects to the other.
 //!
-//! A node is declared dead when its lease of [`LEASE_MS`] has expired. The node that leads the control store declares it dead
+//! A node is declared dead when its lease has expired. The node that leads the control store declares it dead
 //! earlier, if it has not been connected there for [`UNCONNECTED_MAX`] and its process has provably ended.
 //!
 //! Invariant: a node that was declared dead ends itself.
@@ -21,9 +21,10 @@ use std::{
 };
 
 use actinic_gcs::{
+    replica::Addresses,
     shard::Filter,
     spec::{NodeDeath, NodeInfo, NodeState},
-    tables::{NodeRead, NodeWrite, PageRequest, Reply, Table, TableError, Update},
+    tables::{NodeWrite, Table, TableError, Update},
     NodeId,
 };
 use actix::ArbiterHandle;
@@ -32,8 +33,9 @@ use parking_lot::Mutex;
 use self::core::{in_turn, NodeList};
 
 use super::{
-    fence::{self, core::LEASE_MS},
-    gcs_membership::GcsMembers,
+    fence,
+    gcs_membership::{GcsMembers, VotersError},
+    lifecycle::Fenced,
     sessions,
     settings::ClusterSettings,
     ClusterView, NodeError, NodeShared,
@@ -123,12 +125,15 @@ fn discover_at(node: &str, credentials: &Membership) -> Result<(u128, Vec<Vec<St
     }
 }
 
-/// Writes the intended number of replicas and the size limit of a mesh to the control store of a new cluster.
-pub(super) fn found(gcs: &RemoteGcs, settings: ClusterSettings) -> Result<(), NodeError> {
-    let (replicas, mesh_nodes_max) = (settings.gcs_replicas, Some(settings.mesh_nodes_max));
-    let begin = || match GcsMembers::read(gcs)? {
-        row if row.wanted == 0 => GcsMembers { wanted: replicas.max(1), mesh_nodes_max, ..row }.write(gcs),
-        _ => Ok(()),
+/// Prepares the control store of a new cluster, with `founder` as its only voter. A restored one has the nodes of its old cluster,
+/// which are declared dead.
+pub(super) fn found(gcs: &RemoteGcs, settings: ClusterSettings, founder: Addresses) -> Result<(), NodeError> {
+    let begin = || {
+        for info in gcs.nodes()?.into_iter().filter(NodeInfo::is_alive) {
+            gcs.write(NodeWrite::MarkDead { node: info.spec.id, cause: NodeDeath::Left, lease_until: None })?;
+        }
+        let mesh_nodes_max = Some(settings.mesh_nodes_max);
+        GcsMembers { wanted: settings.gcs_replicas.max(1), voters: vec![founder], mesh_nodes_max }.write(gcs)
     };
     begin().map_err(|error| NodeError::Refused(error.to_string()))
 }
@@ -136,7 +141,8 @@ pub(super) fn found(gcs: &RemoteGcs, settings: ClusterSettings) -> Result<(), No
 /// Registers the node in the control store and starts the thread.
 pub(super) fn start(shared: Arc<NodeShared>, arbiter: ArbiterHandle) -> Result<Members, NodeError> {
     let sent = shared.now();
-    let register = NodeWrite::Register { node: Box::new(shared.spec.clone()), lease_ms: LEASE_MS };
+    let register =
+        NodeWrite::Register { node: Box::new(shared.spec.clone()), lease_ms: shared.lifecycle.options.lease_ms() };
     shared.gcs.write(register).map_err(|error| NodeError::Refused(error.to_string()))?;
     shared.lifecycle.on_renewed(sent);
     if let Some(node) = shared.replicas.predecessor() {
@@ -207,11 +213,17 @@ impl ClusterUpdate {
 }
 
 /// Applies received changes, and lists all nodes if that is due.
-fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) -> Result<(), GcsError> {
+fn learn(shared: &NodeShared, node_list: &mut NodeList, news: &ClusterUpdate) -> Result<(), VotersError> {
     let (now, missed) = (shared.now(), shared.gcs.missed());
     let is_due = node_list.is_list_due(now, missed);
-    let mut changed = is_due && node_list.on_list(now, missed, nodes(shared)?);
+    let mut changed = false;
+    if is_due {
+        let nodes = shared.gcs.nodes()?;
+        nodes.iter().for_each(|info| shared.cluster.on_node(&info.spec));
+        changed = node_list.on_list(now, missed, nodes);
+    }
     for info in std::mem::take(&mut *news.nodes.lock()) {
+        shared.cluster.on_node(&info.spec);
         if matches!(info.state, NodeState::Dead { cause: NodeDeath::Left, .. }) {
             shared.sessions.on_left(info.spec.id);
         }
@@ -251,12 +263,10 @@ fn keep(
         if renewed.elapsed() >= RENEW {
             renewed = Instant::now();
             let sent = shared.now();
-            let renewal = NodeWrite::Heartbeat { node: shared.spec.id, lease_ms: LEASE_MS };
+            let renewal = NodeWrite::Heartbeat { node: shared.spec.id, lease_ms: shared.lifecycle.options.lease_ms() };
             match shared.gcs.write(renewal) {
                 Err(GcsError::Refused(TableError::NodeDead(_))) => {
-                    return shared
-                        .lifecycle
-                        .fence("it was declared dead, and other nodes have taken over its work; start a new node");
+                    return shared.lifecycle.fence(Fenced::DeclaredDead);
                 }
                 Err(error) => tracing::warn!(%error, "cannot renew the node's lease in the control store"),
                 Ok(_) => {
@@ -277,20 +287,6 @@ fn keep(
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot list the nodes of the cluster"),
-        }
-    }
-}
-
-/// All nodes, including dead ones.
-fn nodes(shared: &NodeShared) -> Result<Vec<NodeInfo>, GcsError> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let asked = NodeRead::List(PageRequest { after, ..PageRequest::default() });
-        let Reply::Nodes(page) = shared.gcs.read(asked)? else { return Ok(all) };
-        all.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            return Ok(all);
         }
     }
 }

@@ -4,6 +4,10 @@
 //! |---|---|
 //! | `node.json` | the [`SavedNode`] |
 //! | `shard-N/` | the node's replica of a shard, if it has had one |
+//! | `identity.pem` | the cluster's certificate and key, if it has them |
+//! | `restored.backup` | the [backup](super::backup) from which the first node with this folder founds a cluster |
+//! | `restoring/` | the files of a restore that has not succeeded yet |
+//! | `founding` | marks a replica of a cluster that has not begun. The next start replaces it |
 //! | `exe/` | executables, so that detached actors can restart without their driver |
 //!
 //! A restarted node is a new node with the address and the replica of its *predecessor*. For Raft, that replica has only crashed. So
@@ -13,7 +17,7 @@
 //! Invariants:
 //!
 //! - A replica id is used again only together with its log and its votes.
-//! - The predecessor has ended, since its successor listens at the same address.
+//! - The predecessor has ended, since its successor has the lock of the folder.
 //! - No other user can change the folder: it contains the join token and executables.
 
 use std::{
@@ -25,17 +29,41 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::NodeId;
+use actinic_gcs::{store::Unusable, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{gcs_membership::shard_folder, NodeError, NodeSettings};
-use crate::{gcs::client::fresh_id, store::files};
+use crate::{gcs::client::fresh_id, net::tls::JoinToken, store::files};
 
 /// How long a restarted node waits for a majority of the replicas.
 pub const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(300);
 
+/// The version of the folder that this build writes, and the newest one that it reads.
+const FORMAT: u32 = 1;
+
 const SAVED: &str = "node.json";
+const DRAFT: &str = "node.draft";
+const FOUNDING: &str = "founding";
+pub(super) const IDENTITY: &str = "identity.pem";
+pub(super) const RESTORED: &str = "restored.backup";
+pub(super) const RESTORING: &str = "restoring";
+pub(super) const EXECUTABLES: &str = "exe";
+
+const RESTORE_ADVICE: &str = "`actinic restore FOLDER --gcs-folder NEW_FOLDER` makes a new cluster with its data";
+
+/// The field of `node.json` that every version has, except that 1 may be left out.
+#[derive(Deserialize)]
+struct FolderFormat {
+    format: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct SavedFile<'a> {
+    format: u32,
+    #[serde(flatten)]
+    node: &'a SavedNode,
+}
 
 /// What a node needs to return to its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,9 +96,13 @@ impl SavedNode {
             return Err(self.moved());
         }
         (settings.listen, settings.advertise) = (self.listen, self.advertise.clone());
-        settings.token = settings.token.take().filter(|token| !token.is_empty()).or_else(|| Some(self.token.clone()));
-        if settings.token.as_ref() != Some(&self.token) {
-            return Err("its cluster has another join token; omit the token, or empty the folder".to_owned());
+        // A head is given only the secret, and adds the fingerprint.
+        let secret = self.token.parse::<JoinToken>().map(|token| token.secret).unwrap_or_default();
+        let given = settings.token.replace(self.token.clone()).unwrap_or_default();
+        if !["", &self.token, &secret].contains(&given.as_str()) {
+            return Err(format!(
+                "its cluster has another join token; omit the token. For a new token, {RESTORE_ADVICE}"
+            ));
         }
         if !self.is_head || settings.join.is_some() {
             settings.join = Some(self.contacts(settings).join(","));
@@ -80,7 +112,8 @@ impl SavedNode {
 
     pub(super) fn moved(&self) -> String {
         format!(
-            "its node must keep the address {}; omit `--listen` and `--advertise`, or empty the folder",
+            "its node must keep the address {}; omit `--listen` and `--advertise`. To move one node, let it join with a new \
+             folder. To move all, {RESTORE_ADVICE}",
             self.address
         )
     }
@@ -98,8 +131,39 @@ impl SavedNode {
     }
 }
 
+/// Removes a file or a folder, if it exists.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Creates a folder for a node if there is none, and locks it.
+pub(super) fn claim(path: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let meta = fs::symlink_metadata(path)?;
+    if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o022 != 0 {
+        return Err(io::Error::other("it is a link, or other users can change it; `chmod 700` it, or choose another"));
+    }
+    let folder = File::open(path)?;
+    match folder.try_lock() {
+        Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another process uses it; give each node its own")),
+        // Some network file systems cannot lock a folder. RocksDB still locks the replica.
+        _ => Ok(folder),
+    }
+}
+
+/// The name of an entry of a folder that is not among these. The root folder of a file system has `lost+found`.
+pub(super) fn entry_besides(folder: &Path, names: &[&str]) -> io::Result<Option<String>> {
+    let mut entries = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
+    Ok(entries.find(|name| name != "lost+found" && !names.contains(&name.as_str())))
+}
+
 pub(super) struct NodeFolder {
     path: PathBuf,
+    /// The folder itself, locked against other nodes and restores.
+    lock: File,
     /// The content of the file, once this node has written it.
     saved: Mutex<Option<SavedNode>>,
 }
@@ -107,29 +171,56 @@ pub(super) struct NodeFolder {
 impl NodeFolder {
     /// Creates or opens the folder. Returns the predecessor, if there is one.
     pub(super) fn open(path: &Path) -> Result<(Self, Option<SavedNode>), NodeError> {
-        let folder = Self { path: std::path::absolute(path)?, saved: Mutex::new(None) };
-        let predecessor = folder.read().map_err(|error| folder.unusable(error.to_string()))?;
+        let path = std::path::absolute(path)?;
+        let unusable = |error: io::Error| NodeError::GcsFolder { folder: path.clone(), why: error.to_string() };
+        let folder = Self { lock: claim(&path).map_err(unusable)?, path: path.clone(), saved: Mutex::new(None) };
+        let predecessor = folder.read().map_err(unusable)?;
         Ok((folder, predecessor))
     }
 
     fn read(&self) -> io::Result<Option<SavedNode>> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
-        let meta = fs::symlink_metadata(&self.path)?;
-        if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o022 != 0 {
-            return Err(io::Error::other(
-                "it is a link, or other users can change it; `chmod 700` it, or choose another",
-            ));
-        }
         if has_saved_node(&self.path) {
-            let file = io::BufReader::new(files::open_secret(&self.path.join(SAVED))?);
-            let damaged = |error| io::Error::other(format!("{SAVED} is damaged ({error}); empty the folder"));
-            return serde_json::from_reader(file).map(Some).map_err(damaged);
+            let text = io::read_to_string(files::open_secret(&self.path.join(SAVED))?)?;
+            let damaged = |error| io::Error::other(format!("{SAVED} is damaged ({error}); {RESTORE_ADVICE}"));
+            return match serde_json::from_str::<FolderFormat>(&text).map_err(damaged)?.format.unwrap_or(1) {
+                ..=FORMAT => serde_json::from_str(&text).map(Some).map_err(damaged),
+                found => Err(io::Error::other(Unusable::Newer { found, supported: FORMAT })),
+            };
         }
-        // The root folder of a file system has `lost+found`.
-        if fs::read_dir(&self.path)?.flatten().any(|entry| entry.file_name() != "lost+found") {
-            return Err(io::Error::other(format!("it is not empty, and has no {SAVED}; empty it, or choose another")));
+        if self.path.join(RESTORING).exists() {
+            return Err(io::Error::other("a restore into it has not succeeded; run `actinic restore` again"));
         }
-        Ok(None)
+        let replica = shard_folder(&self.path, 0);
+        if self.path.join(FOUNDING).exists() {
+            remove(&replica)?;
+            remove(&self.path.join(EXECUTABLES))?;
+        }
+        match entry_besides(&self.path, &[DRAFT, FOUNDING, IDENTITY, "identity.draft", RESTORED])? {
+            None => Ok(None),
+            Some(_) if replica.exists() => {
+                Err(io::Error::other(format!("it has a replica, but no {SAVED}; {RESTORE_ADVICE}")))
+            }
+            Some(name) => {
+                Err(io::Error::other(format!("it is not empty, and has no {SAVED}, but {name:?}; choose another")))
+            }
+        }
+    }
+
+    /// Lets the next node open the folder.
+    pub(super) fn release(&self) {
+        *self.saved.lock() = None;
+        let _ = self.lock.unlock();
+    }
+
+    /// Call it before the first replica of a new cluster is created. Until [`NodeFolder::save`], the start can be repeated.
+    pub(super) fn begin_founding(&self) -> io::Result<()> {
+        File::create(self.path.join(FOUNDING))?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Whether the folder has a backup to found a cluster from.
+    pub(super) fn is_restored(&self) -> bool {
+        self.path.join(RESTORED).exists()
     }
 
     pub(super) fn unusable(&self, why: String) -> NodeError {
@@ -150,7 +241,9 @@ impl NodeFolder {
         let mut saved = self.saved.lock();
         self.write(&node)?;
         *saved = Some(node);
-        Ok(())
+        remove(&self.path.join(RESTORED))?;
+        remove(&self.path.join(FOUNDING))?;
+        File::open(&self.path)?.sync_all()
     }
 
     /// Saves the addresses of the replicas, if they have changed.
@@ -164,10 +257,10 @@ impl NodeFolder {
     }
 
     fn write(&self, node: &SavedNode) -> io::Result<()> {
-        let draft = self.path.join("node.draft");
+        let draft = self.path.join(DRAFT);
         let _ = fs::remove_file(&draft);
         let mut file = files::create_private(&draft)?;
-        file.write_all(&serde_json::to_vec_pretty(node)?)?;
+        file.write_all(&serde_json::to_vec_pretty(&SavedFile { format: FORMAT, node })?)?;
         file.sync_all()?;
         fs::rename(draft, self.path.join(SAVED))?;
         File::open(&self.path)?.sync_all()
@@ -206,11 +299,34 @@ mod tests {
         let path = root.path().join("new");
         let (folder, none) = NodeFolder::open(&path).unwrap();
         folder.save(saved()).unwrap();
-        assert_eq!((none, NodeFolder::open(&path).unwrap().1), (None, Some(saved())));
+        assert!(refusal(&path).contains("another process uses it"));
+        assert_eq!((none, folder.read().unwrap()), (None, Some(saved())));
         assert_ne!(replica_of(folder.successor_id(&saved())).0, 6);
         fs::create_dir(shard_folder(&path, 0)).unwrap();
         let successor = folder.successor_id(&saved());
         assert!(replica_of(successor).0 == 6 && successor.0 != saved().node);
+    }
+
+    #[test]
+    fn only_the_replica_of_an_unfinished_founding_is_replaced() {
+        let root = tempfile::tempdir().unwrap();
+        let replica = shard_folder(root.path(), 0);
+        let (folder, _) = NodeFolder::open(root.path()).unwrap();
+        folder.begin_founding().unwrap();
+        fs::create_dir(&replica).unwrap();
+        assert_eq!((folder.read().unwrap(), replica.exists()), (None, false));
+        folder.begin_founding().unwrap();
+        fs::create_dir(&replica).unwrap();
+        folder.save(saved()).unwrap();
+        fs::remove_file(root.path().join(SAVED)).unwrap();
+        assert!(folder.read().unwrap_err().to_string().contains("actinic restore") && replica.exists());
+    }
+
+    #[test]
+    fn a_folder_of_a_newer_version_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        files::create_private(&root.path().join(SAVED)).unwrap().write_all(br#"{"format": 2}"#).unwrap();
+        assert!(refusal(root.path()).contains("it has format 2"));
     }
 
     #[test]

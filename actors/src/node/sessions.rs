@@ -6,7 +6,7 @@
 //! - The control store has declared the other node dead.
 //! - The other machine refuses connections to the node's port, so the process has ended.
 //! - The other node sends a reset or invalid data.
-//! - The session was suspended for [`SUSPENDED_MS_MAX`].
+//! - The session was suspended for [`SUSPENDED_MS_MAX`], or a longer lease, while this node reached the control store.
 //!
 //! Unless the [topology](super::topology) keeps two nodes connected, their session is *dormant* without traffic: it has no connection.
 //! The node with the next message connects. If that fails, the hubs notify the other node, so that both suspend the session.
@@ -58,6 +58,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(1);
+/// A node reaches the control store if it has renewed its lease within this time.
+const RENEWED_MS_MAX: u64 = 3_000;
 /// After this time of a suspension, the node with the larger id also connects, if the other end may be dormant.
 const BOTH_CONNECT_AFTER: Duration = Duration::from_secs(3);
 
@@ -375,13 +377,22 @@ impl NodeSession {
             }
             SessionStep::End("its process has ended".to_owned())
         };
-        let limit = Duration::from_millis(SUSPENDED_MS_MAX);
+        let limit = Duration::from_millis(SUSPENDED_MS_MAX).max(shared.lifecycle.options.lease + 2 * TICK);
         let expiry = async {
             // The end of a process is found sooner, and delays nothing.
             sleep(PAUSE_MAX).await;
             shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
             report_unreachable(shared, other);
-            sleep(limit - PAUSE_MAX).await;
+            let mut left = limit;
+            while !left.is_zero() {
+                sleep(TICK).await;
+                // Without the control store the whole node waits, and the fence limits that.
+                if shared.now().since(shared.lifecycle.renewed()) < RENEWED_MS_MAX {
+                    left = left.saturating_sub(TICK);
+                } else {
+                    shared.router.to_all_processes(&NodeToWorker::SessionSuspended);
+                }
+            }
         };
         let step = tokio::select! {
             step = attempts => step,

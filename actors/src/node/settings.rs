@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeTls;
 
-/// The settings of a node.
+/// The settings of a node. This struct gets no further field; `actinic::cluster::NodeBuilder` has these and all later settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeSettings {
     /// The address of any node of the cluster, or several separated by commas; `None` for the head of a new cluster.
@@ -46,6 +46,57 @@ pub struct NodeSettings {
     /// Whether nodes on the same machine transfer objects as if they were on different ones; for tests and benchmarks of the
     /// network.
     pub apart: bool,
+}
+
+/// The settings of a node beyond [`NodeSettings`]. `actinic::cluster::NodeBuilder` sets and explains them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    pub lease: Duration,
+    pub gcs_wait: Option<Duration>,
+    pub election_timeout: Duration,
+    /// Whether the node founds a cluster if no process listens at the addresses in `join`.
+    pub may_found: bool,
+    /// Whether the node joins again after it was declared dead.
+    pub rejoins: bool,
+}
+
+impl Default for NodeOptions {
+    fn default() -> Self {
+        Self {
+            // It allows for a cut of eight seconds: the last renewal is a second older than the cut, and the next one needs a new
+            // connection and perhaps an election.
+            lease: Duration::from_secs(13),
+            gcs_wait: None,
+            election_timeout: Duration::from_millis(200),
+            may_found: false,
+            rejoins: false,
+        }
+    }
+}
+
+impl NodeOptions {
+    pub(super) fn lease_ms(&self) -> u64 {
+        self.lease.as_millis() as u64
+    }
+
+    /// How long the node waits for a majority of the control store. One in folders can return after a reboot.
+    pub(super) fn gcs_wait(&self, has_folders: bool) -> Duration {
+        self.gcs_wait.unwrap_or(if has_folders { super::restart::MAJORITY_WAIT_MAX } else { Duration::from_secs(60) })
+    }
+
+    /// # Errors
+    /// The name of the invalid setting, and its range.
+    pub fn check(&self) -> Result<(), String> {
+        let within = |name: &str, value: Duration, min: Duration, max: Duration| match (min..=max).contains(&value) {
+            true => Ok(()),
+            false => Err(format!("{name} cannot be {value:?}: give a time from {min:?} to {max:?}")),
+        };
+        within("--lease", self.lease, Duration::from_secs(4), Duration::from_secs(3_600))?;
+        within("--gcs-wait", self.gcs_wait(true), Duration::from_secs(1), Duration::from_secs(7 * 86_400))?;
+        within("--election-timeout", self.election_timeout, Duration::from_millis(100), self.lease / 4)
+    }
 }
 
 /// The settings of a whole cluster. By default it has one replica.

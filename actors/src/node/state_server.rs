@@ -372,7 +372,8 @@ impl ServerState {
             report.warnings.push(format!("the control store does not answer: {why}"));
             GcsRows { nodes: view.nodes.clone(), ..GcsRows::default() }
         });
-        report.gcs.replicas = view.gcs_status();
+        report.gcs.replicas = self.shared.gcs_status();
+        report.warnings.extend(self.shared.cluster.misplacement().filter(|_| want.has_usage()));
         report
     }
 
@@ -473,20 +474,22 @@ impl ServerState {
         });
         let replicas = actix_rt::task::spawn_blocking(move || {
             let (server, shards) = (shared.replicas.server()?, shared.gcs_addresses().len());
-            Some((0..shards).filter_map(|shard| Some(shard_row(&shared, shard, &server.replica(shard)?))).collect())
+            Some((0..shards).filter_map(|shard| shard_row(&shared, shard, &server.replica(shard)?)).collect())
         });
         report.shards =
             timeout(Duration::from_secs(1), replicas).await.ok().and_then(Result::ok).flatten().unwrap_or_default();
     }
 }
 
-fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> ShardRow {
-    let role = match status.voters.contains(&status.id) {
+/// `None` for a replica that its group has removed. It gets no further entry, so its own list of voters can be outdated.
+fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> Option<ShardRow> {
+    let role = match shared.cluster_view().row.voters.get(shard).is_some_and(|voters| voters.contains_key(&status.id)) {
         _ if status.leads => "LEADER",
         true => "FOLLOWER",
-        false => "LEARNER",
+        false if status.voters.is_empty() || status.learners.contains(&status.id) => "LEARNER",
+        false => return None,
     };
-    ShardRow {
+    Some(ShardRow {
         shard: shard as u64,
         node: Some(shared.spec.id),
         address: shared.spec.address.clone(),
@@ -496,5 +499,5 @@ fn shard_row(shared: &NodeShared, shard: usize, status: &ReplicaStatus) -> Shard
         applied: Some(status.applied),
         lag: None,
         log_bytes: Some(status.log_bytes as u64),
-    }
+    })
 }

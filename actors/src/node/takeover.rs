@@ -173,7 +173,7 @@ fn request_all(shared: &NodeShared, pass: &Pass, answers: &mut PassAnswers) -> R
     Ok(())
 }
 
-fn list(shared: &NodeShared) -> Result<Vec<ListedActor>, GcsError> {
+pub(super) fn list(shared: &NodeShared) -> Result<Vec<ListedActor>, GcsError> {
     let mut listed = Vec::new();
     for actor in shared.gcs.detached_actors()? {
         let (Some(owner), Ok(root)) = (actor.info.spec.owner, decode::<Root>(&actor.root)) else {

@@ -247,6 +247,14 @@ pub struct GcsStatus {
     pub survives_a_machine: bool,
 }
 
+impl GcsStatus {
+    /// Whether most voters of each shard are on nodes that the reporting node reaches.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        self.shards.iter().all(|voters| voters.iter().filter(|(_, lives)| *lives).count() > voters.len() / 2)
+    }
+}
+
 /// A node and its load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {

@@ -92,6 +92,7 @@ fn gcs_net(add: Add<'_>) {
         Purpose::Client { shard: 3, client: ClientId(9) },
         Purpose::Admin,
         Purpose::Identity,
+        Purpose::Backup,
         Purpose::Process {
             from: (NodeId(1), WorkerId(2)),
             to: (NodeId(3), WorkerId(4)),

@@ -342,7 +342,7 @@ pub(crate) struct Run {
     #[arg(long, default_value = "1", value_parser = clap::value_parser!(u16).range(1..=256))]
     nodes: u16,
     /// The CPUs of each node. By default the nodes share those of this process, with at least one each
-    #[arg(long, value_parser = crate::units)]
+    #[arg(long, value_parser = crate::start::units)]
     num_cpus: Option<f64>,
     /// Serves the dashboard while the program runs
     #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:0")]

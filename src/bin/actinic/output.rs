@@ -46,7 +46,7 @@ pub(crate) fn bytes(value: f64) -> String {
     scaled(value, &[(1.0, "B"), (1024.0, "KiB"), (1_048_576.0, "MiB"), (1_073_741_824.0, "GiB")])
 }
 
-fn duration(micros: f64) -> String {
+pub(crate) fn duration(micros: f64) -> String {
     scaled(micros, &[(1.0, "µs"), (1e3, "ms"), (1e6, "s"), (6e7, "min"), (36e8, "h"), (864e8, "d")])
 }
 

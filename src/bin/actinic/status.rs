@@ -4,7 +4,8 @@
 
 use std::io::Write as _;
 
-use actinic::cluster::{ClusterStatus, Found, GcsStatus, Quantity};
+use actinic::cluster::{ClusterStatus, Found, Quantity};
+use actinic_actors::gcs::FOLDER_LABEL;
 use serde_json::{json, Value};
 
 /// Escapes control characters, and characters that change the text direction.
@@ -55,7 +56,7 @@ pub(crate) fn show(found: &Found, status: &ClusterStatus) {
             say!("{:<10} draining: {}", "", plain(obstacles.join("; ")));
         }
     }
-    show_gcs(&status.gcs);
+    show_gcs(status);
     if !status.jobs.is_empty() {
         let jobs: Vec<String> = status.jobs.iter().map(|job| job.0.to_string()).collect();
         say!("\njobs with a driver here: {}", jobs.join(", "));
@@ -66,7 +67,21 @@ pub(crate) fn show(found: &Found, status: &ClusterStatus) {
     }
 }
 
-fn show_gcs(gcs: &GcsStatus) {
+/// The addresses of the live nodes with `--gcs-folder`.
+fn with_folders(status: &ClusterStatus) -> Vec<&String> {
+    let specs = status.nodes.iter().map(|node| &node.spec);
+    specs.filter(|spec| spec.labels.contains_key(FOLDER_LABEL)).map(|spec| &spec.address).collect()
+}
+
+/// Whether most replicas are on live nodes with a folder.
+fn is_durable(status: &ClusterStatus) -> bool {
+    let folders = with_folders(status);
+    let is_in_folder = |(address, lives): &&(String, bool)| *lives && folders.contains(&address);
+    status.gcs.shards.iter().all(|replicas| replicas.iter().filter(is_in_folder).count() > replicas.len() / 2)
+}
+
+fn show_gcs(status: &ClusterStatus) {
+    let gcs = &status.gcs;
     say!();
     for replicas in &gcs.shards {
         let all: Vec<String> = replicas
@@ -75,6 +90,17 @@ fn show_gcs(gcs: &GcsStatus) {
             .collect();
         let living = replicas.iter().filter(|(_, lives)| *lives).count();
         say!("control store: {living} of {} replicas: {}", gcs.wanted, all.join(", "));
+    }
+    if !gcs.has_majority() {
+        return say!(
+            "no majority: start the lost nodes from their folders, or make a new cluster with `actinic restore`"
+        );
+    }
+    let has_folders = !with_folders(status).is_empty();
+    match is_durable(status) {
+        true => say!("it is in folders, and survives a restart of all nodes"),
+        false if has_folders => say!("it is moving to the nodes with a folder"),
+        false => say!("it ends with the cluster; a node with `--gcs-folder` would keep it"),
     }
     let survived = match (gcs.survives_a_machine, gcs.survives_a_node) {
         (true, _) => "the loss of any one machine would be survived".to_owned(),
@@ -87,7 +113,8 @@ fn show_gcs(gcs: &GcsStatus) {
             "the loss of the head would not be survived; start it with `--gcs-replicas 3` to change that".to_owned()
         }
         (false, false) => {
-            format!("the loss of a node would not be survived yet; it takes {} nodes that live", gcs.wanted)
+            let folder = if has_folders { " and have a `--gcs-folder`" } else { "" };
+            format!("the loss of a node would not be survived yet; it takes {} nodes that live{folder}", gcs.wanted)
         }
     };
     say!("{survived}");
@@ -131,6 +158,8 @@ pub(crate) fn to_json(found: &Found, status: &ClusterStatus) -> Value {
         "control_store": {
             "replicas_wanted": status.gcs.wanted,
             "shards": shards,
+            "has_majority": status.gcs.has_majority(),
+            "is_durable": is_durable(status),
             "survives_loss_of_node": status.gcs.survives_a_node,
             "survives_loss_of_machine": status.gcs.survives_a_machine,
         },

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::replica::{MembershipChange, ReplicaId};
+use actinic_gcs::replica::{can_spare, MembershipChange, ReplicaId};
 use actix::Addr;
 
 use super::{ask_admin, AdminReply, AdminRequest, GcsServer, ReplicaSummary};
@@ -18,8 +18,10 @@ use crate::{
     net::Membership,
 };
 
-/// Time limit for all groups.
-const LEAVE_MAX: Duration = Duration::from_secs(2);
+/// How long a process that ends waits for other replicas to take its place.
+pub const HAND_OVER_MAX: Duration = Duration::from_secs(60);
+/// It stops waiting if no other voter has had a leader for this time. The group has lost its majority then.
+const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// Pause before the search for the leader is repeated.
 const AGAIN: Duration = Duration::from_millis(20);
 
@@ -39,6 +41,8 @@ enum LeaveStep {
     FindLeader,
     /// The other process has the leader: request the removal from it.
     Remove,
+    /// The majority needs the replica until the leader has removed another one, or that has caught up.
+    Wait,
     /// The group has removed the replica.
     Done,
 }
@@ -48,14 +52,15 @@ fn next_step(replicas: &[ReplicaSummary], shard: usize, leaving: ReplicaId) -> L
     let is_leader = |replica: &&ReplicaSummary| replica.shard == shard && replica.leader == Some(replica.id);
     match replicas.iter().find(is_leader) {
         None => LeaveStep::FindLeader,
-        Some(leader) if leader.voters.contains(&leaving) || leader.learners.contains(&leaving) => LeaveStep::Remove,
-        Some(_) => LeaveStep::Done,
+        Some(leader) if !leader.voters.contains(&leaving) && !leader.learners.contains(&leaving) => LeaveStep::Done,
+        Some(leader) if can_spare(leaving, &leader.voters, &leader.matched, leader.committed) => LeaveStep::Remove,
+        Some(_) => LeaveStep::Wait,
     }
 }
 
 impl GcsServer {
-    /// Transfers the leadership of each shard that has another voter, and removes this process's replicas from their groups. Takes a
-    /// few seconds at most. The server still answers the other replicas afterwards.
+    /// Transfers the leadership of each shard that has another voter, and removes this process's replicas from their groups. Takes
+    /// [`HAND_OVER_MAX`] at most. The server still answers the other replicas afterwards.
     pub fn leave(&self) {
         self.hand_over();
         let routes = self.common.routes.read().clone();
@@ -70,13 +75,13 @@ impl GcsServer {
         if leaving.is_empty() {
             return;
         }
-        let (membership, until) = (self.common.membership.clone(), Instant::now() + LEAVE_MAX);
+        let (membership, until) = (self.common.membership.clone(), Instant::now() + HAND_OVER_MAX);
         let (done, all_done) = mpsc::sync_channel(1);
         // A thread of its own, because a request to an unreachable host can take longer than the limit.
         let thread = thread::Builder::new().name("actinic-gcs-leave".to_owned()).spawn(move || {
             let _ = done.send(leaving.iter().all(|leaving| leaving.leave(&membership, until)));
         });
-        if thread.is_err() || all_done.recv_timeout(LEAVE_MAX) != Ok(true) {
+        if thread.is_err() || all_done.recv_timeout(HAND_OVER_MAX) != Ok(true) {
             tracing::warn!("the control store ends before its group has removed this replica");
         }
     }
@@ -85,7 +90,8 @@ impl GcsServer {
 impl Leaving {
     /// Returns false if the time was not enough.
     fn leave(&self, membership: &Membership, until: Instant) -> bool {
-        while Instant::now() < until {
+        let mut led_at = Instant::now();
+        while Instant::now() < until && led_at.elapsed() < LEADERLESS_MAX {
             // Another replica that ends may have handed its leadership over to this one.
             self.own.do_send(TransferLeadership(None));
             let mut is_alone = true;
@@ -93,8 +99,11 @@ impl Leaving {
                 let status = ask_admin(address, membership, &AdminRequest::Status);
                 let Ok(AdminReply::Status(replicas)) = status else { continue };
                 is_alone = false;
+                if replicas.iter().any(|other| other.leader.is_some() && other.voters.contains(&other.id)) {
+                    led_at = Instant::now();
+                }
                 let is_done = match next_step(&replicas, self.shard, self.replica) {
-                    LeaveStep::FindLeader => false,
+                    LeaveStep::FindLeader | LeaveStep::Wait => false,
                     LeaveStep::Remove => self.remove_at(address, membership),
                     LeaveStep::Done => true,
                 };
@@ -129,6 +138,7 @@ mod tests {
             leader: Some(ReplicaId(leader)),
             voters,
             learners,
+            matched: vec![(ReplicaId(1), 0), (ReplicaId(2), 0)],
             ..ReplicaSummary::new(0, ReplicaId(id), None, None)
         }
     }
@@ -143,5 +153,7 @@ mod tests {
         assert_eq!(next_step(&replicas, 0, ReplicaId(1)), LeaveStep::Remove);
         assert_eq!(next_step(&replicas, 0, ReplicaId(3)), LeaveStep::Remove, "a learner is a member, too");
         assert_eq!(next_step(&replicas, 0, ReplicaId(4)), LeaveStep::Done);
+        let with_a_lost_voter = ReplicaSummary { voters: [1, 2, 5].map(ReplicaId).into(), ..replica(2, 2) };
+        assert_eq!(next_step(&[with_a_lost_voter], 0, ReplicaId(1)), LeaveStep::Wait);
     }
 }

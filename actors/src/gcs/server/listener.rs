@@ -62,6 +62,8 @@ pub enum InboundConnection {
     Node(Box<NodeSessionRequest>),
     /// For transfers of objects.
     Objects(actinic_gcs::NodeId),
+    /// For a backup. The caller is a tool.
+    Backup,
 }
 
 /// Receives the connections of other nodes.
@@ -200,6 +202,7 @@ impl Admission {
                 Destination::Inbound(self.connection_sink()?, InboundConnection::Node(request.clone()))
             }
             Purpose::Objects(node) => Destination::Inbound(self.connection_sink()?, InboundConnection::Objects(*node)),
+            Purpose::Backup => Destination::Inbound(self.connection_sink()?, InboundConnection::Backup),
             Purpose::Client { shard, client } => Destination::Shard(*shard, PeerKind::Client(*client), route(*shard)?),
             Purpose::Peer { shard, from, to, address } => {
                 let (shard, from, to, route) = (*shard, *from, *to, route(*shard)?);

@@ -21,7 +21,7 @@ use actinic_gcs::{
 };
 use actix::{Message, Recipient};
 
-use super::ShardStore;
+use super::{ShardStore, TakeView};
 use crate::panics;
 
 /// The results of the disk.
@@ -46,6 +46,12 @@ impl DiskReport {
 
 type To = (u64, Recipient<DiskReport>);
 
+/// A message to the thread of the disk.
+enum DiskWork {
+    Jobs(Vec<DiskJob>),
+    View(TakeView),
+}
+
 pub(super) struct Disk {
     opening: u64,
     queue: Vec<DiskJob>,
@@ -54,7 +60,7 @@ pub(super) struct Disk {
 
 enum Kind {
     Inline { disk: Box<DiskCore<MemoryStore>>, opened: Option<Recovered> },
-    Thread { jobs: Option<mpsc::Sender<Vec<DiskJob>>>, thread: Option<JoinHandle<()>> },
+    Thread { jobs: Option<mpsc::Sender<DiskWork>>, thread: Option<JoinHandle<()>> },
     Failed(Option<ReplicaFailed>),
 }
 
@@ -84,6 +90,14 @@ impl Disk {
         self.queue.push(job);
     }
 
+    pub(super) fn take_view(&self, request: TakeView) {
+        match &self.kind {
+            Kind::Inline { disk, .. } => drop(request.0.send(disk.shard().store().view())),
+            Kind::Thread { jobs: Some(jobs), .. } => drop(jobs.send(DiskWork::View(request))),
+            Kind::Thread { jobs: None, .. } | Kind::Failed(_) => {}
+        }
+    }
+
     /// Starts the queued jobs on the thread, or carries them out now. Returns a report if there is one.
     pub(super) fn work(&mut self) -> Option<DiskReport> {
         match &mut self.kind {
@@ -94,7 +108,7 @@ impl Disk {
             Kind::Thread { jobs, .. } => {
                 if !self.queue.is_empty() {
                     // A thread that has ended has already reported why.
-                    let _ = jobs.as_ref()?.send(std::mem::take(&mut self.queue));
+                    let _ = jobs.as_ref()?.send(DiskWork::Jobs(std::mem::take(&mut self.queue)));
                 }
                 None
             }
@@ -128,7 +142,7 @@ fn threaded<S: Store>(
     open: impl FnOnce() -> Result<(DiskCore<S>, Recovered), ReplicaFailed> + Send + 'static,
     (opening, to): To,
 ) -> Kind {
-    let (jobs, queue) = mpsc::channel::<Vec<DiskJob>>();
+    let (jobs, queue) = mpsc::channel();
     let spawned = thread::Builder::new().name("actinic-gcs-disk".to_owned()).spawn(move || {
         let worked = panics::catch(|| work_until_closed(open, &queue, opening, &to));
         let failure = match worked {
@@ -146,14 +160,21 @@ fn threaded<S: Store>(
 
 fn work_until_closed<S: Store>(
     open: impl FnOnce() -> Result<(DiskCore<S>, Recovered), ReplicaFailed>,
-    queue: &mpsc::Receiver<Vec<DiskJob>>,
+    queue: &mpsc::Receiver<DiskWork>,
     opening: u64,
     to: &Recipient<DiskReport>,
 ) -> Result<(), ReplicaFailed> {
     let (mut disk, recovered) = open()?;
     to.do_send(DiskReport { opened: Some(recovered), ..DiskReport::new(opening) });
     while let Ok(first) = queue.recv() {
-        let jobs = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok())).flatten();
+        let mut views = Vec::new();
+        let jobs = std::iter::once(first).chain(queue.try_iter()).flat_map(|work| match work {
+            DiskWork::Jobs(jobs) => jobs,
+            DiskWork::View(view) => {
+                views.push(view);
+                Vec::new()
+            }
+        });
         let mut done = Vec::new();
         let ran = disk.run(jobs, &mut done);
         // These results depend only on entries that a majority has stored, so they need not wait for the fsync.
@@ -161,6 +182,7 @@ fn work_until_closed<S: Store>(
         ran?;
         disk.flush(&mut done)?;
         notify(done, opening, to);
+        views.into_iter().for_each(|TakeView(answer)| drop(answer.send(disk.shard().store().view())));
     }
     Ok(())
 }

@@ -156,7 +156,10 @@ impl DrainerCore {
     fn obstacles(&mut self, survey: &Survey, objects: usize) -> Vec<String> {
         let mut all = Vec::new();
         if !survey.is_gcs_safe {
-            all.push("the control store would lose its majority; add nodes first".to_owned());
+            all.push(
+                "the control store would lose its majority; add nodes first, with `--gcs-folder` if this one has it"
+                    .to_owned(),
+            );
         }
         all.extend(survey.jobs.iter().map(|job| format!("the driver of job {} is connected to this node", job.0)));
         all.extend((objects > 0).then(|| format!("{objects} objects have no copy on another node")));

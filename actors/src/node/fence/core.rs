@@ -1,27 +1,18 @@
-//! Decides whether a node that cannot renew its lease may continue.
+//! Decides what a node does while it cannot renew its lease.
 //!
 //! If a node does not renew its lease, the control store declares it dead when the lease expires, and other nodes take over its
-//! work. The node must have ended by then. It cannot distinguish a network partition from a control store without a majority. But
-//! it can rule out that another node leads the control store: that is so if a majority of replicas are on nodes to which it is
-//! connected or that have provably ended. Then no node can be declared dead, and work continues for a while.
+//! work. Its workers must not run by then. The node cannot distinguish a network partition from a control store without a majority, so
+//! it pauses them until the control store answers. They keep running only if no other node can lead the control store: that is so
+//! if a majority of replicas are on nodes to which it is connected or that have provably ended.
 //!
-//! A process can be paused, by Ctrl-Z or a debugger. When it continues, it gets [`RESUME_MS`] to renew its lease.
-//!
-//! Invariant: a node that could be declared dead is ended before that can happen, unless it was paused.
+//! Invariant: the workers of a node are paused before it can be declared dead, unless the node itself was paused.
 
 use actinic_gcs::Millis;
 
-/// Duration of a lease in milliseconds.
-pub(crate) const LEASE_MS: u64 = 13_000;
-/// Time since the last successful renewal after which a possibly partitioned node ends. It allows for a cut of eight seconds: the
-/// last renewal is a second older than the cut, and the next one needs a new connection and perhaps an election.
-pub(crate) const FENCE_MS: u64 = 12_000;
-/// Time for which nodes continue without a majority of the control store.
-pub(crate) const AWAY_MS_MAX: u64 = 60_000;
-/// If a check is late by this time, the process was paused.
-const PAUSE_MS_MIN: u64 = 2_000;
-/// Time after a pause in which the node is not judged, so that it can renew its lease.
-const RESUME_MS: u64 = 2_000;
+/// The workers are paused so long before the lease expires.
+const MARGIN_MS: u64 = 1_000;
+/// A longer time between two checks is a pause of the node, by Ctrl-Z or a debugger, and no wait for the control store.
+const CHECK_MS_MAX: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseHealth {
@@ -29,79 +20,97 @@ pub(crate) enum LeaseHealth {
     Good,
     /// The lease has expired, but the control store has no majority to declare the node dead.
     Waits,
-    /// The node must end: it may be partitioned.
+    /// The workers must pause: the node may be partitioned.
     CutOff,
-    /// The node must end: the control store has been without a majority for too long.
+    /// The node must end: it has waited too long.
     Abandoned,
 }
 
-/// The end of the latest pause. `due` is when this check should have run, `previous` the end of the pause before.
-///
-/// Only a pause after a successful renewal counts. Otherwise, a node that is cut off and often late would never end.
-pub(crate) fn resumed(now: Millis, due: Millis, previous: Millis, renewed: Millis) -> Millis {
-    match now.since(due) >= PAUSE_MS_MIN && renewed >= previous {
-        true => now,
-        false => previous,
-    }
+pub(crate) struct FenceCore {
+    lease_ms: u64,
+    /// When the last successful renewal was sent.
+    renewed: Millis,
+    checked: Millis,
+    /// How long the node has run since that renewal.
+    waited_ms: u64,
+    /// Whether the node may have been declared dead since that renewal.
+    was_cut_off: bool,
 }
 
-/// `renewed` is the time at which the last successful renewal was sent, and `resumed` the end of the last pause. `shards` has the
-/// number of voting replicas of each shard, and how many of them are on nodes in an unknown state.
-pub(crate) fn judge(now: Millis, renewed: Millis, resumed: Millis, shards: &[(usize, usize)]) -> LeaseHealth {
-    if now.since(renewed) < FENCE_MS || now.since(resumed) < RESUME_MS {
-        return LeaseHealth::Good;
+impl FenceCore {
+    pub(crate) fn new(lease_ms: u64) -> Self {
+        Self { lease_ms, renewed: Millis(0), checked: Millis(0), waited_ms: 0, was_cut_off: false }
     }
-    // One shard stores the leases. Which one is not known here, so all must be without a possible majority.
-    if shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2) {
-        return LeaseHealth::CutOff;
+
+    /// A check at `now`. `renewed` is the time at which the last successful renewal was sent.
+    pub(crate) fn on_check(&mut self, now: Millis, renewed: Millis) {
+        let before = if renewed == self.renewed { self.waited_ms } else { 0 };
+        self.waited_ms = before + now.since(self.checked).min(CHECK_MS_MAX);
+        self.checked = now;
+        self.renewed = renewed;
     }
-    if now.since(renewed.max(resumed)) > AWAY_MS_MAX {
-        return LeaseHealth::Abandoned;
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.checked.since(self.renewed) + MARGIN_MS >= self.lease_ms
     }
-    LeaseHealth::Waits
+
+    /// `shards` has the number of voting replicas of each shard, and how many of them are on nodes in an unknown state. It matters
+    /// only if the lease is overdue.
+    pub(crate) fn judge(&mut self, wait_ms_max: u64, shards: &[(usize, usize)]) -> LeaseHealth {
+        // One shard stores the leases. Which one is not known here, so all must be without a possible majority.
+        let may_have_leader = shards.is_empty() || shards.iter().any(|(voters, unknown)| *unknown > voters / 2);
+        self.was_cut_off = self.is_overdue() && (self.was_cut_off || may_have_leader);
+        match self.is_overdue() {
+            false => LeaseHealth::Good,
+            true if self.waited_ms > wait_ms_max => LeaseHealth::Abandoned,
+            true if self.was_cut_off => LeaseHealth::CutOff,
+            true => LeaseHealth::Waits,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn after(overdue_ms: u64, shards: &[(usize, usize)]) -> LeaseHealth {
-        judge(Millis(1_000_000 + overdue_ms), Millis(1_000_000), Millis(0), shards)
+    /// A node with a lease of 13 s that has not renewed it for this time.
+    fn after(seconds: u64) -> FenceCore {
+        let mut core = FenceCore::new(13_000);
+        (0..=seconds).for_each(|second| core.on_check(Millis(second * 1_000), Millis(0)));
+        core
+    }
+
+    #[test]
+    fn an_isolated_node_pauses_before_its_lease_expires() {
+        assert_eq!(after(11).judge(60_000, &[(3, 3)]), LeaseHealth::Good);
+        for shards in [&[(3, 2)][..], &[(1, 1)], &[(3, 0), (3, 3)]] {
+            assert_eq!(after(12).judge(60_000, shards), LeaseHealth::CutOff);
+            assert_eq!(after(61).judge(60_000, shards), LeaseHealth::Abandoned);
+        }
     }
 
     #[test]
     fn a_node_that_renews_its_lease_keeps_running() {
-        assert_eq!(after(FENCE_MS - 1, &[(3, 3)]), LeaseHealth::Good);
-    }
-
-    #[test]
-    fn an_isolated_node_ends_before_its_lease_expires() {
-        assert_eq!(after(FENCE_MS, &[(3, 2)]), LeaseHealth::CutOff);
-        assert_eq!(after(FENCE_MS, &[(1, 1)]), LeaseHealth::CutOff);
-        assert_eq!(after(FENCE_MS, &[(3, 0), (3, 3)]), LeaseHealth::CutOff);
-        const { assert!(FENCE_MS < LEASE_MS && LEASE_MS < crate::net::session::SUSPENDED_MS_MAX) };
+        let mut core = after(59);
+        core.on_check(Millis(60_000), Millis(59_500));
+        assert_eq!(core.judge(60_000, &[]), LeaseHealth::Good);
+        (61..100).for_each(|second| core.on_check(Millis(second * 1_000), Millis(59_500)));
+        assert_eq!(core.judge(60_000, &[]), LeaseHealth::CutOff, "the first wait does not count");
     }
 
     #[test]
     fn a_node_runs_on_for_a_while_if_no_other_can_lead() {
-        assert_eq!(after(FENCE_MS, &[(3, 1)]), LeaseHealth::Waits);
-        assert_eq!(after(AWAY_MS_MAX, &[(1, 0)]), LeaseHealth::Waits);
-        assert_eq!(after(AWAY_MS_MAX + 1, &[(1, 0)]), LeaseHealth::Abandoned);
+        assert_eq!(after(12).judge(60_000, &[(3, 1)]), LeaseHealth::Waits);
+        assert_eq!(after(60).judge(60_000, &[(1, 0)]), LeaseHealth::Waits);
+        assert_eq!(after(61).judge(60_000, &[(1, 0)]), LeaseHealth::Abandoned);
     }
 
     #[test]
     fn a_paused_node_has_time_to_renew_its_lease() {
-        let (renewed, due, now) = (Millis(1_000), Millis(1_200), Millis(3_600_000));
-        assert_eq!(resumed(Millis(due.0 + PAUSE_MS_MIN - 1), due, Millis(0), renewed), Millis(0), "only late");
-        let end = resumed(now, due, Millis(0), renewed);
-        assert_eq!(end, now);
-        let later = |millis: u64, shard| judge(Millis(now.0 + millis), renewed, end, &[shard]);
-        assert_eq!(later(0, (1, 0)), LeaseHealth::Good);
-        assert_eq!(later(RESUME_MS - 1, (3, 3)), LeaseHealth::Good);
-        assert_eq!(later(RESUME_MS, (3, 3)), LeaseHealth::CutOff);
-        assert_eq!(later(AWAY_MS_MAX, (1, 0)), LeaseHealth::Waits, "the pause does not count");
-        assert_eq!(later(AWAY_MS_MAX + 1, (1, 0)), LeaseHealth::Abandoned);
-        let again = Millis(now.0 + 10_000);
-        assert_eq!(resumed(again, now, end, renewed), end, "not renewed since the last pause");
+        let mut core = after(1);
+        core.on_check(Millis(3_600_000), Millis(0));
+        assert_eq!(core.judge(60_000, &[(1, 0)]), LeaseHealth::Waits);
+        assert_eq!(core.judge(60_000, &[(3, 3)]), LeaseHealth::CutOff);
+        assert_eq!(core.judge(60_000, &[(3, 0)]), LeaseHealth::CutOff, "only a renewal ends the pause");
     }
 }

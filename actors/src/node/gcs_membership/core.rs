@@ -1,24 +1,29 @@
 //! Decides which nodes hold the replicas of a shard. It sees the Raft group as its leader does, and the list of live nodes.
 //!
+//! A node is *fit* for a replica if it has a folder. Only while no live node has one, every node is fit that is not ending. A voter is
+//! *absent* if its node has ended and has left a folder, from which it can return.
+//!
 //! The first rule that applies gives the next change:
 //!
-//! 1. A member on a dead node is removed.
-//! 2. A learner that has caught up becomes a voter.
-//! 3. A learner that has never answered is removed if another node could take its place. Its node cannot start a replica.
-//! 4. If there are too few members, the oldest node without a replica starts one, which is added as a learner. Nodes that could not
-//!    start one are the last to be tried again.
+//! 1. A voter is removed if its node has ended without a folder.
+//! 2. A learner is removed if it is not fit or not needed. It becomes a voter once it has caught up. If it never answers, another
+//!    node takes its place.
+//! 3. If there are too few fit voters, the oldest fit node without a replica starts one, which is added as a learner.
+//! 4. A voter on a node that is not fit is removed. So is an absent one that was replaced.
 //!
-//! The intended number of voters is odd and at most the number of nodes. Two replicas would be less available than one.
+//! The intended number of voters is odd. Two replicas would be less available than one.
 //!
 //! Invariants:
-//! - A voter on a live node is never removed.
+//! - Once all voters have folders, no node without one gets a vote.
+//! - A voter with a folder keeps its vote until another one has replaced it. So the order in which nodes stop does not matter.
 //! - A replica becomes a voter only after it has caught up with the leader.
+//! - A voter is removed only if most of the others have all committed entries.
 //! - Without a list of nodes, nothing changes.
 
 use std::collections::BTreeSet;
 
 use actinic_gcs::{
-    replica::{MembershipChange, ReplicaId, ReplicaStatus},
+    replica::{can_spare, MembershipChange, ReplicaId, ReplicaStatus},
     NodeId,
 };
 
@@ -30,21 +35,42 @@ const BEHIND_MAX: u64 = 64;
 const SILENT_ROUNDS_MAX: u32 = 150;
 
 /// The replica id of a node, the same for all shards. A restarted node has that of its predecessor, with its replica.
-pub(crate) fn replica_of(node: NodeId) -> ReplicaId {
+pub fn replica_of(node: NodeId) -> ReplicaId {
     ReplicaId((node.0 as u64).max(1))
+}
+
+/// The intended number of voters if so many nodes can have one.
+#[must_use]
+pub fn voters_for(wanted: usize, nodes: usize) -> usize {
+    let most = wanted.min(nodes).max(1);
+    most - usize::from(most.is_multiple_of(2))
+}
+
+/// The nodes of the cluster, as the leader's node has last read them.
+pub struct Roster<'a> {
+    /// The intended number of voters in a cluster with enough nodes.
+    pub wanted: usize,
+    /// The live nodes with their addresses, the oldest first.
+    pub nodes: &'a [(NodeId, String)],
+    /// The replica ids of all nodes with a folder, also of dead ones.
+    pub in_folders: &'a BTreeSet<ReplicaId>,
+    /// Whether the leader's node waits to end.
+    pub is_ending: bool,
 }
 
 /// A step towards the intended group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum MembershipStep {
+pub enum MembershipStep {
     /// Request a node to start its replica. No effect if it runs.
     Hold(NodeId),
     /// Change the members of the group.
     Change(MembershipChange),
+    /// Transfer the leadership, since a leader cannot remove itself.
+    Transfer(ReplicaId),
 }
 
 #[derive(Default)]
-pub(crate) struct GcsMembershipCore {
+pub struct GcsMembershipCore {
     requested: BTreeSet<NodeId>,
     /// The learner that has no entries and does not answer, and the number of rounds for which this is so.
     silent: Option<(ReplicaId, u32)>,
@@ -54,7 +80,7 @@ pub(crate) struct GcsMembershipCore {
 
 impl GcsMembershipCore {
     /// This node no longer leads the shard.
-    pub(crate) fn on_lost(&mut self) {
+    pub fn on_lost(&mut self) {
         *self = Self::default();
     }
 
@@ -65,56 +91,139 @@ impl GcsMembershipCore {
         is_silent && before + 1 >= SILENT_ROUNDS_MAX
     }
 
-    /// The next steps, for `wanted` voters and the leader's `status`. `nodes` are the live nodes with their addresses, the oldest
-    /// first.
-    pub(crate) fn next(
-        &mut self,
-        wanted: usize,
-        status: &ReplicaStatus,
-        nodes: &[(NodeId, String)],
-    ) -> Vec<MembershipStep> {
-        self.requested.retain(|requested| nodes.iter().any(|(node, _)| node == requested));
-        self.refused.retain(|refused| nodes.iter().any(|(node, _)| node == refused));
-        let lives = |replica: &ReplicaId| nodes.iter().any(|(node, _)| replica_of(*node) == *replica);
-        if !lives(&status.id) {
+    /// The next steps for the leader with this `status`.
+    pub fn next(&mut self, status: &ReplicaStatus, roster: &Roster<'_>) -> Vec<MembershipStep> {
+        self.requested.retain(|requested| roster.nodes.iter().any(|(node, _)| node == requested));
+        self.refused.retain(|refused| roster.nodes.iter().any(|(node, _)| node == refused));
+        let group = RaftGroup::new(status, roster);
+        if roster.wanted == 0 || !group.lives(status.id) {
             return Vec::new();
         }
-        let members: Vec<ReplicaId> = status.voters.iter().chain(&status.learners).copied().collect();
-        if let Some(dead) = members.iter().find(|replica| !lives(replica)) {
-            return vec![MembershipStep::Change(MembershipChange::Remove(*dead))];
+        let is_gone = |voter: &ReplicaId| !group.lives(*voter) && !group.is_absent(*voter);
+        if let Some(step) = group.voters().filter(is_gone).find_map(|voter| group.removal(voter)) {
+            return vec![step];
         }
-        let is_free = |node: &NodeId| !members.contains(&replica_of(*node));
-        let address = |replica: ReplicaId| nodes.iter().find(|(node, _)| replica_of(*node) == replica);
-        if let Some((node, address)) = status.learners.first().and_then(|learner| address(*learner)) {
-            let replica = replica_of(*node);
-            let matched = status.matched.iter().find(|(id, _)| *id == replica).map_or(0, |(_, matched)| *matched);
-            if matched > 0 && matched + BEHIND_MAX >= status.last {
-                return vec![MembershipStep::Change(MembershipChange::AddVoter(replica, address.clone()))];
-            }
-            let is_lost = self.is_lost(replica, matched == 0 && status.silent.contains(&replica));
-            if is_lost && nodes.iter().any(|(node, _)| is_free(node)) {
-                self.refused.insert(*node);
-                self.silent = None;
-                return vec![MembershipStep::Change(MembershipChange::Remove(replica))];
-            }
-            // Repeated, because the node may not have been connected at the first request.
-            return vec![MembershipStep::Hold(*node)];
+        match status.learners.first() {
+            Some(learner) => vec![self.tend_learner(&group, *learner)],
+            None if group.lacks_voters() && group.free().next().is_some() => self.add_learner(&group),
+            None => group.surplus().into_iter().find_map(|voter| group.removal(voter)).into_iter().collect(),
         }
-        let most = wanted.min(nodes.len()).max(1);
-        let aim = most - usize::from(most.is_multiple_of(2));
-        if members.len() >= aim {
-            return Vec::new();
+    }
+
+    fn tend_learner(&mut self, group: &RaftGroup<'_>, learner: ReplicaId) -> MembershipStep {
+        let status = group.status;
+        let removal = MembershipStep::Change(MembershipChange::Remove(learner));
+        let Some((node, address)) = group.fit_node(learner).filter(|_| group.lacks_voters()) else { return removal };
+        let matched = status.matched.iter().find(|(id, _)| *id == learner).map_or(0, |(_, matched)| *matched);
+        if group.answers(learner) && matched > 0 && matched + BEHIND_MAX >= status.last {
+            return MembershipStep::Change(MembershipChange::AddVoter(learner, address.clone()));
         }
-        if nodes.iter().all(|(node, _)| !is_free(node) || self.refused.contains(node)) {
+        if self.is_lost(learner, matched == 0 && !group.answers(learner)) && group.free().next().is_some() {
+            self.refused.insert(*node);
+            self.silent = None;
+            return removal;
+        }
+        // Repeated, because the node may not have been connected at the first request.
+        MembershipStep::Hold(*node)
+    }
+
+    /// Nodes that could not start a replica are the last to be tried again.
+    fn add_learner(&mut self, group: &RaftGroup<'_>) -> Vec<MembershipStep> {
+        if group.free().all(|(node, _)| self.refused.contains(node)) {
             self.refused.clear();
         }
-        let is_candidate = |node: &NodeId| is_free(node) && !self.refused.contains(node);
-        let Some((node, address)) = nodes.iter().find(|(node, _)| is_candidate(node)) else { return Vec::new() };
+        let Some((node, address)) = group.free().find(|(node, _)| !self.refused.contains(node)) else {
+            return Vec::new();
+        };
         if self.requested.insert(*node) {
             return vec![MembershipStep::Hold(*node)];
         }
         let learner = MembershipChange::AddLearner(replica_of(*node), address.clone());
         vec![MembershipStep::Change(learner), MembershipStep::Hold(*node)]
+    }
+}
+
+/// The members of a group beside the nodes of the cluster.
+struct RaftGroup<'a> {
+    status: &'a ReplicaStatus,
+    roster: &'a Roster<'a>,
+    has_folders: bool,
+    /// One node for each replica: a restarted node is listed beside its predecessor for a moment.
+    fit: Vec<&'a (NodeId, String)>,
+}
+
+impl<'a> RaftGroup<'a> {
+    fn new(status: &'a ReplicaStatus, roster: &'a Roster<'a>) -> Self {
+        let has_folders = roster.nodes.iter().any(|(node, _)| roster.in_folders.contains(&replica_of(*node)));
+        let is_fit = |replica| match has_folders {
+            true => roster.in_folders.contains(&replica),
+            false => !roster.is_ending || replica != status.id,
+        };
+        let mut seen = BTreeSet::new();
+        let fit = roster.nodes.iter().filter(|(node, _)| is_fit(replica_of(*node)) && seen.insert(replica_of(*node)));
+        Self { status, roster, has_folders, fit: fit.collect() }
+    }
+
+    fn voters(&self) -> impl Iterator<Item = ReplicaId> + '_ {
+        self.status.voters.iter().copied()
+    }
+
+    fn lives(&self, replica: ReplicaId) -> bool {
+        self.roster.nodes.iter().any(|(node, _)| replica_of(*node) == replica)
+    }
+
+    fn answers(&self, replica: ReplicaId) -> bool {
+        !self.status.silent.contains(&replica)
+    }
+
+    fn is_absent(&self, replica: ReplicaId) -> bool {
+        self.has_folders && self.roster.in_folders.contains(&replica) && !self.lives(replica)
+    }
+
+    fn fit_node(&self, replica: ReplicaId) -> Option<&'a (NodeId, String)> {
+        self.fit.iter().copied().find(|(node, _)| replica_of(*node) == replica)
+    }
+
+    /// The fit nodes without a member, the oldest first.
+    fn free(&self) -> impl Iterator<Item = &'a (NodeId, String)> + '_ {
+        let is_member = |replica| self.status.voters.contains(&replica) || self.status.learners.contains(&replica);
+        self.fit.iter().copied().filter(move |(node, _)| !is_member(replica_of(*node)))
+    }
+
+    fn aim(&self) -> usize {
+        voters_for(self.roster.wanted, self.fit.len() + self.voters().filter(|voter| self.is_absent(*voter)).count())
+    }
+
+    fn lacks_voters(&self) -> bool {
+        self.voters().filter(|voter| self.fit_node(*voter).is_some()).count() < self.aim()
+    }
+
+    /// The voters of which one should be removed, in the order of preference.
+    fn surplus(&self) -> Vec<ReplicaId> {
+        let is_unfit = |voter: &ReplicaId| self.fit_node(*voter).is_none() && !self.is_absent(*voter);
+        let mut surplus: Vec<ReplicaId> = self.voters().filter(is_unfit).collect();
+        let others = self.status.voters.len() - surplus.len();
+        // A group of two keeps its second copy.
+        if others > self.aim().max(2).min(self.roster.wanted) {
+            surplus.extend(self.voters().filter(|voter| self.is_absent(*voter)));
+        }
+        if others > self.roster.wanted {
+            let youngest = self.fit.iter().rev().map(|(node, _)| replica_of(*node));
+            surplus
+                .extend(youngest.filter(|replica| *replica != self.status.id && self.status.voters.contains(replica)));
+        }
+        surplus
+    }
+
+    /// The step towards the removal of a voter; `None` while the majority needs it.
+    fn removal(&self, voter: ReplicaId) -> Option<MembershipStep> {
+        let status = self.status;
+        if voter == status.id {
+            let is_heir = |other: &ReplicaId| self.fit_node(*other).is_some() && self.answers(*other);
+            return self.voters().find(is_heir).map(MembershipStep::Transfer);
+        }
+        let keeps_majority = can_spare(voter, &status.voters, &status.matched, status.committed);
+        keeps_majority.then_some(MembershipStep::Change(MembershipChange::Remove(voter)))
     }
 }
 

@@ -28,13 +28,49 @@ fn group(voters: &[u64], learners: &[(u64, u64)]) -> ReplicaStatus {
         voters: voters.iter().copied().map(ReplicaId).collect(),
         learners: learners.iter().map(|(id, _)| ReplicaId(*id)).collect(),
         silent: Vec::new(),
-        matched: learners.iter().map(|(id, matched)| (ReplicaId(*id), *matched)).collect(),
+        matched: voters
+            .iter()
+            .map(|id| (*id, 1_000))
+            .chain(learners.iter().copied())
+            .map(|(id, index)| (ReplicaId(id), index))
+            .collect(),
         work: ReplicaWork::default(),
     }
 }
 
 fn next(core: &mut GcsMembershipCore, wanted: usize, status: &ReplicaStatus, alive: &[u64]) -> Vec<MembershipStep> {
-    core.next(wanted, status, &nodes(alive))
+    core.next(status, &Roster { wanted, nodes: &nodes(alive), in_folders: &BTreeSet::new(), is_ending: false })
+}
+
+/// The first steps towards three voters, if the nodes in `folders` have one.
+fn with_folders(status: &ReplicaStatus, alive: &[u64], folders: &[u64]) -> Vec<MembershipStep> {
+    let in_folders = &folders.iter().copied().map(ReplicaId).collect();
+    GcsMembershipCore::default().next(status, &Roster { wanted: 3, nodes: &nodes(alive), in_folders, is_ending: false })
+}
+
+fn removal(replica: u64) -> MembershipStep {
+    MembershipStep::Change(MembershipChange::Remove(ReplicaId(replica)))
+}
+
+#[test]
+fn a_voter_with_a_folder_stays_until_another_has_replaced_it() {
+    let folders = [1, 2, 3, 6];
+    assert_eq!(with_folders(&group(&[1], &[]), &[1, 4, 5], &folders), []);
+    assert_eq!(with_folders(&group(&[1, 2, 3], &[]), &[1, 2, 4, 5], &folders), []);
+    assert_eq!(with_folders(&group(&[1, 2, 3], &[]), &[1, 2, 4, 6], &folders), [MembershipStep::Hold(node(6))]);
+    assert_eq!(with_folders(&group(&[1, 2, 3, 6], &[]), &[1, 2, 4, 6], &folders), [removal(3)]);
+    assert_eq!(with_folders(&group(&[1, 2, 3], &[(6, 9)]), &[1, 2, 6, 3], &folders), [removal(6)], "it has returned");
+}
+
+#[test]
+fn the_votes_move_to_the_first_node_with_a_folder() {
+    assert_eq!(with_folders(&group(&[1, 2, 3], &[]), &[1, 2, 3, 4], &[4]), [MembershipStep::Hold(node(4))]);
+    let all = group(&[1, 2, 3, 4], &[]);
+    assert_eq!(with_folders(&all, &[1, 2, 3, 4], &[4]), [MembershipStep::Transfer(ReplicaId(4))]);
+    assert_eq!(with_folders(&all, &[1, 2, 3, 4], &[1]), [removal(2)]);
+    let mut needs_the_second = group(&[1, 2, 3], &[]);
+    needs_the_second.matched[2].1 -= 1;
+    assert_eq!(with_folders(&needs_the_second, &[1, 2, 3], &[1]), [removal(3)]);
 }
 
 #[test]
@@ -103,7 +139,7 @@ fn a_dead_node_s_replica_is_removed_before_another_is_added() {
 fn without_a_replacement_the_other_replicas_stay() {
     let mut core = GcsMembershipCore::default();
     assert_eq!(next(&mut core, 3, &group(&[1, 3], &[]), &[1, 3]), []);
-    assert_eq!(next(&mut core, 1, &group(&[1, 2, 3], &[]), &[1, 2, 3]), []);
+    assert_eq!(next(&mut core, 5, &group(&[1, 2, 3, 4], &[]), &[1, 2, 3, 4]), []);
 }
 
 #[test]

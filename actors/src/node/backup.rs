@@ -1,0 +1,87 @@
+//! Backups of a cluster, and new clusters from them.
+//!
+//! A backup has the rows of the control store at one point of its log, and the executables of the detached actors. It has no token
+//! and no key. `file` is its format. The node that leads the control store writes it (`source`), and a tool receives it (`fetch`).
+//! [`restore()`] puts it into a folder, and the first node with that folder unpacks it.
+//!
+//! Invariants:
+//! - A backup has every write that was acknowledged before it was requested.
+//! - A backup gets its name only after its checksum is verified and it is on disk.
+//! - A restore changes none of its sources.
+
+mod fetch;
+mod file;
+#[cfg(feature = "rocksdb")]
+mod folders;
+mod restore;
+mod source;
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+pub use self::{fetch::Backup, restore::restore};
+pub(super) use self::{restore::unpack, source::serve};
+
+/// The contents of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupSummary {
+    /// The id of the cluster that it was taken from.
+    pub cluster: String,
+    /// The time of its state. A replica in a folder may not show it.
+    pub taken_at: Option<SystemTime>,
+    /// The number of rows of the control store.
+    pub rows: u64,
+    /// The number of executables.
+    pub executables: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    /// What it may lack, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Why a backup cannot be taken, read or restored.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// The cluster cannot be reached, or has sent no backup.
+    #[error("no backup was taken: {0}")]
+    Cluster(String),
+    /// The file does not begin like a backup.
+    #[error("the file is not a backup of Actinic; if it is compressed or encrypted, unpack it first")]
+    NoBackup,
+    /// The file was cut or altered.
+    #[error("the backup is cut or altered: its checksum does not match; use another copy")]
+    Checksum,
+    /// A later release has written the backup.
+    #[error("the backup has format {0}, and this build reads formats up to {max}; use a newer version of Actinic", max = file::FORMAT)]
+    Newer(u32),
+    /// A file or folder cannot be used.
+    #[error("{} cannot be used: {why}", path.display())]
+    Path {
+        /// The file or folder.
+        path: PathBuf,
+        /// The reason.
+        why: String,
+    },
+    /// A read or write has failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+crate::debug_as_sentence!(BackupError);
+
+fn unusable(path: &Path, why: impl ToString) -> BackupError {
+    BackupError::Path { path: path.to_owned(), why: why.to_string() }
+}
+
+/// Reads a whole backup, and checks its checksum.
+///
+/// # Errors
+/// [`BackupError`].
+pub fn verify_backup(path: impl AsRef<Path>) -> Result<BackupSummary, BackupError> {
+    file::read(file::open(path.as_ref())?, io::sink(), |_| Ok(()))
+}

@@ -1,0 +1,166 @@
+//! Requests a backup from a running cluster.
+
+use std::{
+    fs::File,
+    future::Future,
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    runtime::{Builder, Runtime},
+};
+
+use super::{file, unusable, BackupError, BackupSummary};
+use crate::{
+    error::sentence,
+    gcs::client::fresh_id,
+    net::{frame::Purpose, handshake, stream::Stream, tls::TlsFiles, Membership, NetLimits},
+    node::{credentials, members},
+};
+
+/// Either end gives up if the other one sends or reads nothing for this time.
+const STALL_MAX: Duration = Duration::from_secs(120);
+/// How long the replicas are asked in turn, since they may be electing a leader.
+const SEARCH_MAX: Duration = Duration::from_secs(15);
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// A request for a backup of a running cluster. It needs no node on this machine.
+///
+/// The backup has every write to the control store that was acknowledged before, and the executables of the detached actors. The
+/// cluster works on meanwhile. The methods block, so `async` code calls them in `spawn_blocking`.
+#[derive(Clone)]
+#[must_use]
+pub struct Backup {
+    nodes: String,
+    token: Option<String>,
+    tls_files: Option<TlsFiles>,
+}
+
+impl Backup {
+    /// A backup of the cluster with a node at this address. Several addresses are separated by commas.
+    pub fn of(nodes: impl Into<String>) -> Self {
+        Self { nodes: nodes.into(), token: None, tls_files: None }
+    }
+
+    /// The cluster's join token.
+    pub fn token(self, token: impl Into<String>) -> Self {
+        Self { token: Some(token.into()).filter(|token| !token.is_empty()), ..self }
+    }
+
+    /// Certificates, for a cluster with a PKI of its own.
+    pub fn tls_files(self, files: TlsFiles) -> Self {
+        Self { tls_files: Some(files), ..self }
+    }
+
+    /// Writes the backup to a file that only this user can read. It replaces an earlier backup there once it is complete.
+    ///
+    /// # Errors
+    /// [`BackupError`], also if `path` names another kind of file. Nothing has changed then.
+    pub fn save(&self, path: impl AsRef<Path>) -> Result<BackupSummary, BackupError> {
+        let path = path.as_ref();
+        if path.exists() && !is_replaceable(path).map_err(|error| unusable(path, error))? {
+            return Err(unusable(path, "it exists and is not a backup; name another file"));
+        }
+        let mut draft = path.as_os_str().to_owned();
+        draft.push(format!(".{}.partial", fresh_id().short()));
+        file::publish(&PathBuf::from(draft), path, |file| self.write_to(file))
+    }
+
+    /// Writes the backup to a stream.
+    ///
+    /// # Errors
+    /// [`BackupError`]. The stream may then have the beginning of a backup, which a restore refuses.
+    pub fn write_to(&self, mut to: impl Write) -> Result<BackupSummary, BackupError> {
+        let failed = |error| BackupError::Cluster(sentence(&error));
+        let credentials = credentials::of_caller(self.token.clone(), self.tls_files.as_ref()).map_err(failed)?;
+        let began = Instant::now();
+        loop {
+            let (cluster, shards) = members::discover(&self.nodes, &credentials).map_err(failed)?;
+            let membership = Membership { cluster, ..credentials.clone() };
+            let mut refusals = Vec::new();
+            for address in shards.concat() {
+                let mut has_begun = false;
+                let on_part = |_| {
+                    has_begun = true;
+                    Ok(())
+                };
+                let read =
+                    BlockingStream::call(&address, &membership).and_then(|from| file::read(from, &mut to, on_part));
+                let why = match read {
+                    Err(BackupError::Cluster(why)) => why,
+                    Err(BackupError::Checksum) => "the connection has ended early; try again".to_owned(),
+                    Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::ConnectionAborted => {
+                        error.to_string()
+                    }
+                    outcome => return outcome,
+                };
+                if has_begun {
+                    return Err(BackupError::Cluster(format!("{address}: {why}")));
+                }
+                refusals.push(format!("{address}: {why}"));
+            }
+            if began.elapsed() > SEARCH_MAX {
+                return Err(BackupError::Cluster(format!(
+                    "the control store has no leader ({}). Without a majority, `actinic restore` reads the folder of a node",
+                    refusals.join("; ")
+                )));
+            }
+            std::thread::sleep(AGAIN);
+        }
+    }
+}
+
+/// Whether a path names a backup or an empty file.
+fn is_replaceable(path: &Path) -> io::Result<bool> {
+    if !path.symlink_metadata()?.is_file() {
+        return Ok(false);
+    }
+    let mut beginning = Vec::new();
+    File::open(path)?.take(file::MAGIC.len() as u64).read_to_end(&mut beginning)?;
+    Ok(beginning.is_empty() || beginning == file::MAGIC)
+}
+
+/// A connection for a thread that may block. All its errors have the kind `ConnectionAborted`, unlike those of a file.
+pub(super) struct BlockingStream {
+    stream: Stream,
+    runtime: Runtime,
+}
+
+impl BlockingStream {
+    fn call(address: &str, membership: &Membership) -> Result<Self, BackupError> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let call = handshake::call(address, membership, Purpose::Backup, NetLimits::default().handshake_max);
+        let (stream, _) = runtime.block_on(call).map_err(|error| BackupError::Cluster(sentence(&error)))?;
+        Ok(Self { stream, runtime })
+    }
+
+    /// Takes a connection from the listener's thread.
+    pub(super) fn accept(stream: Stream) -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        Ok(Self { stream: runtime.block_on(async { stream.arrive() })?, runtime })
+    }
+}
+
+fn wait<T>(runtime: &Runtime, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = runtime.block_on(async { tokio::time::timeout(STALL_MAX, operation).await? });
+    outcome.map_err(|error| io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection failed: {error}")))
+}
+
+impl Read for BlockingStream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        wait(&self.runtime, self.stream.read(into))
+    }
+}
+
+impl Write for BlockingStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        wait(&self.runtime, self.stream.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        wait(&self.runtime, self.stream.flush())
+    }
+}

@@ -1,0 +1,258 @@
+//! The format of a backup, in a file and on a connection.
+//!
+//! ```text
+//! "actinic backup\n"   format (u32)   part ..   an empty part
+//! part                 length (u32)   MessagePack of a `BackupPart`   BLAKE3 of all earlier bytes of the file (32 bytes)
+//! ```
+//!
+//! Numbers are big-endian. Every format has this frame, so an altered byte is never taken for a newer format.
+//!
+//! Invariant: a part is decoded only after its checksum has matched.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::Path,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use actinic_gcs::{msgpack, store::View, Millis};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{unusable, BackupError, BackupSummary};
+use crate::{error::sentence, protocol::ExecutableHash, store::files};
+
+pub(super) const MAGIC: &[u8; 15] = b"actinic backup\n";
+pub(super) const FORMAT: u32 = 1;
+
+/// The usual size of a part. Its last row can exceed it.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Far more than a chunk and the largest row.
+const PART_BYTES_MAX: u32 = 64 << 20;
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum BackupPart {
+    Origin {
+        cluster: String,
+        taken_at: Option<Millis>,
+    },
+    /// The name of its column, the key and the value of each row.
+    Rows(Vec<(String, Bytes, Bytes)>),
+    /// The next chunk of an executable. An empty one ends it.
+    Executable(ExecutableHash, Bytes),
+    Warning(String),
+    /// Only on a connection: why the node ends it.
+    Failed(String),
+}
+
+pub(super) struct BackupWriter<W> {
+    to: W,
+    hasher: blake3::Hasher,
+}
+
+impl<W: Write> BackupWriter<W> {
+    pub(super) fn new(to: W) -> io::Result<Self> {
+        let mut writer = Self { to, hasher: blake3::Hasher::new() };
+        writer.put(MAGIC)?;
+        writer.put(&FORMAT.to_be_bytes())?;
+        Ok(writer)
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.hasher.update(bytes);
+        self.to.write_all(bytes)
+    }
+
+    fn frame(&mut self, body: &[u8]) -> io::Result<()> {
+        self.put(&u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes())?;
+        self.put(body)?;
+        self.put(self.hasher.finalize().as_bytes())?;
+        self.to.flush()
+    }
+
+    pub(super) fn part(&mut self, part: &BackupPart) -> io::Result<()> {
+        self.frame(&rmp_serde::to_vec(part).map_err(io::Error::other)?)
+    }
+
+    pub(super) fn rows(&mut self, view: &dyn View) -> io::Result<()> {
+        let mut after = None;
+        loop {
+            let rows = view.rows(after.as_ref(), CHUNK_BYTES).map_err(|error| io::Error::other(sentence(&error)))?;
+            let Some((column, key, _)) = rows.last() else { return Ok(()) };
+            after = Some((*column, key.clone()));
+            let named = rows.into_iter().map(|(column, key, value)| (column.name().to_owned(), key, value));
+            self.part(&BackupPart::Rows(named.collect()))?;
+        }
+    }
+
+    /// Adds an executable. A missing or damaged one gives a warning, since the rows are still worth a backup.
+    pub(super) fn executable(&mut self, exe: ExecutableHash, path: &Path) -> io::Result<()> {
+        let is_whole =
+            |file: &File| blake3::Hasher::new().update_reader(file).is_ok_and(|hasher| hasher.finalize() == exe.0);
+        let Some(mut file) = File::open(path).ok().filter(is_whole) else {
+            let warning =
+                format!("the executable {exe} is missing or damaged; its detached actors wait until that program runs");
+            return self.part(&BackupPart::Warning(warning));
+        };
+        io::Seek::rewind(&mut file)?;
+        loop {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let bytes = (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            self.part(&BackupPart::Executable(exe, chunk.into()))?;
+            if bytes == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        self.frame(&[])
+    }
+}
+
+struct FrameSource<R> {
+    from: R,
+    hasher: blake3::Hasher,
+}
+
+impl<R: Read> FrameSource<R> {
+    fn bytes(&mut self, len: usize) -> Result<Vec<u8>, BackupError> {
+        let mut bytes = Vec::with_capacity(len);
+        (&mut self.from).take(len as u64).read_to_end(&mut bytes)?;
+        self.hasher.update(&bytes);
+        (bytes.len() == len).then_some(bytes).ok_or(BackupError::Checksum)
+    }
+
+    fn number(&mut self) -> Result<u32, BackupError> {
+        Ok(self.bytes(4)?.into_iter().fold(0, |number, byte| number << 8 | u32::from(byte)))
+    }
+
+    fn frame(&mut self) -> Result<Vec<u8>, BackupError> {
+        let len = Some(self.number()?).filter(|len| *len <= PART_BYTES_MAX).ok_or(BackupError::Checksum)?;
+        let body = self.bytes(len as usize)?;
+        let checksum = self.hasher.finalize();
+        (checksum == self.bytes(blake3::OUT_LEN)?[..]).then_some(body).ok_or(BackupError::Checksum)
+    }
+}
+
+/// Reads a whole backup, writes it to `copy`, and passes each part on. If the first part fails, nothing is written.
+pub(super) fn read(
+    from: impl Read,
+    copy: impl Write,
+    mut on_part: impl FnMut(BackupPart) -> Result<(), BackupError>,
+) -> Result<BackupSummary, BackupError> {
+    let mut source = FrameSource { from, hasher: blake3::Hasher::new() };
+    if source.bytes(MAGIC.len())? != MAGIC {
+        return Err(BackupError::NoBackup);
+    }
+    let format = source.number()?;
+    let mut body = source.frame()?;
+    if format != FORMAT {
+        return Err(BackupError::Newer(format));
+    }
+    let BackupPart::Origin { cluster, taken_at } = decode(&body)? else { return Err(BackupError::NoBackup) };
+    let taken_at = taken_at.and_then(|at| UNIX_EPOCH.checked_add(Duration::from_millis(at.0)));
+    let mut summary = BackupSummary { cluster, taken_at, ..BackupSummary::default() };
+    let mut copy = BackupWriter::new(copy)?;
+    while !body.is_empty() {
+        let part = decode(&body)?;
+        match &part {
+            BackupPart::Rows(rows) => summary.rows += rows.len() as u64,
+            BackupPart::Executable(_, chunk) => summary.executables += u64::from(chunk.is_empty()),
+            BackupPart::Warning(warning) => summary.warnings.push(warning.clone()),
+            BackupPart::Origin { .. } | BackupPart::Failed(_) => {}
+        }
+        on_part(part)?;
+        copy.frame(&body)?;
+        body = source.frame()?;
+    }
+    summary.bytes = source.hasher.count();
+    if source.bytes(1).is_ok() {
+        return Err(BackupError::Checksum);
+    }
+    copy.finish()?;
+    Ok(summary)
+}
+
+fn decode(body: &[u8]) -> Result<BackupPart, BackupError> {
+    match msgpack::from_slice(body).map_err(|_| BackupError::NoBackup)? {
+        BackupPart::Failed(why) => Err(BackupError::Cluster(why)),
+        part => Ok(part),
+    }
+}
+
+pub(super) fn open(path: &Path) -> Result<File, BackupError> {
+    File::open(path).map_err(|error| unusable(path, error))
+}
+
+/// Fills the private file `draft`, and gives it the name `path` once it is on disk.
+pub(super) fn publish<T>(
+    draft: &Path,
+    path: &Path,
+    fill: impl FnOnce(&File) -> Result<T, BackupError>,
+) -> Result<T, BackupError> {
+    let file = files::create_private(draft).map_err(|error| unusable(path, error))?;
+    let published = fill(&file).and_then(|filled| {
+        file.sync_all()?;
+        fs::rename(draft, path)?;
+        File::open(path.with_file_name("."))?.sync_all()?;
+        Ok(filled)
+    });
+    published.inspect_err(|_| drop(fs::remove_file(draft)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts() -> Vec<BackupPart> {
+        vec![
+            BackupPart::Origin { cluster: "c".to_owned(), taken_at: Some(Millis(7)) },
+            BackupPart::Rows(vec![("key_value".to_owned(), "k".into(), "v".into())]),
+            BackupPart::Executable(ExecutableHash([1; 32]), Bytes::new()),
+            BackupPart::Warning("w".to_owned()),
+        ]
+    }
+
+    fn written(format: u32) -> Vec<u8> {
+        let mut writer = BackupWriter { to: Vec::new(), hasher: blake3::Hasher::new() };
+        writer.put(&[&MAGIC[..], &format.to_be_bytes()].concat()).unwrap();
+        parts().iter().for_each(|part| writer.part(part).unwrap());
+        writer.finish().unwrap();
+        writer.to
+    }
+
+    fn refusal(bytes: &[u8]) -> BackupError {
+        read(bytes, io::sink(), |_| Ok(())).unwrap_err()
+    }
+
+    #[test]
+    fn a_backup_keeps_the_bytes_of_its_format() {
+        let bytes = written(FORMAT);
+        let (mut copy, mut found) = (Vec::new(), Vec::new());
+        let keep = |part| {
+            found.push(part);
+            Ok(())
+        };
+        let summary = read(&bytes[..], &mut copy, keep).unwrap();
+        assert_eq!((summary.rows, summary.executables, summary.bytes), (1, 1, bytes.len() as u64));
+        assert_eq!((&copy, found), (&bytes, parts()));
+        assert_eq!((FORMAT, &blake3::hash(&bytes).to_hex()[..16]), (1, "PINNED"), "other bytes need a new format");
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_bit_is_refused() {
+        let bytes = written(FORMAT);
+        for at in 0..bytes.len() {
+            assert!(matches!(refusal(&bytes[..at]), BackupError::Checksum), "cut at {at}");
+            for bit in 0..8 {
+                let mut altered = bytes.clone();
+                altered[at] ^= 1 << bit;
+                assert_eq!(matches!(refusal(&altered), BackupError::Checksum), at >= MAGIC.len(), "byte {at}");
+            }
+        }
+        assert!(matches!(refusal(&[&bytes[..], b"\n"].concat()), BackupError::Checksum));
+        assert!(matches!(refusal(&written(2)), BackupError::Newer(2)));
+    }
+}

@@ -1,0 +1,195 @@
+//! How a starting node enters its cluster: it founds one, joins one, or returns to that of its [predecessor](super::restart).
+//!
+//! Invariant: a start that fails or is killed can be repeated.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::NodeId;
+
+use super::{
+    address, backup,
+    cgroups::Cgroups,
+    credentials::{self, Trusted},
+    detect,
+    dispatch::Callers,
+    gcs_membership::{core::replica_of, GcsMembers, LocalReplicas, ReplicaHome},
+    members,
+    restart::{NodeFolder, SavedNode},
+    settings::NodeOptions,
+    NodeError, NodeSettings,
+};
+use crate::{
+    gcs::{client::fresh_id, GcsServer, RemoteGcs, ServerConfig},
+    net::{frame::Refusal, Membership, NetError},
+    protocol::run_dir::NodeRunDir,
+};
+
+/// How long a new node waits for a leader of the control store.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Time limit for finding out whether a process listens at an address. Linux reports an unreachable neighbour after 3 s.
+const PROBE_MAX: Duration = Duration::from_secs(5);
+/// Pause before the search for the leader is repeated.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// A node that has reached the control store of its cluster.
+pub(super) struct Connected {
+    pub(super) id: NodeId,
+    pub(super) address: String,
+    pub(super) folder: NodeRunDir,
+    pub(super) trusted: Trusted,
+    pub(super) server: Arc<GcsServer>,
+    pub(super) gcs: RemoteGcs,
+    pub(super) replicas: LocalReplicas,
+    pub(super) cgroups: Option<Cgroups>,
+}
+
+/// Founds, joins or continues a cluster. Afterwards, `settings.join` is `None` only for a head.
+pub(super) fn connect(
+    settings: &mut NodeSettings,
+    options: &NodeOptions,
+    callers: &Callers,
+) -> Result<Connected, NodeError> {
+    let (kept, predecessor) = settings.gcs_folder.as_deref().map(NodeFolder::open).transpose()?.unzip();
+    let predecessor = predecessor.flatten();
+    let restart = kept.as_ref().zip(predecessor.as_ref());
+    choose_way(settings, options, kept.as_ref(), predecessor.as_ref())?;
+    address::check(settings)?;
+    detect::check_resources(settings)?;
+    let id = restart.map_or_else(fresh_id, |(kept, predecessor)| kept.successor_id(predecessor));
+    let cgroups = settings.limits.cgroup.as_deref().map(|root| Cgroups::open(root, id));
+    let cgroups = cgroups.transpose().map_err(NodeError::Cgroup)?;
+    let listen = settings.listen;
+    let listener = TcpListener::bind(listen).map_err(|source| NodeError::Listen { address: listen, source })?;
+    let bound = listener.local_addr()?;
+    let address = address::advertised(settings, bound)?;
+    let folder = NodeRunDir::make(id)?;
+    let trusted = match (restart, &settings.join) {
+        (Some((kept, before)), _) if before.address != address => return Err(kept.unusable(before.moved())),
+        (Some((_, before)), _) => {
+            let own = credentials::found(settings, before.cluster, (bound, &address), folder.path())?;
+            (own.0, own.1, vec![before.contacts(settings)])
+        }
+        (None, None) => credentials::found(settings, id.0, (bound, &address), folder.path())?,
+        (None, Some(nodes)) => credentials::join(settings, &without(nodes, &address))?,
+    };
+    if options.may_found && predecessor.as_ref().is_some_and(|before| before.is_head) {
+        settings.join = None;
+    }
+    let (membership, token, given) = &trusted;
+    address::check_reach(settings, given.iter().flatten().map(String::as_str))?;
+    let cluster = membership.cluster;
+    let is_head = settings.join.is_none();
+    let is_founder = is_head && restart.is_none();
+    let gcs_folder = settings.gcs_folder.clone().unwrap_or_else(|| folder.path().join("gcs"));
+    let home = ReplicaHome { folder: gcs_folder, cluster, node: id, election_timeout: options.election_timeout };
+    let shards = home.at_start(is_founder.then_some(&address));
+    if let Some(kept) = kept.as_ref().filter(|_| is_founder) {
+        kept.begin_founding()?;
+        if kept.is_restored() {
+            backup::unpack(kept.path(), &shards[0].store).map_err(|error| kept.unusable(error.to_string()))?;
+        }
+    }
+    let mut contacts = given.clone();
+    // The advertised name may not resolve yet. A certificate of the operator is valid only for that name.
+    if !shards.is_empty() && settings.advertise.is_some() && settings.tls.files.is_none() {
+        contacts.iter_mut().for_each(|addresses| addresses.insert(0, local_address(bound).to_string()));
+    }
+    let config = ServerConfig { listen: bound, membership: membership.clone(), shards, limits: detect::net_limits() };
+    let server = Arc::new(GcsServer::start_with(listener, config, callers.connection_sink())?);
+    let gcs = match restart {
+        Some(_) => reconnect(membership, &contacts, options.gcs_wait(true))?,
+        None => find_leader(membership, &contacts, LEADER_WAIT_MAX)?,
+    };
+    match is_founder {
+        true => members::found(&gcs, settings.cluster, [(replica_of(id), address.clone())].into())?,
+        false => drop(GcsMembers::read(&gcs).map_err(|error| NodeError::Refused(error.to_string()))?),
+    }
+    if let Some(kept) = &kept {
+        let (advertise, address, token) = (settings.advertise.clone(), address.clone(), token.clone());
+        let replicas = given.concat();
+        kept.save(SavedNode { cluster, node: id.0, is_head, listen: bound, advertise, address, token, replicas })?;
+    }
+    let replicas = LocalReplicas::new(&server, home, kept, predecessor.map(|before| NodeId(before.node)));
+    Ok(Connected { id, address, folder, trusted, server, gcs, replicas, cgroups })
+}
+
+/// Changes the settings to those of the predecessor, or to those of a head if the node must found its cluster.
+fn choose_way(
+    settings: &mut NodeSettings,
+    options: &NodeOptions,
+    kept: Option<&NodeFolder>,
+    predecessor: Option<&SavedNode>,
+) -> Result<(), NodeError> {
+    if let Some((kept, predecessor)) = kept.zip(predecessor) {
+        return predecessor.apply(settings).map_err(|why| kept.unusable(why));
+    }
+    let Some(nodes) = &settings.join else { return Ok(()) };
+    if options.may_found && nodes.split(',').map(str::trim).all(is_vacant) {
+        tracing::info!(nodes, "founding a new cluster, since no node runs at these addresses");
+        settings.join = None;
+    } else if let Some(kept) = kept.filter(|kept| kept.is_restored()) {
+        return Err(kept.unusable(
+            "it has a restored cluster, so its node joins no other; start it with `--head` alone".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Whether no process listens at an address. Silence proves nothing.
+fn is_vacant(address: &str) -> bool {
+    let mut resolved = address.to_socket_addrs().into_iter().flatten();
+    resolved.all(|at| {
+        TcpStream::connect_timeout(&at, PROBE_MAX).is_err_and(|error| error.kind() != io::ErrorKind::TimedOut)
+    })
+}
+
+/// The list of `nodes` without this node, which would not answer yet.
+fn without(nodes: &str, own: &str) -> String {
+    nodes.split(',').filter(|node| node.trim() != own).collect::<Vec<_>>().join(",")
+}
+
+/// The address at which this machine reaches its own listener.
+fn local_address(bound: SocketAddr) -> SocketAddr {
+    match bound.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, bound.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, bound.port()).into(),
+        _ => bound,
+    }
+}
+
+/// Connects a restarted node to the control store, which needs the return of other nodes, too.
+fn reconnect(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NodeError> {
+    tracing::info!(replicas = shards.concat().join(","), "restarting; waiting for a majority of the control store");
+    find_leader(membership, shards, within).map_err(|error| match error {
+        error if is_of_another_process(&error) || matches!(error, NetError::NoLeader { .. }) => {
+            NodeError::NoMajority { source: error }
+        }
+        error => error.into(),
+    })
+}
+
+/// Whether an error can mean that a node without a replica, or one of another cluster, has taken the address of a voter.
+fn is_of_another_process(error: &NetError) -> bool {
+    matches!(
+        error,
+        NetError::Tls { .. }
+            | NetError::Refused { refusal: Refusal::Shard(_) | Refusal::Cluster { .. } | Refusal::Token, .. }
+    )
+}
+
+fn find_leader(membership: &Membership, shards: &[Vec<String>], within: Duration) -> Result<RemoteGcs, NetError> {
+    let began = Instant::now();
+    loop {
+        match RemoteGcs::connect_within(membership, shards.to_vec(), within.saturating_sub(began.elapsed())) {
+            Err(error) if is_of_another_process(&error) && began.elapsed() + 2 * AGAIN < within => {
+                std::thread::sleep(AGAIN)
+            }
+            connected => return connected,
+        }
+    }
+}

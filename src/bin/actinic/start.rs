@@ -1,0 +1,298 @@
+//! `actinic start`: its options, and what it prints.
+
+use std::{
+    collections::BTreeMap,
+    io::{IsTerminal, Write as _},
+    net::SocketAddr,
+    path::PathBuf,
+    time::Duration,
+};
+
+use actinic::{
+    cluster::{
+        check_name, check_resource, check_text, find, has_saved_node, node_of, run_folder, ClusterSettings,
+        NodeBuilder, NodeCard, NodeSettings, NodeTls, TlsFiles, WorkerLimits, IDLE_WORKER_TIMEOUT, MAJORITY_WAIT_MAX,
+    },
+    dashboard::DashboardAccess,
+};
+use clap::{ArgGroup, Args};
+
+use crate::Outcome;
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("origin").required(true).multiple(true).args(["head", "join", "gcs_folder"])))]
+pub(crate) struct Start {
+    /// Creates a new cluster with this node as its head. With --join, only if no node runs at those addresses.
+    #[arg(long)]
+    head: bool,
+    /// Joins the cluster of the node at this address. Several addresses, separated by commas, are tried in turn.
+    #[arg(long, value_name = "HOST:PORT,..")]
+    join: Option<String>,
+    /// The token of the cluster, which `actinic token` prints. A head without one creates it.
+    #[arg(long, env = "ACTINIC_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+    #[command(flatten)]
+    tls: Encryption,
+    /// The address on which this node accepts connections. The default is loopback with a free port (127.0.0.1:0). For a node that
+    /// joins another machine, it is this machine's address on the route to it.
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// The address by which other nodes reach this one, if it differs. For a node that listens on 0.0.0.0, the default is this
+    /// machine's address on the route to the nodes that it joins, or that of the default route.
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// The number of CPUs. The default is the number that this process may use.
+    #[arg(long, value_parser = units)]
+    num_cpus: Option<f64>,
+    /// The number of GPUs. The default is none.
+    #[arg(long, value_parser = units)]
+    num_gpus: Option<f64>,
+    /// A custom resource. Can be given several times.
+    #[arg(long, value_name = "NAME=UNITS", value_parser = resource)]
+    resource: Vec<(String, f64)>,
+    /// A label by which tasks and actors choose their node. Several are separated by commas, or given several times. Every node has
+    /// `host`, `arch` and `os` by default.
+    #[arg(long, visible_alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    label: Vec<(String, String)>,
+    /// The folder for this node's replicas of the control store. Once a node has one, only such nodes hold replicas.
+    /// If a node has run with this folder, the new one returns to its cluster, and needs neither `--head` nor `--join`.
+    #[arg(long, value_name = "FOLDER")]
+    gcs_folder: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: NewCluster,
+    /// Runs the node in the foreground until `actinic stop`, Ctrl-C or SIGTERM. Otherwise it continues in a session of its own.
+    #[arg(long)]
+    block: bool,
+    #[command(flatten)]
+    limits: Limits,
+    #[command(flatten)]
+    observation: NodeObservation,
+}
+
+#[derive(Args)]
+struct NewCluster {
+    /// The number of nodes with a replica of the control store, once there are that many nodes. Three replicas survive the loss of
+    /// any one node, five that of any two. The default is 3.
+    #[arg(long, value_name = "N", value_parser = odd)]
+    gcs_replicas: Option<u32>,
+    /// Up to this number, all nodes of a new cluster stay connected to each other; beyond it, most connect on demand. The default is 64.
+    #[arg(long, value_name = "N")]
+    mesh_nodes_max: Option<u32>,
+}
+
+#[derive(Args)]
+struct Timing {
+    /// How long this node may be silent before it is declared dead. Give all nodes the same value. The default is 13.
+    #[arg(long, value_name = "SECONDS")]
+    lease: Option<u64>,
+    /// How long this node waits for a majority of the control store before it ends. The default is 300 if the cluster has nodes
+    /// with --gcs-folder, and 60 otherwise.
+    #[arg(long, value_name = "SECONDS")]
+    gcs_wait: Option<u64>,
+    /// How long a replica of the control store waits for a silent leader. Raise it on overloaded machines. The default is 200.
+    #[arg(long, value_name = "MILLISECONDS")]
+    election_timeout: Option<u64>,
+}
+
+impl Timing {
+    fn apply(&self, node: NodeBuilder) -> NodeBuilder {
+        let node = self.lease.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::lease);
+        let node = self.gcs_wait.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::gcs_wait);
+        self.election_timeout.map(Duration::from_millis).into_iter().fold(node, NodeBuilder::election_timeout)
+    }
+}
+
+#[derive(Args)]
+struct Limits {
+    /// The part of the memory of the machine (or cgroup) above which the node ends a worker.
+    #[arg(long, default_value = "0.95", env = "ACTINIC_MEMORY_THRESHOLD", value_name = "0..1", value_parser = part)]
+    memory_threshold: f64,
+    /// A cgroup v2 that is delegated to this node. Each worker is then limited to the CPUs and the memory that its task or actor demands.
+    #[arg(long, value_name = "FOLDER")]
+    cgroup: Option<PathBuf>,
+    #[command(flatten)]
+    timing: Timing,
+}
+
+#[derive(Args)]
+struct NodeObservation {
+    /// Serves the dashboard, the HTTP API and /metrics; by default at 127.0.0.1:8265.
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = actinic::dashboard::DEFAULT_ADDRESS)]
+    dashboard: Option<SocketAddr>,
+    /// The folder for task events and output, which outlive the cluster. The default is the run directory.
+    #[arg(long, value_name = "FOLDER")]
+    history_folder: Option<PathBuf>,
+}
+
+#[derive(Args)]
+struct Encryption {
+    /// Also encrypts connections on loopback. Connections between machines are always encrypted. Only valid with `--head`; joining
+    /// nodes take the setting from the token.
+    #[arg(long, requires = "head")]
+    tls: bool,
+    #[command(flatten)]
+    certificates: Certificates,
+}
+
+#[derive(Args)]
+pub(crate) struct Certificates {
+    /// The CA of your own certificates (PEM). Every node and client must then present a certificate.
+    #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
+    tls_ca: Option<PathBuf>,
+    /// The certificate of this machine by that CA (PEM).
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_cert: Option<PathBuf>,
+    /// The key of that certificate (PEM).
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_key: Option<PathBuf>,
+}
+
+impl Certificates {
+    pub(crate) fn files(self) -> std::io::Result<Option<TlsFiles>> {
+        let (Some(ca), Some(cert), Some(key)) = (self.tls_ca, self.tls_cert, self.tls_key) else { return Ok(None) };
+        Ok(Some(TlsFiles { ca: absolute(ca)?, cert: absolute(cert)?, key: absolute(key)? }))
+    }
+}
+
+pub(crate) fn units(text: &str) -> Result<f64, String> {
+    let units = text.parse().map_err(|_| format!("'{text}' is not a number"))?;
+    check_resource("it", units)?;
+    Ok(units)
+}
+
+fn named(text: &str) -> Result<(&str, &str), String> {
+    let (name, value) = text.split_once('=').ok_or_else(|| format!("'{text}' has no '='"))?;
+    check_name(name)?;
+    Ok((name, value))
+}
+
+fn resource(text: &str) -> Result<(String, f64), String> {
+    let (name, units) = named(text)?;
+    let units = units.parse().map_err(|_| format!("'{units}' is not a valid quantity of {name}"))?;
+    check_resource(name, units)?;
+    Ok((name.to_owned(), units))
+}
+
+fn label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = named(text)?;
+    check_text(value)?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+fn odd(text: &str) -> Result<u32, String> {
+    let replicas: u32 = text.parse().map_err(|_| format!("'{text}' is not a number"))?;
+    match replicas {
+        1 | 3 | 5 | 7 => Ok(replicas),
+        _ => Err("use 1, 3, 5 or 7; an even number survives no more failures than the odd one below it".to_owned()),
+    }
+}
+
+fn part(text: &str) -> Result<f64, String> {
+    let part: f64 = text.parse().map_err(|_| format!("'{text}' is not a number"))?;
+    if part > 0.0 && part <= 1.0 {
+        return Ok(part);
+    }
+    Err("use a number above 0 and up to 1; 1 disables the limit".to_owned())
+}
+
+pub(crate) fn begin(start: Start) -> Outcome {
+    if start.join.is_some() && !start.head && start.cluster.gcs_replicas.or(start.cluster.mesh_nodes_max).is_some() {
+        let why = "--gcs-replicas and --mesh-nodes-max cannot be used with --join alone: they are settings of a new cluster\n";
+        clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, why).exit();
+    }
+    let is_restart = start.gcs_folder.as_deref().is_some_and(has_saved_node);
+    if is_restart {
+        let seconds = start.limits.timing.gcs_wait.unwrap_or(MAJORITY_WAIT_MAX.as_secs());
+        eprintln!("restarting from the folder; this waits up to {seconds} s until most nodes with a replica run again");
+    } else if !start.head && start.join.is_none() {
+        return Err("no node has run with this --gcs-folder; add --head or --join HOST:PORT".into());
+    }
+    let mut resources: BTreeMap<String, f64> = start.resource.into_iter().collect();
+    let given = [("CPU", start.num_cpus), ("GPU", start.num_gpus)];
+    resources.extend(given.into_iter().filter_map(|(name, units)| Some((name.to_owned(), units?))));
+    // If a node of the cluster runs on this machine, it provides the token.
+    let here = start.join.as_deref().and_then(|head| node_of(head).ok());
+    // An empty variable counts as none.
+    let token = start.token.filter(|token| !token.is_empty()).or_else(|| here.map(|found| found.card.token));
+    let files = start.tls.certificates.files()?;
+    let listen = match start.listen {
+        Some(listen) => listen,
+        None => NodeSettings::listen_by_default(start.join.as_deref())?,
+    };
+    let settings = NodeSettings {
+        join: start.join,
+        token,
+        tls: NodeTls { always: start.tls.tls, files },
+        listen,
+        advertise: start.advertise,
+        resources,
+        labels: start.label.into_iter().collect(),
+        gcs_folder: start.gcs_folder,
+        history_folder: Some(start.observation.history_folder.map_or_else(run_folder, absolute)?),
+        dashboard: start.observation.dashboard,
+        cluster: ClusterSettings {
+            gcs_replicas: start.cluster.gcs_replicas.unwrap_or(3),
+            mesh_nodes_max: start.cluster.mesh_nodes_max.unwrap_or(ClusterSettings::default().mesh_nodes_max),
+        },
+        limits: WorkerLimits {
+            memory_threshold: start.limits.memory_threshold,
+            cgroup: start.limits.cgroup.map(absolute).transpose()?,
+        },
+        idle_worker_timeout: IDLE_WORKER_TIMEOUT,
+        attached: false,
+        apart: false,
+    };
+    let node = start.limits.timing.apply(NodeBuilder::from(settings).or_found(start.head).rejoin(true));
+    if start.block {
+        tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
+        return Ok(node.run(|card| tell(card, "its log comes here"))?);
+    }
+    let node = node.log_folder(run_folder()?).spawn()?;
+    let log = node.log.as_ref().map(|log| format!("log {}", log.display()));
+    tell(&node.card, &log.unwrap_or_default());
+    // The node continues after this command.
+    std::mem::forget(node);
+    Ok(())
+}
+
+/// Prints that a node runs.
+fn tell(card: &NodeCard, log: &str) {
+    say!("node {} runs at {} (process {}, {log})", &card.node[..8], card.address, card.pid);
+    let own = find().unwrap_or_default().into_iter().find(|found| found.card.node == card.node);
+    if let Some(dashboard) = own.as_ref().and_then(DashboardAccess::of_node) {
+        // This output may become a log, so it has no login link.
+        say!("its dashboard is at http://{}; `actinic dashboard` prints a login link", dashboard.address());
+    }
+    if card.is_head {
+        advise(card);
+    }
+}
+
+/// Prints what to do with a new cluster.
+fn advise(card: &NodeCard) {
+    let address = &card.address;
+    say!();
+    say!("run a program on it:   ACTINIC_ADDRESS={address} cargo run --no-default-features --example quickstart");
+    say!("add a node here:       actinic start --join {address}");
+    let is_local = address.parse().is_ok_and(|at: SocketAddr| at.ip().to_canonical().is_loopback());
+    match card.token.as_str() {
+        _ if is_local => {
+            let own =
+                actinic::cluster::own_address().map_or("IP:0".to_owned(), |ip| SocketAddr::new(ip, 0).to_string());
+            say!("for nodes elsewhere:   actinic stop; actinic start --head --listen {own}");
+        }
+        "" => say!("add one elsewhere:     actinic start --join {address} --tls-ca .. --tls-cert .. --tls-key .."),
+        // Any other output may become a log.
+        _ if !std::io::stdout().is_terminal() => {
+            say!("add one elsewhere:     actinic start --join {address}, with the output of `actinic token` in ACTINIC_TOKEN");
+        }
+        token => say!("add one elsewhere:     ACTINIC_TOKEN={token} actinic start --join {address}"),
+    }
+    say!("see it:                actinic status; actinic dashboard");
+    say!("end it:                actinic stop");
+}
+
+/// Makes a path valid for a process with another working directory.
+fn absolute(path: PathBuf) -> std::io::Result<PathBuf> {
+    std::path::absolute(path)
+}

@@ -1,0 +1,205 @@
+//! The builder of one node.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use actinic_actors::node::NodeOptions;
+
+use super::{
+    launch::NodeLaunch, local::spawn_launch, ClusterError, ClusterSettings, LocalNode, NodeCard, NodeError,
+    NodeSettings, NodeTls, WorkerLimits, IDLE_WORKER_TIMEOUT, MEMORY_THRESHOLD,
+};
+
+/// The settings of one node. Unlike a literal of [`NodeSettings`], it also covers the settings of later releases.
+///
+/// ```no_run
+/// use actinic::cluster::NodeBuilder;
+///
+/// let head = NodeBuilder::head().gcs_folder("state").resource("CPU", 2.0).spawn()?;
+/// let other = NodeBuilder::join(&head.card.address).token(&head.card.token).spawn()?;
+/// # Ok::<(), actinic::cluster::ClusterError>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct NodeBuilder {
+    launch: NodeLaunch,
+    has_listen: bool,
+}
+
+impl From<NodeSettings> for NodeBuilder {
+    fn from(settings: NodeSettings) -> Self {
+        let launch = NodeLaunch { settings, options: NodeOptions::default(), log: None, is_successor: false };
+        Self { launch, has_listen: true }
+    }
+}
+
+impl NodeBuilder {
+    /// The first node of a new cluster, or one that returns from its [folder](Self::gcs_folder).
+    pub fn head() -> Self {
+        let settings = NodeSettings {
+            join: None,
+            token: None,
+            tls: NodeTls::default(),
+            listen: (Ipv4Addr::LOCALHOST, 0).into(),
+            advertise: None,
+            resources: Default::default(),
+            labels: Default::default(),
+            gcs_folder: None,
+            history_folder: None,
+            dashboard: None,
+            cluster: ClusterSettings { gcs_replicas: 3, ..ClusterSettings::default() },
+            limits: WorkerLimits { memory_threshold: MEMORY_THRESHOLD, cgroup: None },
+            idle_worker_timeout: IDLE_WORKER_TIMEOUT,
+            attached: true,
+            apart: false,
+        };
+        Self { has_listen: false, ..settings.into() }
+    }
+
+    /// A node that joins the cluster at this address. Several addresses are separated by commas.
+    pub fn join(nodes: impl Into<String>) -> Self {
+        Self::head().with(|launch| launch.settings.join = Some(nodes.into()))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut NodeLaunch)) -> Self {
+        change(&mut self.launch);
+        self
+    }
+
+    /// Founds a cluster if no process listens at the addresses to [join](Self::join). Set it for one node only.
+    pub fn or_found(self, may_found: bool) -> Self {
+        self.with(|launch| launch.options.may_found = may_found)
+    }
+
+    /// The cluster's join token. A head without one generates it.
+    pub fn token(self, token: impl Into<String>) -> Self {
+        self.with(|launch| launch.settings.token = Some(token.into()))
+    }
+
+    /// How connections are encrypted.
+    pub fn tls(self, tls: NodeTls) -> Self {
+        self.with(|launch| launch.settings.tls = tls)
+    }
+
+    /// The address to listen on. The default is [`NodeSettings::listen_by_default`].
+    pub fn listen(self, address: SocketAddr) -> Self {
+        Self { has_listen: true, ..self.with(|launch| launch.settings.listen = address) }
+    }
+
+    /// The `HOST:PORT` at which other nodes reach this one, if it is not the address to listen on.
+    pub fn advertise(self, address: impl Into<String>) -> Self {
+        self.with(|launch| launch.settings.advertise = Some(address.into()))
+    }
+
+    /// The units of a resource, such as `CPU`, `GPU` or `memory`.
+    pub fn resource(self, name: impl Into<String>, units: f64) -> Self {
+        self.with(|launch| _ = launch.settings.resources.insert(name.into(), units))
+    }
+
+    /// A label, for `label_selector`.
+    pub fn label(self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.with(|launch| _ = launch.settings.labels.insert(key.into(), value.into()))
+    }
+
+    /// The folder from which the node can start again. This needs the feature `rocksdb`.
+    pub fn gcs_folder(self, folder: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.settings.gcs_folder = Some(folder.into()))
+    }
+
+    /// The number of replicas of a new cluster's control store; 3 by default.
+    pub fn gcs_replicas(self, replicas: u32) -> Self {
+        self.with(|launch| launch.settings.cluster.gcs_replicas = replicas)
+    }
+
+    /// Up to this number, all nodes of a new cluster stay connected to each other; 64 by default.
+    pub fn mesh_nodes_max(self, nodes: u32) -> Self {
+        self.with(|launch| launch.settings.cluster.mesh_nodes_max = nodes)
+    }
+
+    /// The folder for task events and output. By default they end with the node.
+    pub fn history_folder(self, folder: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.settings.history_folder = Some(folder.into()))
+    }
+
+    /// The folder for the log of a [spawned](Self::spawn) node. By default it goes to standard error.
+    pub fn log_folder(self, folder: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.log = Some(folder.into()))
+    }
+
+    /// Serves the dashboard at this address. This needs the feature `dashboard`.
+    pub fn dashboard(self, address: SocketAddr) -> Self {
+        self.with(|launch| launch.settings.dashboard = Some(address))
+    }
+
+    /// The part of the memory above which the node ends a worker; 0.95 by default.
+    pub fn memory_threshold(self, part: f64) -> Self {
+        self.with(|launch| launch.settings.limits.memory_threshold = part)
+    }
+
+    /// A delegated cgroup v2, below which the node limits the CPUs and the memory of each worker.
+    pub fn cgroup(self, folder: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.settings.limits.cgroup = Some(folder.into()))
+    }
+
+    /// How long a worker may be idle before it ends; 10 seconds by default.
+    pub fn idle_worker_timeout(self, timeout: Duration) -> Self {
+        self.with(|launch| launch.settings.idle_worker_timeout = timeout)
+    }
+
+    /// Whether a [spawned](Self::spawn) node ends with this process, as it does by default.
+    pub fn attached(self, is_attached: bool) -> Self {
+        self.with(|launch| launch.settings.attached = is_attached)
+    }
+
+    /// How long the node may be silent before it is declared dead: from 4 seconds to an hour, and 13 seconds by default.
+    pub fn lease(self, lease: Duration) -> Self {
+        self.with(|launch| launch.options.lease = lease)
+    }
+
+    /// How long the node waits for a majority of the control store before it ends. The default is five minutes if the cluster has
+    /// nodes with folders, and one minute otherwise.
+    pub fn gcs_wait(self, wait: Duration) -> Self {
+        self.with(|launch| launch.options.gcs_wait = Some(wait))
+    }
+
+    /// How long the node's replica waits for a silent leader: from 100 ms to a quarter of the lease, and 200 ms by default.
+    pub fn election_timeout(self, timeout: Duration) -> Self {
+        self.with(|launch| launch.options.election_timeout = timeout)
+    }
+
+    /// Whether a node that was declared dead joins again, with a new id. By default it ends. The new node replaces the program
+    /// in its process (`exec`).
+    pub fn rejoin(self, rejoins: bool) -> Self {
+        self.with(|launch| launch.options.rejoins = rejoins)
+    }
+
+    fn into_launch(mut self) -> Result<NodeLaunch, NodeError> {
+        if !self.has_listen {
+            self.launch.settings.listen = NodeSettings::listen_by_default(self.launch.settings.join.as_deref())?;
+        }
+        Ok(self.launch)
+    }
+
+    /// Starts the node from this executable, and waits until it can be used.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub fn spawn(self) -> Result<LocalNode, ClusterError> {
+        spawn_launch(self.into_launch().map_err(|error| ClusterError::Node(error.to_string()))?)
+    }
+
+    /// Runs the node in this process until `actinic stop`, SIGTERM or SIGINT. Calls `ready` once it can be used.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub fn run(self, ready: impl FnOnce(&NodeCard)) -> Result<(), NodeError> {
+        let launch = self.attached(false).into_launch()?;
+        NodeLaunch { log: None, ..launch }.run(|card| {
+            ready(card);
+            Ok(())
+        })
+    }
+}
