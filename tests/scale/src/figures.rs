@@ -6,6 +6,7 @@ pub(crate) mod allreduce;
 pub(crate) mod control;
 pub(crate) mod empty_tasks;
 pub(crate) mod locality;
+pub(crate) mod maintenance;
 pub(crate) mod recovery;
 pub(crate) mod simulation;
 pub(crate) mod spread;
@@ -32,6 +33,8 @@ pub enum Figure {
     Trouble,
     /// Histories of actors and results of tasks under losses, with the control store; known bugs.
     Recovery,
+    /// The control store under drains, restarts, new disks and losses of power.
+    Maintenance,
 }
 
 /// The options of all figures.
@@ -76,6 +79,9 @@ pub fn run(figures: &[Figure], options: &Options) -> Result<(), Box<dyn Error>> 
     }
     if wanted(Figure::Recovery) {
         recovery::figure(options)?;
+    }
+    if wanted(Figure::Maintenance) {
+        maintenance::figure(options)?;
     }
     Ok(())
 }

@@ -5,11 +5,13 @@
 //! makes no scheduling decisions, and its figures are not those of a real machine: the costs of everything outside of
 //! the cores are constants in [`model`], with the place where they were measured.
 //!
-//! [`recovery`] is a second simulation, with the control store, calls of actors and lineage.
+//! [`recovery`] is a second simulation, with the control store, calls of actors and lineage. [`maintenance`] is a third, with
+//! the placement of replicas while nodes stop and start.
 //!
 //! The same seed gives the same events. Only the processor time of the cores depends on this machine.
 
 mod figures;
+mod maintenance;
 mod meter;
 mod model;
 mod plan;
