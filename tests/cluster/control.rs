@@ -31,7 +31,7 @@ fn eats(most: usize, folder: PathBuf) -> usize {
     eaten.len()
 }
 
-fn status(address: &str) -> ClusterStatus {
+pub(crate) fn status(address: &str) -> ClusterStatus {
     ask(&node_of(address).unwrap(), Caller::Status).unwrap()
 }
 

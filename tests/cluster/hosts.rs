@@ -19,7 +19,7 @@ use actinic::{
     prelude::*,
 };
 
-use crate::processes::{has_ended, here, holds, let_go, node_settings, parent_of, wait_until};
+use crate::processes::{has_ended, here, holds, is_paused, let_go, node_settings, parent_of, wait_until};
 use network::{passed_over, Network};
 
 #[remote]
@@ -160,18 +160,18 @@ fn an_isolated_host_ends_its_node_and_its_tasks_move() {
         assert_eq!(lost.len(), 1);
         let since = Instant::now();
         network.set_link(3, false);
-        wait_until("its node ends itself", || has_ended(cut));
-        let ended_after = since.elapsed();
-        wait_until("its worker ends with it", || lost.iter().all(|worker| has_ended(*worker)));
+        wait_until("its node pauses its worker", || is_paused(lost[0]));
+        let paused_after = since.elapsed();
         let dead = || rt.list_nodes().unwrap().iter().filter(|node| !node.is_alive()).count() == 1;
         wait_until("it is declared dead", dead);
         let dead_after = since.elapsed();
-        println!("isolated: it ended itself after {ended_after:.1?}, and was declared dead after {dead_after:.1?}");
-        assert!(ended_after < dead_after, "it ended before other nodes could replace it");
+        println!("isolated: it paused after {paused_after:.1?}, and was declared dead after {dead_after:.1?}");
+        assert!(paused_after < dead_after, "it paused before other nodes could replace it");
         let_go(folder);
         let ran_at = rt.get(&tasks).unwrap();
         assert!(ran_at.iter().all(|worker| !lost.contains(worker)), "{ran_at:?} and {lost:?}");
         network.set_link(3, true);
+        wait_until("its node ends itself and its worker", || has_ended(cut) && has_ended(lost[0]));
         assert_eq!(rt.get(&at(2, 1)).unwrap(), 2);
     });
 }

@@ -15,6 +15,8 @@ use actinic::{
 };
 
 mod actors;
+#[cfg(all(feature = "cli", feature = "rocksdb"))]
+mod backups;
 #[path = "../support/cancels.rs"]
 mod cancels;
 #[cfg(feature = "chaos")]
@@ -44,6 +46,8 @@ mod lineage;
 mod losses;
 #[path = "../support/mailboxes.rs"]
 mod mailboxes;
+#[cfg(all(feature = "cli", feature = "rocksdb"))]
+mod maintenance;
 mod objects;
 mod output;
 mod owners;

@@ -9,13 +9,16 @@ use actinic::{
 };
 use actinic_gcs::spec::{JobOutcome, JobState};
 
-use crate::{control::has_replicas, processes::wait_until};
+use crate::{
+    control::{has_replicas, status},
+    processes::wait_until,
+};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
 #[remote]
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Tally(u64);
+pub(crate) struct Tally(u64);
 
 #[remote]
 impl Tally {
@@ -29,29 +32,29 @@ impl Tally {
     }
 }
 
-fn start(folder: &Path, nodes: usize, is_encrypted: bool) -> Cluster {
+pub(crate) fn start(folder: &Path, nodes: usize, is_encrypted: bool) -> Cluster {
     let builder = Cluster::builder().gcs_replicas(3).tls(NodeTls { always: is_encrypted, files: None });
     let cluster = builder.gcs_folder(folder).start(&vec![&[("CPU", 1.0)][..]; nodes]).unwrap();
     wait_until("all replicas vote", || has_replicas(cluster.address(), nodes.min(3)));
     cluster
 }
 
-fn driver(address: &str) -> Runtime {
+pub(crate) fn driver(address: &str) -> Runtime {
     Runtime::builder().address(address).namespace("kept").init().unwrap()
 }
 
-fn create_tally(rt: &Runtime) -> TallyHandle {
+pub(crate) fn create_tally(rt: &Runtime) -> TallyHandle {
     rt.kv_put("colour", "green", true).unwrap();
     let options = Tally::options().name("tally").lifetime(Lifetime::Detached);
     options.max_restarts(-1).max_task_retries(-1).checkpoint_every(1).remote()
 }
 
-fn count(rt: &Runtime) -> u64 {
+pub(crate) fn count(rt: &Runtime) -> u64 {
     assert_eq!(rt.kv_get("colour").unwrap().unwrap().as_ref(), b"green");
     rt.get_timeout(rt.get_actor::<TallyHandle>("tally").unwrap().count(), PATIENCE).unwrap()
 }
 
-fn kill_all(cluster: &mut Cluster) {
+pub(crate) fn kill_all(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().for_each(|node| node.kill().unwrap());
 }
 
@@ -94,7 +97,8 @@ fn a_majority_restarts_and_the_last_node_returns_later() {
     drop(rt);
     let one: &[(&str, f64)] = &[("CPU", 1.0)];
     let mut cluster = Cluster::builder().gcs_folder(folder.path()).start(&[one, one]).unwrap();
-    wait_until("the third replica is removed", || has_replicas(cluster.address(), 2));
+    let voters = status(cluster.address()).gcs.shards.concat();
+    assert!(voters.len() == 3 && voters.iter().any(|(_, lives)| !lives), "the third keeps its vote: {voters:?}");
     assert_eq!(count(&driver(cluster.address())), 2);
     let last = cluster.add_node(one).unwrap().card.address.clone();
     wait_until("it votes again", || has_replicas(&last, 3));
@@ -131,7 +135,7 @@ fn the_command_restarts_a_node_by_its_folder_alone() {
     machine.run(&format!("start {folder}")).fails_with(PATIENCE, &["add --head or --join"]);
     let first = machine.start(&format!("--head {folder}"));
     let token = machine.run("token").text;
-    machine.run(&format!("start {folder}")).fails_with(PATIENCE, &["cannot listen on"]);
+    machine.run(&format!("start {folder}")).fails_with(PATIENCE, &["another process uses it"]);
     machine.run("stop").succeeds_with(&["all nodes have ended"]);
     machine.run(&format!("start {folder} --listen 127.0.0.1:1")).fails_with(PATIENCE, &["must keep the address"]);
     wait_until("its process has ended", || machine.processes().is_empty());

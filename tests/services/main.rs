@@ -9,6 +9,8 @@ mod actix_actors;
 mod actix_model;
 mod actors;
 mod demands;
+#[cfg(all(feature = "cli", feature = "rocksdb"))]
+mod disaster;
 mod drains;
 mod durable;
 mod ends;

@@ -70,6 +70,11 @@ pub(crate) fn has_ended(process: u32) -> bool {
     status.is_empty() || status.contains("State:\tZ")
 }
 
+/// Whether a signal has stopped a process.
+pub(crate) fn is_paused(process: u32) -> bool {
+    fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default().contains("State:\tT")
+}
+
 /// The parent of a process. For a worker this is its node.
 pub(crate) fn parent_of(process: u32) -> u32 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();

@@ -24,10 +24,10 @@ fn a_node_started_with_a_join_address_only_is_reachable() {
     let head = network.at(1, || first.start(words));
     assert!(head.address.starts_with(&format!("{}:", network.address(1))), "{head:?}");
     assert!(head.said.contains(&format!("actinic start --join {}", head.address)), "{head:?}");
-    // As printed by the head.
+    assert!(!head.said.contains(&first.token()[..20]), "the output is no terminal: {head:?}");
     let join = |words: &str| {
         let mut command = second.actinic(&format!("start --join {} --num-cpus 1 --label zone=b {words}", head.address));
-        command.env("ACTINIC_TOKEN", head.token());
+        command.env("ACTINIC_TOKEN", first.token());
         network.at(2, || output_of(command))
     };
     let near = join("--listen 127.0.0.1:0");
@@ -63,7 +63,7 @@ fn a_node_that_others_cannot_reach_is_refused_over_loopback() {
         let head = machine.start("--head --listen 0.0.0.0:0 --num-cpus 1 --gcs-replicas 1");
         let (_, port) = head.address.rsplit_once(':').unwrap();
         let mut join = beside.actinic(&format!("start --join 127.0.0.1:{port} --num-cpus 1"));
-        join.env("ACTINIC_TOKEN", head.token());
+        join.env("ACTINIC_TOKEN", machine.token());
         let refused = output_of(join);
         refused.fails_with(CHECKED_AFTER, &["only this machine can reach", &head.address, "join by that address"]);
         beside.is_empty_soon(&BTreeSet::new());

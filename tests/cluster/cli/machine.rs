@@ -66,12 +66,6 @@ impl Node {
         };
         told().unwrap_or_else(|| panic!("no node was started: {said}"))
     }
-
-    /// The cluster's token, as printed by the start of the head.
-    pub(crate) fn token(&self) -> String {
-        let (_, rest) = self.said.split_once("ACTINIC_TOKEN=").unwrap();
-        rest.split_whitespace().next().unwrap().to_owned()
-    }
 }
 
 impl Machine {
@@ -123,6 +117,11 @@ impl Machine {
         let said = self.run(&format!("start {words}"));
         assert!(said.succeeded, "{said:?}");
         Node::of(&said.text)
+    }
+
+    /// The token of the cluster on this machine.
+    pub(crate) fn token(&self) -> String {
+        self.run("token").text.trim().to_owned()
     }
 
     /// A driver that runs this program on the cluster at this address.

@@ -71,7 +71,7 @@ fn the_error_names_an_invalid_option() {
     let machine = Machine::new();
     let refused = |words: &str, why: &str| machine.run(words).fails_with(SOON, &[why]);
     refused("start", "--head|--join");
-    refused("start --head --join 127.0.0.1:1", "cannot be used with");
+    refused("start --gcs-replicas 3 --join 127.0.0.1:1", "cannot be used with");
     refused("start --head --gcs-replicas 2", "use 1, 3, 5 or 7");
     refused("start --head --resource tpu", "has no '='");
     refused("start --head --resource tpu=many", "is not a valid quantity of tpu");

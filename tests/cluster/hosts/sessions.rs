@@ -1,4 +1,4 @@
-//! Tests of network faults that are shorter than a node's lease, under load.
+//! Tests of network faults in which no node is declared dead, under load.
 //!
 //! The load allows no retry, restart or recomputation. So a lost message is an error, and a repeated one a wrong count.
 
@@ -90,6 +90,34 @@ fn cuts_of_up_to_eight_seconds_lose_nothing() {
             Ok(())
         },
     );
+}
+
+#[cfg(feature = "rocksdb")]
+#[test]
+fn an_outage_of_the_whole_network_only_delays_work() {
+    let network = match Network::make(3) {
+        Ok(network) => network,
+        Err(why) => return passed_over("an_outage_of_the_whole_network_only_delays_work", &why),
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let mut hosts = Hosts { nodes: Vec::new(), network };
+    for host in 1..=3 {
+        let folder = Some(folder.path().join(host.to_string()));
+        hosts.nodes.push(super::start_node_in(&hosts.network, host, hosts.nodes.first(), None, folder));
+    }
+    super::wait_until("all vote", || crate::control::has_replicas(&hosts.nodes[0].card.address, 3));
+    hosts.drive(1, |rt| {
+        let counters = ["host2", "host3"].map(|host| Counter::options().resource(host, 1.0).remote());
+        run_round(rt, 0, &counters);
+        (1..=3).for_each(|host| hosts.network.set_link(host, false));
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                last_for(30);
+                (1..=3).for_each(|host| hosts.network.set_link(host, true));
+            });
+            run_round(rt, 1, &counters);
+        });
+    });
 }
 
 #[test]
