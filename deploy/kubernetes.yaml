@@ -3,8 +3,14 @@
 #   kubectl apply -f deploy/kubernetes.yaml
 #   kubectl create secret generic actinic --from-literal=token="$(kubectl exec actinic-head-0 -- actinic token)"
 #
-# The first head creates the token. All other pods wait for the secret. Raise the replicas of the Deployment when
-# `actinic status` shows three replicas of the control store, since the oldest nodes get them.
+# The first head creates the token. All other pods wait for the secret. Only the heads hold replicas of the control store, so the
+# Deployment can have any size.
+#
+#   kubectl exec actinic-head-0 -- actinic backup - > cluster.backup
+#
+# To restore, start with new volumes and without the secret. Before the heads start, run this in a pod with the first one's volume:
+#
+#   actinic restore - --gcs-folder /data/gcs < cluster.backup
 #
 #   kubectl port-forward actinic-head-0 8265 & kubectl exec actinic-head-0 -- actinic dashboard
 apiVersion: v1
