@@ -10,7 +10,7 @@ use crate::{
     batches::to_tensor,
     exchange::{references, total, Exchange, Purpose},
     execute::{Block, BlockRef, Blocks, Input, Inputs, Plan, Step},
-    read::{Files, Format},
+    read::{local, Files, Format},
     tasks::{concat, Op},
     write::write,
     Aggregate, Batches, CsvOptions, Error, Expr, JoinKind, RecordBatch, Result, Written,
@@ -296,10 +296,10 @@ impl Dataset {
     /// detect a changed argument that affects only other blocks.
     ///
     /// # Errors
-    /// As [`Dataset::materialize`]. If the folder has other files or a complete output, another run writes to it, or a function
+    /// As [`Dataset::materialize`]. If the folder is a URL, has other files or a complete output, another run writes to it, or a function
     /// may have changed.
     pub fn write_parquet(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, folder.as_ref(), Format::Parquet)
+        write(self, local(folder.as_ref())?, Format::Parquet)
     }
 
     /// As [`Dataset::write_parquet`], as CSV with a header in each file.
@@ -307,7 +307,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::write_parquet`].
     pub fn write_csv(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, folder.as_ref(), Format::Csv { delimiter: b',', has_header: true })
+        write(self, local(folder.as_ref())?, Format::Csv { delimiter: b',', has_header: true })
     }
 
     /// As [`Dataset::write_parquet`], as JSON lines.
@@ -315,7 +315,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::write_parquet`].
     pub fn write_json_lines(&self, folder: impl AsRef<Path>) -> Result<Written> {
-        write(self, folder.as_ref(), Format::JsonLines)
+        write(self, local(folder.as_ref())?, Format::JsonLines)
     }
 
     /// This dataset as a part of a pipeline with these limits.

@@ -142,7 +142,7 @@ pub(crate) struct Split {
 impl Files {
     /// The file, or the files in the folder and below it, in the order of their names. Those that begin with `.` or `_` are left out.
     pub(crate) fn list(&self) -> Result<Vec<Stamp>> {
-        let root = self.path.canonicalize().map_err(Error::of_file(&self.path))?;
+        let root = local(&self.path)?.canonicalize().map_err(Error::of_file(&self.path))?;
         let (mut files, mut open, mut seen) = (Vec::new(), vec![root], BTreeSet::new());
         while let Some(path) = open.pop() {
             if !path.is_dir() {
@@ -184,6 +184,22 @@ impl Files {
                 Err(error) => Box::new(std::iter::once(Err(error))),
             }
         }))
+    }
+}
+
+/// Refuses a URL, which the file system would take for a relative path. The syntax of a scheme is that of RFC 3986, section 3.1.
+pub(crate) fn local(path: &Path) -> Result<&Path> {
+    let is_scheme = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter))
+    };
+    match path.to_string_lossy().split_once(":/") {
+        // Without the rest of the URL, which can contain a password.
+        Some((scheme, _)) if is_scheme(scheme) => Err(Error::File {
+            path: format!("{scheme}://…").into(),
+            reason: format!("the scheme `{scheme}` is not supported; give a path that all nodes have mounted"),
+        }),
+        _ => Ok(path),
     }
 }
 

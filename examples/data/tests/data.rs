@@ -550,3 +550,23 @@ fn memory_stays_bounded_while_operators_misbehave() {
     // The pages of the object store stay resident once they were used.
     assert!(peak < LIMIT_MIB + STORE_MIB && spilled == 0, "{peak} MiB, and {spilled} bytes on disk");
 }
+
+#[test]
+fn a_url_is_refused_by_its_scheme() {
+    let _rt = Runtime::builder().num_cpus(2).init().unwrap();
+    let rows = from_rows(&numbers(3));
+    for (scheme, rest) in [("s3", "//key:secret@bucket/out"), ("file", "///out"), ("dbfs", "/out")] {
+        let url = format!("{scheme}:{rest}");
+        let writes = [rows.write_parquet(&url), rows.write_csv(&url), rows.write_json_lines(&url)];
+        let reads = [Dataset::read_parquet(&url), Dataset::read_csv(&url), Dataset::read_json_lines(&url)];
+        for error in writes.map(Result::err).into_iter().chain(reads.map(|read| read.count().err())) {
+            let error = error.unwrap().to_string();
+            assert!(error.contains(&format!("scheme `{scheme}`")) && !error.contains("secret"), "{error}");
+        }
+        assert!(!Path::new(&format!("{scheme}:")).exists());
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("s3:/out");
+    rows.write_csv(&path).unwrap();
+    assert_eq!(Dataset::read_csv(&path).count().unwrap(), 3);
+}
