@@ -41,6 +41,7 @@ mod core;
 mod error;
 pub(crate) mod files;
 mod lazy;
+pub(crate) mod machine_memory;
 pub mod maintenance;
 mod mapping;
 pub mod mapping_lock;

@@ -60,7 +60,7 @@ pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSp
 /// Memory in bytes of this machine or of the cgroup around this process; 1 GiB if unknown.
 #[must_use]
 pub fn machine_memory() -> u64 {
-    super::memory_monitor::bound_bytes().unwrap_or(1 << 30)
+    crate::store::machine_memory::bound_bytes().unwrap_or(1 << 30)
 }
 
 /// Whether more threads of this machine want to run than it has CPUs, at this moment. False if unknown.

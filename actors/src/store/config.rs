@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::{core::Limits, shm, StoreError};
+use super::{core::Limits, machine_memory, shm, StoreError};
 
 /// The settings of an [`ObjectStore`](super::ObjectStore).
 #[derive(Clone, Debug)]
@@ -69,13 +69,8 @@ const CAPACITY_BYTES_MIN: usize = 64 << 10;
 const MEMORY_BYTES_ASSUMED: u64 = 2 << 30;
 
 fn default_capacity_bytes() -> usize {
-    let memory = shm::memory_bytes().unwrap_or(MEMORY_BYTES_ASSUMED).min(container_memory_bytes().unwrap_or(u64::MAX));
+    let memory = machine_memory::bound_bytes().unwrap_or(MEMORY_BYTES_ASSUMED);
     let free = shm::free_bytes(&shm::folder()).unwrap_or(u64::MAX);
     let bytes = (memory / 10 * 3).min(free / 10 * 8);
     usize::try_from(bytes).unwrap_or(usize::MAX).max(CAPACITY_BYTES_MIN)
-}
-
-/// The limit of the control group, if there is one.
-fn container_memory_bytes() -> Option<u64> {
-    std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok()?.trim().parse().ok()
 }

@@ -11,30 +11,11 @@ use std::collections::BTreeMap;
 
 use actinic_gcs::{Millis, WorkerId};
 
+use crate::store::machine_memory::Memory;
 use crate::{node::local_scheduler::core::Served, protocol::ProcessId};
 
 /// Time to wait for the end of a worker.
 pub(crate) const END_MS_MAX: u64 = 2_000;
-
-/// Memory of a machine or a cgroup, in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Memory {
-    /// Used, without reclaimable caches.
-    pub(crate) used: u64,
-    /// The limit; 0 if unknown.
-    pub(crate) total: u64,
-}
-
-impl Memory {
-    /// The used fraction.
-    pub(crate) fn part(self) -> f64 {
-        if self.total == 0 {
-            0.0
-        } else {
-            self.used as f64 / self.total as f64
-        }
-    }
-}
 
 /// A worker of this node.
 #[derive(Clone, Copy, Debug)]

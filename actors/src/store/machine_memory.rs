@@ -1,0 +1,139 @@
+//! Measures the memory of this machine, and of the cgroups (v1 and v2) around this process.
+
+use std::{fs, path::Path};
+
+/// Memory of a machine or a cgroup, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Memory {
+    /// Used, without reclaimable caches.
+    pub(crate) used: u64,
+    /// The limit; 0 if unknown.
+    pub(crate) total: u64,
+}
+
+impl Memory {
+    /// The used fraction.
+    pub(crate) fn part(self) -> f64 {
+        if self.total == 0 {
+            0.0
+        } else {
+            self.used as f64 / self.total as f64
+        }
+    }
+}
+
+/// The machine or cgroup with the largest used fraction.
+pub(crate) fn tightest() -> Memory {
+    let all = cgroups().into_iter().chain(machine());
+    all.max_by(|a, b| a.part().total_cmp(&b.part())).unwrap_or_default()
+}
+
+/// The memory limit of this process: that of the machine or of the smallest cgroup around it.
+pub(crate) fn bound_bytes() -> Option<u64> {
+    cgroups()
+        .into_iter()
+        .map(|memory| memory.total)
+        .chain(machine().map(|memory| memory.total).or_else(super::shm::memory_bytes))
+        .min()
+}
+
+fn machine() -> Option<Memory> {
+    let text = fs::read_to_string("/proc/meminfo").ok()?;
+    let bytes = |name: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+        line.trim_end_matches("kB").trim().parse::<u64>().ok().map(|kib| kib * 1_024)
+    };
+    let (total, available) = (bytes("MemTotal:")?, bytes("MemAvailable:")?);
+    Some(Memory { used: total.saturating_sub(available), total })
+}
+
+/// The cgroups around this process that have a limit.
+fn cgroups() -> Vec<Memory> {
+    let text = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    text.lines()
+        .flat_map(|line| {
+            let mut parts = line.splitn(3, ':').skip(1);
+            match (parts.next(), parts.next()) {
+                (Some(""), Some(path)) => around("/sys/fs/cgroup", path, VERSION_2),
+                (Some("memory"), Some(path)) => around("/sys/fs/cgroup/memory", path, VERSION_1),
+                _ => Vec::new(),
+            }
+        })
+        .collect()
+}
+
+/// The names of the files of a cgroup, and of fields in its `memory.stat`.
+struct CgroupNames {
+    bound: &'static str,
+    usage: &'static str,
+    /// The page cache, without shared memory.
+    cached: [&'static str; 2],
+    /// The part of the cache that the kernel cannot drop at once.
+    unwritten: [&'static str; 2],
+}
+
+const VERSION_1: &CgroupNames = &CgroupNames {
+    bound: "memory.limit_in_bytes",
+    usage: "memory.usage_in_bytes",
+    cached: ["total_inactive_file", "total_active_file"],
+    unwritten: ["total_dirty", "total_writeback"],
+};
+const VERSION_2: &CgroupNames = &CgroupNames {
+    bound: "memory.max",
+    usage: "memory.current",
+    cached: ["inactive_file", "active_file"],
+    unwritten: ["file_dirty", "file_writeback"],
+};
+
+fn around(root: &str, path: &str, CgroupNames { bound, usage, cached, unwritten }: &CgroupNames) -> Vec<Memory> {
+    let number = |path: &Path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
+    let of = |folder: &Path| {
+        let (total, used) = (number(&folder.join(bound))?, number(&folder.join(usage))?);
+        let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+        let field =
+            |name| stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap_or(0);
+        let [inactive, active] = cached.map(field);
+        // Written pages begin as inactive ones, and the kernel slows their writer down before it kills a process.
+        let reclaimable = inactive.max((inactive + active).saturating_sub(unwritten.map(field).iter().sum()));
+        Some(Memory { used: used.saturating_sub(reclaimable), total })
+    };
+    let whole = Path::new(root).join(path.trim_start_matches('/'));
+    whole.ancestors().take_while(|folder| folder.starts_with(root)).filter_map(of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clean_page_cache_does_not_count_as_used() {
+        for (names, stat) in [
+            (
+                VERSION_1,
+                "active_file 1\ntotal_dirty 7\ntotal_writeback 3\ntotal_inactive_file 100\ntotal_active_file 900\n",
+            ),
+            (VERSION_2, "anon 50\nfile_dirty 7\nfile_writeback 3\ninactive_file 100\nactive_file 900\n"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for (file, text) in [(names.bound, "1074\n"), (names.usage, "1050\n"), ("memory.stat", stat)] {
+                fs::write(root.path().join(file), text).unwrap();
+            }
+            assert_eq!(around(root.path().to_str().unwrap(), "/job", names), [Memory { used: 60, total: 1074 }]);
+        }
+    }
+
+    #[test]
+    fn the_lowest_memory_limit_of_all_parent_cgroups_applies() {
+        let root = tempfile::tempdir().unwrap();
+        let inner = root.path().join("pod/container");
+        fs::create_dir_all(&inner).unwrap();
+        for (folder, bound) in [(inner.parent().unwrap(), "1073741824\n"), (inner.as_path(), "max\n")] {
+            fs::write(folder.join("memory.max"), bound).unwrap();
+            fs::write(folder.join("memory.current"), "1000\n").unwrap();
+            fs::write(folder.join("memory.stat"), "anon 5\ninactive_file 400\n").unwrap();
+        }
+        let found = around(root.path().to_str().unwrap(), "/pod/container", VERSION_2);
+        assert_eq!(found, [Memory { used: 600, total: 1 << 30 }]);
+        assert!(bound_bytes() <= machine().map(|memory| memory.total));
+    }
+}
