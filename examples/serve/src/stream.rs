@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
 
 use actinic::{prelude::*, AcceptedWork, TaskErrorKind};
+use actinic_actors::data::codec::{from_slice, to_vec, CodecError};
 use futures::{
     future::{self, select, BoxFuture, Either},
     stream::{self, BoxStream},
@@ -102,16 +103,13 @@ impl<T> Clone for Sink<T> {
     }
 }
 
-fn codec<T>(error: impl ToString) -> TaskError {
-    TaskErrorKind::codec(std::any::type_name::<T>(), error.to_string())
+fn codec<T>(error: CodecError) -> TaskError {
+    TaskErrorKind::codec(std::any::type_name::<T>(), actinic_actors::error::sentence(&error))
 }
 
 impl<T: Data> Sink<T> {
     fn push(&self, item: &T) -> Result<ObjectRef<()>, TaskError> {
-        // The settings of the runtime's codec. Tagged and flattened types need them.
-        let mut encoder = rmp_serde::Serializer::new(Vec::new()).with_struct_map().with_human_readable();
-        item.serialize(&mut encoder).map_err(codec::<T>)?;
-        Ok(self.pipe.push(Bytes::from(encoder.into_inner())))
+        Ok(self.pipe.push(Bytes::from(to_vec(item).map_err(codec::<T>)?)))
     }
 
     /// A wait for room has ended after the reader was silent for this time. Returns the next wait: other sends may have got the room.
@@ -315,9 +313,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             let items = router.within(waited, pull).await.ok_or(TaskErrorKind::TimedOut { waited })??;
             (self.items, self.pulled_at) = (items.into(), Instant::now());
         }
-        let decode =
-            |item: Bytes| T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(&item).with_human_readable());
-        self.items.pop_front().map(decode).transpose().map_err(codec::<T>)
+        self.items.pop_front().map(|item| from_slice(&item)).transpose().map_err(codec::<T>)
     }
 }
 
