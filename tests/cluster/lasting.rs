@@ -257,3 +257,61 @@ fn a_queue_and_a_put_outlast_another_runtime_of_the_thread() {
 fn length_of(values: Vec<u64>) -> usize {
     values.len()
 }
+
+#[remote]
+struct Resident;
+
+#[remote]
+impl Resident {
+    fn new() -> Self {
+        Self
+    }
+
+    fn process(&self) -> u32 {
+        std::process::id()
+    }
+}
+
+/// Creates a detached actor on the node with the resource `place`, and ends its job. Returns the name of its executable.
+fn leave_resident(cluster: &mut Cluster, node: usize) -> std::ffi::OsString {
+    let rt = connect(&cluster.nodes()[node].card.address);
+    let options = Resident::options().name("resident").lifetime(Lifetime::Detached).max_restarts(-1);
+    rt.get(options.resource("place", 1.0).remote().process()).unwrap();
+    rt.shutdown();
+    fs::read_dir(exes_of(cluster, node)).unwrap().next().unwrap().unwrap().file_name()
+}
+
+const PLACE: &[(&str, f64)] = &[("CPU", 0.0), ("place", 1.0)];
+const BARE: &[(&str, f64)] = &[("CPU", 0.0)];
+
+#[test]
+fn every_node_gets_the_executable_of_a_detached_actor() {
+    let mut cluster = Cluster::with_resources(&[PLACE, BARE, BARE, BARE]).unwrap();
+    let exe = leave_resident(&mut cluster, 0);
+    for node in 0..5 {
+        if node == 4 {
+            cluster.add_node(BARE).unwrap();
+        }
+        wait_until("the node has the executable", || exes_of(&mut cluster, node).join(&exe).exists());
+    }
+}
+
+#[test]
+fn a_detached_actor_restarts_once_its_executable_is_back() {
+    for node_of_driver in [0, 2] {
+        let mut cluster = Cluster::with_resources(&[BARE, PLACE]).unwrap();
+        let exe = leave_resident(&mut cluster, 1);
+        // As if the copy had not been complete.
+        wait_until("the head has a copy", || fs::remove_file(exes_of(&mut cluster, 0).join(&exe)).is_ok());
+        cluster.nodes()[1].kill().unwrap();
+        let new = node_of(&cluster.add_node(PLACE).unwrap().card.address).unwrap();
+        wait_until("the actor has a lease", || {
+            let status = actinic_actors::core_worker::ask(&new, actinic_actors::protocol::Caller::Status).unwrap();
+            status.nodes[0].load.free.of("place").is_zero()
+        });
+        let rt = connect(&cluster.nodes()[node_of_driver].card.address);
+        let resident: ResidentHandle = rt.get_actor("resident").unwrap();
+        let process = rt.get_timeout(resident.process(), crate::processes::PATIENCE).unwrap();
+        assert_eq!(parent_of(process), cluster.nodes()[2].pid());
+    }
+}

@@ -103,6 +103,13 @@ impl ExecutableStore {
         Ok(())
     }
 
+    /// Gives a written file its name.
+    fn complete(&self, draft: &Path, exe: ExecutableHash) -> io::Result<()> {
+        let _ = self.take_up(exe);
+        fs::rename(draft, self.path(exe))?;
+        self.sync(&File::open(&self.folder)?)
+    }
+
     /// The path of an executable, whether or not it exists.
     #[must_use]
     pub fn path(&self, exe: ExecutableHash) -> PathBuf {
@@ -179,8 +186,7 @@ impl ExecutableStore {
         let exe = hash_of(&hasher);
         self.sync(&copy)?;
         drop(copy);
-        let _ = self.take_up(exe);
-        fs::rename(draft, self.path(exe))?;
+        self.complete(draft, exe)?;
         Ok(exe)
     }
 
@@ -234,8 +240,7 @@ impl ExecutableStore {
             }
             arriving.file.flush()?;
             self.sync(&arriving.file)?;
-            let _ = self.take_up(arriving.exe);
-            fs::rename(&arriving.path, self.path(arriving.exe))?;
+            self.complete(&arriving.path, arriving.exe)?;
             return Ok(true);
         }
         arriving.file.write_all(bytes).map_err(|error| self.not_written(&error))?;

@@ -58,7 +58,7 @@ pub enum WorkerPoolEvent {
     NodeDied(NodeId),
     /// The nodes that are alive, including this one.
     Alive(BTreeSet<NodeId>),
-    /// This node manages a detached actor and needs its executable from now on.
+    /// A detached actor needs this executable from now on.
     Keep(Box<JobCode>),
     /// A detached actor with this executable has ended.
     Release(ExecutableHash),
@@ -78,6 +78,11 @@ pub enum WorkerPoolEvent {
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<(WorkerId, u32)>")]
 pub struct Processes;
+
+/// Requests [`WorkerPoolCore::missing_executables`].
+#[derive(Message, Debug)]
+#[rtype(result = "Vec<String>")]
+pub struct MissingExecutables;
 
 struct Running {
     /// Dropping it ends the worker; sending ends it at once.
@@ -231,6 +236,12 @@ impl WorkerPool {
         }
     }
 
+    fn on_code(&mut self, exe: ExecutableHash) {
+        // Closes the file: the kernel does not run an executable that is open for writing.
+        self.arriving.remove(&exe);
+        self.core.on_code(exe, &mut self.effects);
+    }
+
     fn on_part(&mut self, exe: ExecutableHash, offset: u64, bytes: Result<Bytes, String>) {
         // After a change of the source, a chunk can arrive twice.
         let Some(arriving) = self.arriving.get_mut(&exe).filter(|arriving| arriving.offset() == offset) else { return };
@@ -240,11 +251,7 @@ impl WorkerPool {
         };
         match self.shared.exes.on_part(arriving, offset, &bytes) {
             Ok(false) => self.core.on_piece(exe, &mut self.effects),
-            Ok(true) => {
-                // Closes the file: the kernel does not run an executable that is open for writing.
-                self.arriving.remove(&exe);
-                self.core.on_code(exe, &mut self.effects);
-            }
+            Ok(true) => self.on_code(exe),
             Err(error) => {
                 self.arriving.remove(&exe);
                 self.core.on_no_code(exe, &no_exe(&error.to_string()), &mut self.effects);
@@ -276,7 +283,9 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
         let now = self.shared.now();
         match event {
             WorkerPoolEvent::Job(code, ahead) => {
-                let _ = self.shared.exes.take_up(code.exe);
+                if self.shared.exes.take_up(code.exe) {
+                    self.on_code(code.exe);
+                }
                 self.core.on_job(&code, ahead, &mut self.effects);
             }
             WorkerPoolEvent::Need(lease, purpose, code) => self.core.on_need(lease, purpose, &code, &mut self.effects),
@@ -318,6 +327,14 @@ impl Handler<Processes> for WorkerPool {
     fn handle(&mut self, _: Processes, _: &mut Context<Self>) -> Self::Result {
         let killed = self.killed.keys().map(|worker| (*worker, 0));
         self.running.iter().map(|(worker, running)| (*worker, running.pid)).chain(killed).collect()
+    }
+}
+
+impl Handler<MissingExecutables> for WorkerPool {
+    type Result = Vec<String>;
+
+    fn handle(&mut self, _: MissingExecutables, _: &mut Context<Self>) -> Self::Result {
+        self.core.missing_executables()
     }
 }
 

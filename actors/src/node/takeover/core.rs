@@ -25,8 +25,6 @@ use crate::{
     supervision::Exit,
 };
 
-/// The number of nodes that keep the executables of all detached actors: the oldest ones.
-const KEEPERS: usize = 3;
 /// The minimum time between two passes.
 const PAUSE_MS: u64 = 200;
 /// After a long list, the pause has a millisecond for this number of actors. So lists take a bounded share of the time.
@@ -122,7 +120,7 @@ impl TakeoverCore {
 
     /// `alive` lists the living nodes, the oldest first.
     pub fn on_actors_changed(&mut self, alive: &[NodeId]) {
-        self.is_list_due |= self.is_keeper(alive);
+        self.is_list_due |= alive.contains(&self.me);
     }
 
     pub fn on_orphaned(&mut self, lease: LeaseId, worker: ProcessId) {
@@ -185,7 +183,7 @@ impl TakeoverCore {
         // No record names the remaining leases: their actors have ended, or restart elsewhere.
         let outdated = std::mem::replace(&mut self.orphans, orphans);
         effects.extend(outdated.into_iter().map(|(lease, worker)| TakeoverEffect::Abandon(worker, lease)));
-        self.keep_executables(if self.is_keeper(alive) { actors } else { &[] }, effects);
+        self.keep_executables(actors, effects);
         if !self.orphans.is_empty() {
             // An orphan must end soon after its actor restarts elsewhere.
             (self.is_list_due, self.pause_ms) = (true, self.pause_ms.min(PAUSE_MS));
@@ -232,11 +230,7 @@ impl TakeoverCore {
         self.next_pass = Some(now.after(self.pause_ms));
     }
 
-    /// Whether this node keeps the executables.
-    fn is_keeper(&self, alive: &[NodeId]) -> bool {
-        alive.iter().take(KEEPERS).any(|node| *node == self.me)
-    }
-
+    /// Every node keeps all executables, so that any one folder can restore the cluster.
     fn keep_executables(&mut self, actors: &[ListedActor], effects: &mut Vec<TakeoverEffect>) {
         let mut former = std::mem::take(&mut self.kept);
         for ListedActor { code, .. } in actors {

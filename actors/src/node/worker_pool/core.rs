@@ -18,7 +18,7 @@
 //!
 //! - A lease has at most one worker, and a worker has at most one lease unless it hosts actors without resource demands.
 //! - The workers of a job end with the job. The job of a detached actor has no end: the pool forgets it when it has no workers.
-//! - An executable is reported as unused when neither a job nor a detached actor that this node manages needs it.
+//! - An executable is reported as unused when neither a job nor a detached actor needs it.
 
 pub mod exits;
 mod fetch;
@@ -30,7 +30,7 @@ use std::{
 
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
-use self::fetch::Fetch;
+use self::fetch::{Fetch, KeptExecutable};
 use crate::{
     node::settings::IDLE_WORKER_TIMEOUT,
     protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseFor, LeaseId},
@@ -137,8 +137,8 @@ pub struct WorkerPoolCore {
     /// An idle worker is asked whether it may exit after this time.
     idle_ms_max: u64,
     fetches: BTreeMap<ExecutableHash, Fetch>,
-    /// Executables of the detached actors that this node manages, with the number of these actors.
-    keeps: BTreeMap<ExecutableHash, usize>,
+    /// Executables of detached actors.
+    keeps: BTreeMap<ExecutableHash, KeptExecutable>,
     node: NodeId,
     /// Other connected nodes.
     connected: BTreeSet<NodeId>,
@@ -320,7 +320,7 @@ impl WorkerPoolCore {
         let of_job = self.workers.iter().filter(|(_, worker)| worker.job == job);
         effects.extend(of_job.map(|(id, _)| WorkerPoolEffect::Stop(*id)));
         // Some of them may still wait for their executable.
-        self.forget_starts(|_, code| code.job == job, effects);
+        self.forget_starts(|worker, code| worker.is_some() && code.job == job, effects);
         self.workers.retain(|_, worker| worker.job != job || worker.phase != WorkerPhase::Starting);
         let Some(over) = over else { return };
         // The lease of an actor belongs to its manager, which waits for this answer.
@@ -354,6 +354,7 @@ impl WorkerPoolCore {
     /// A tick: idle workers may exit, and jobs with failed starts may try again.
     pub fn on_time(&mut self, now: Millis, effects: &mut Vec<WorkerPoolEffect>) {
         self.forget_detached(effects);
+        self.fetch_missing(effects);
         for (id, job) in &mut self.jobs {
             let Some((_, looks)) = &mut job.suspended else { continue };
             *looks -= 1;

@@ -101,11 +101,11 @@ fn a_list_does_not_end_a_lease_that_was_orphaned_later() {
 }
 
 #[test]
-fn the_oldest_nodes_keep_each_executable_once() {
+fn every_node_keeps_each_executable_once() {
     let (mut core, actors) = (TakeoverCore::new(NodeId(2)), [actor(1, 1), actor(1, 2)]);
-    assert!(matches!(list(&mut core, &actors, &[1, 2]).0[..], [TakeoverEffect::Keep(_)]));
-    assert_eq!(list(&mut core, &actors[..1], &[1, 2]).0, []);
-    assert_eq!(list(&mut core, &[], &[1, 2]).0, [TakeoverEffect::Release(EXE)]);
+    assert!(matches!(list(&mut core, &actors, &[1, 3, 4, 2]).0[..], [TakeoverEffect::Keep(_)]));
+    assert_eq!(list(&mut core, &actors[..1], &[1, 3, 4, 2]).0, []);
+    assert_eq!(list(&mut core, &[], &[1, 3, 4, 2]).0, [TakeoverEffect::Release(EXE)]);
 }
 
 #[test]

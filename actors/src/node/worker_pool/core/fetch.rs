@@ -7,12 +7,13 @@
 //! - One node at a time is asked for an executable, and no node again after it refused.
 //! - If no connected node has it, no worker remains in the starting phase. The job tries again when the driver's node or another
 //!   one connects, or when the executable arrives.
+//! - The executable of a detached actor is requested until it is here, since a driver can bring it to any node.
 
 use std::collections::BTreeMap;
 
 use actinic_gcs::{NodeId, WorkerId};
 
-use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect};
+use super::{WorkerPhase, WorkerPoolCore, WorkerPoolEffect, UNFIT_LOOKS};
 use crate::protocol::{ExecutableHash, JobCode};
 
 /// A fetch in progress.
@@ -24,6 +25,18 @@ pub(super) struct Fetch {
     without: BTreeMap<NodeId, String>,
 }
 
+/// The executable of detached actors.
+pub(super) struct KeptExecutable {
+    code: JobCode,
+    /// The calls of `on_keep` without an `on_release`.
+    holds: usize,
+    /// Why the last fetch has failed, and the ticks until the next one.
+    failure: Option<(String, u32)>,
+}
+
+const NO_SOURCE: &str =
+    "no connected node has it; start a node that has it, or connect a driver with the same executable";
+
 /// The workers to start when the executable is complete; `None` only stores it.
 type Starts = Vec<(Option<WorkerId>, JobCode)>;
 
@@ -33,23 +46,57 @@ impl WorkerPoolCore {
         self.want(Some(worker), code, effects);
     }
 
-    /// This node manages a detached actor. Its executable is fetched at once, so that the actor can be restarted after the loss of
-    /// its driver's node.
+    /// A detached actor exists. Its executable is fetched at once, so that the actor can be restarted after the loss of its
+    /// driver's node.
     pub fn on_keep(&mut self, code: JobCode, is_here: bool, effects: &mut Vec<WorkerPoolEffect>) {
-        *self.keeps.entry(code.exe).or_insert(0) += 1;
+        let new = || KeptExecutable { code: code.clone(), holds: 0, failure: None };
+        self.keeps.entry(code.exe).or_insert_with(new).holds += 1;
         if !is_here {
             self.want(None, code, effects);
         }
     }
 
-    /// A detached actor with this executable has ended; this node managed it.
+    /// Undoes one [`WorkerPoolCore::on_keep`].
     pub fn on_release(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(actors) = self.keeps.get_mut(&exe) else { return };
-        *actors -= 1;
-        if *actors == 0 {
+        let Some(kept) = self.keeps.get_mut(&exe) else { return };
+        kept.holds -= 1;
+        if kept.holds == 0 {
             self.keeps.remove(&exe);
             self.forget_starts(|worker, code| worker.is_none() && code.exe == exe, effects);
             self.report_if_unused(exe, effects);
+        }
+    }
+
+    /// A tick: repeats the failed fetches for detached actors.
+    pub(super) fn fetch_missing(&mut self, effects: &mut Vec<WorkerPoolEffect>) {
+        let mut due = Vec::new();
+        for kept in self.keeps.values_mut().filter(|kept| !self.fetches.contains_key(&kept.code.exe)) {
+            match &mut kept.failure {
+                Some((_, 0)) => due.push(kept.code.clone()),
+                Some((_, ticks)) => *ticks -= 1,
+                None => {}
+            }
+        }
+        due.into_iter().for_each(|code| self.want(None, code, effects));
+    }
+
+    /// A sentence for each executable of detached actors that could not be fetched.
+    #[must_use]
+    pub fn missing_executables(&self) -> Vec<String> {
+        let describe = |KeptExecutable { code, failure, .. }: &KeptExecutable| {
+            let (why, _) = failure.as_ref()?;
+            Some(format!(
+                "the executable {} of the detached actors of job {} is missing: {why}",
+                code.exe,
+                code.job.origin()
+            ))
+        };
+        self.keeps.values().filter_map(describe).collect()
+    }
+
+    fn set_failure(&mut self, exe: ExecutableHash, failure: Option<(String, u32)>) {
+        if let Some(kept) = self.keeps.get_mut(&exe) {
+            kept.failure = failure;
         }
     }
 
@@ -75,8 +122,9 @@ impl WorkerPoolCore {
         }
     }
 
-    /// An executable is complete.
+    /// An executable is complete: it was fetched, or a driver has brought it.
     pub fn on_code(&mut self, exe: ExecutableHash, effects: &mut Vec<WorkerPoolEffect>) {
+        self.set_failure(exe, None);
         let starts = self.fetches.remove(&exe).map(|fetch| fetch.starts).unwrap_or_default();
         let starts = starts.into_iter().filter_map(|(worker, code)| Some((worker?, Box::new(code))));
         effects.extend(starts.map(|(worker, code)| WorkerPoolEffect::Start(worker, code)));
@@ -86,6 +134,7 @@ impl WorkerPoolCore {
     /// An executable cannot be stored on this node, so its jobs get no workers here.
     pub fn on_no_code(&mut self, exe: ExecutableHash, reason: &str, effects: &mut Vec<WorkerPoolEffect>) {
         let starts = self.fetches.remove(&exe).map(|fetch| fetch.starts).unwrap_or_default();
+        self.set_failure(exe, Some((reason.to_owned(), UNFIT_LOOKS)));
         self.no_code(starts, reason, effects);
     }
 
@@ -143,6 +192,8 @@ impl WorkerPoolCore {
             return effects.push(WorkerPoolEffect::Fetch(exe, from));
         }
         effects.push(WorkerPoolEffect::DropPieces(exe));
+        // In a large cluster, the pause grows with the number of requests.
+        self.set_failure(exe, Some((NO_SOURCE.to_owned(), without.len() as u32)));
         match of_drivers().find_map(|node| without.get(&node)) {
             // The driver's node must have the executable, but does not.
             Some(why) => {

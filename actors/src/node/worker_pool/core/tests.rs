@@ -460,3 +460,22 @@ fn an_ended_job_gets_no_worker() {
     core.on_need(lease(2), LeaseFor::Tasks, &code(1), &mut effects);
     assert_eq!(take(&core, &mut effects), [no_worker(2)]);
 }
+
+#[test]
+fn an_interrupted_fetch_for_a_detached_actor_is_repeated() {
+    let (mut core, mut effects) = (WorkerPoolCore::new(NodeId(1)), Vec::new());
+    let detached = JobCode { driver: ProcessId::manager(NodeId(2)), ..code(3) };
+    [2, 3].into_iter().for_each(|node| core.on_node(NodeId(node), &mut effects));
+    core.on_keep(detached.clone(), false, &mut effects);
+    core.on_node_died(NodeId(2), &mut effects);
+    core.on_need(lease(1), LeaseFor::Actor, &detached, &mut effects);
+    core.on_code_missing(WorkerId(1), detached.clone(), &mut effects);
+    core.on_refused(detached.exe, "no such file".to_owned(), &mut effects);
+    assert!(core.missing_executables()[0].contains("no connected node has it"));
+    take(&core, &mut effects);
+    (1..5).for_each(|second| core.on_time(Millis(1_000 * second), &mut effects));
+    assert_eq!(take(&core, &mut effects), [WorkerPoolEffect::Fetch(detached.exe, NodeId(3))]);
+    core.on_code(detached.exe, &mut effects);
+    assert_eq!(started(&take(&core, &mut effects)), [2]);
+    assert!(core.missing_executables().is_empty());
+}
