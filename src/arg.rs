@@ -12,10 +12,11 @@
 //! A reference as an argument is a data edge: the task starts when its value is ready. A reference within a structure is not.
 
 use std::borrow::Borrow;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use actinic_actors::{
-    core_worker::{EncodedArg, ReceivedArg, ReceivedArgs},
+    core_worker::{EncodedArg, FingerprintHasher, ReceivedArg, ReceivedArgs},
     data::codec::{self, Parts},
     error::{TaskError, TaskErrorKind},
     panics,
@@ -143,6 +144,20 @@ impl<T: Data> Arg<T> {
                 }
             },
         }))
+    }
+
+    fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
+        match self {
+            Self::Value(value) => hasher.add_value(&encode(value).ok()?.into()),
+            Self::Received(encoded) => hasher.add_value(&Parts::from(encoded.clone()).into()),
+            Self::Ref(object) => hasher.add_object(&object.as_object()),
+            Self::Gather(objects) => {
+                let mut all = Vec::new();
+                objects.each(&mut |object| all.push(object));
+                all.len().hash(hasher);
+                all.iter().try_for_each(|object| hasher.add_object(object))
+            }
+        }
     }
 
     fn import(arg: Option<ReceivedArg>) -> Result<Self, TaskError> {
@@ -280,6 +295,10 @@ pub trait ArgSet: Clone + Send + Sync + 'static {
     fn import(args: ReceivedArgs<'_>) -> Result<Self, TaskError>;
     /// Moves large values into the node's shared memory.
     fn promoted(self, thread: &ThreadState) -> Self;
+    /// Hashes the arguments, which runs user code. `None` if one of them cannot be identified.
+    fn add_to(&self, _hasher: &mut FingerprintHasher) -> Option<()> {
+        None
+    }
     /// Whether no argument is a reference.
     fn all_values(&self) -> bool;
     /// The ids of the referenced objects. `None` if there are none.
@@ -344,6 +363,12 @@ macro_rules! arg_set {
             #[allow(unused_variables)]
             fn each(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
                 $(self.$at.each(visit);)*
+            }
+
+            #[allow(unused_variables)]
+            fn add_to(&self, hasher: &mut FingerprintHasher) -> Option<()> {
+                $(self.$at.add_to(hasher)?;)*
+                Some(())
             }
 
             fn all_values(&self) -> bool {

@@ -18,7 +18,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::CoreWorker,
+    core_worker::{CoreWorker, FingerprintHasher},
     data::codec::{self, AnyRef, Encoded, Measured, OwnedMeasured, Parts},
     error::{sentence, TaskError, TaskErrorKind},
     panics,
@@ -92,7 +92,12 @@ impl<T: Data> ObjectRef<T> {
     #[must_use]
     pub fn failed(error: TaskError) -> Self {
         let id = ObjectId::of_return(without_task(), 0);
-        Self::of(Arc::new(ObjectCell { id, slot: ResultSlot::filled(Err(error)), producer: Mutex::default() }))
+        Self::of(Arc::new(ObjectCell {
+            id,
+            slot: ResultSlot::filled(Err(error)),
+            producer: Mutex::default(),
+            hash: AtomicU64::new(0),
+        }))
     }
 
     /// The id of the object.
@@ -382,6 +387,8 @@ pub(crate) struct ObjectCell<T> {
     id: ObjectId,
     slot: ResultSlot<T>,
     producer: Mutex<Option<Producer>>,
+    /// See [`Object::kept_hash`].
+    hash: AtomicU64,
 }
 
 /// The task of one of several results.
@@ -394,12 +401,20 @@ enum Producer {
 
 impl<T: Data> ObjectCell<T> {
     pub(crate) fn pending(id: ObjectId) -> Arc<Self> {
-        Arc::new(Self { id, slot: ResultSlot::default(), producer: Mutex::default() })
+        Arc::new(Self { id, slot: ResultSlot::default(), producer: Mutex::default(), hash: AtomicU64::new(0) })
     }
 
     #[inline]
     pub(crate) fn filled(id: ObjectId, outcome: Outcome<T>) -> Arc<Self> {
-        Arc::new(Self { id, slot: ResultSlot::filled(outcome), producer: Mutex::default() })
+        Arc::new(Self { id, slot: ResultSlot::filled(outcome), producer: Mutex::default(), hash: AtomicU64::new(0) })
+    }
+
+    /// Makes it one of the results of a task.
+    pub(crate) fn set_result_of(&self, task: Arc<dyn Task>) {
+        if let Some(hash) = FingerprintHasher::of_result(task.head(), self.id.index) {
+            self.hash.store(hash.get(), Ordering::Relaxed);
+        }
+        self.set_producer(task);
     }
 
     pub(crate) fn set_producer(&self, task: Arc<dyn Task>) {
@@ -450,6 +465,10 @@ impl<T: Data> Object for ObjectCell<T> {
 
     fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
         self.unfinished_producer()
+    }
+
+    fn kept_hash(&self) -> Option<&AtomicU64> {
+        Some(&self.hash)
     }
 
     fn cancel_children(&self) {

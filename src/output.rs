@@ -219,7 +219,7 @@ macro_rules! tuple_output {
 
             fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Self::Refs {
                 let all = cell.output();
-                $(all.$at.set_producer(cell.clone());)+
+                $(all.$at.set_result_of(cell.clone());)+
                 ($(ObjectRef::of(all.$at.clone()),)+)
             }
 
@@ -303,7 +303,7 @@ impl<T: Data> Output for Many<T> {
 
     fn refs<K: Invoke<Out = Self>>(cell: &Arc<TaskCell<K>>) -> Self::Refs {
         let all = &cell.output().objects;
-        all.iter().for_each(|object| object.set_producer(cell.clone()));
+        all.iter().for_each(|object| object.set_result_of(cell.clone()));
         all.iter().map(|object| ObjectRef::of(object.clone())).collect()
     }
 

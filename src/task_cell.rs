@@ -8,6 +8,7 @@ use std::{
     any::Any,
     borrow::Borrow,
     future::{poll_fn, Future},
+    hash::Hash,
     pin::pin,
     sync::{
         atomic::{fence, Ordering},
@@ -18,7 +19,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::{user_code, CoreWorker},
+    core_worker::{user_code, CoreWorker, FingerprintHasher},
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
@@ -134,7 +135,21 @@ impl<K: Invoke> TaskCell<K> {
             Some(_) if K::CAN_LEAVE => args.promoted(thread),
             _ => args,
         };
-        Self::with(thread, name, task_kind, Some(args), options, kind)
+        let needs_hash = task_kind == TaskKind::Function && FingerprintHasher::is_needed(&thread.node);
+        let hash = needs_hash.then(|| Self::hash_of_call(&args, options.as_deref())).flatten();
+        let cell = Self::with(thread, name, task_kind, Some(args), options, kind);
+        if let Some(hash) = hash {
+            cell.head.set_call_hash(hash);
+        }
+        cell
+    }
+
+    /// See [`TaskHead::call_hash`]. If the encoding fails or panics, the task gets the error when it is sent.
+    fn hash_of_call(args: &K::Args, options: Option<&TaskOptions>) -> Option<u64> {
+        let mut hasher = FingerprintHasher::default();
+        (K::function()?, options.and_then(|options| options.num_returns)).hash(&mut hasher);
+        panics::catch(|| args.add_to(&mut hasher)).ok()??;
+        Some(hasher.into_hash().get())
     }
 
     /// As [`TaskCell::new`], for a call in this process. Without `args`, its kind has the arguments.

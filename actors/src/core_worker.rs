@@ -108,6 +108,7 @@ use self::{
 pub use self::{
     actors::{ActorImporter, CallImporter, Classes, DirectImporter, StateSaver},
     connect::{ask, node_of, ConnectError, DriverInfo, NodeConnection},
+    lineage::fingerprints::FingerprintHasher,
     placement_groups::OnPlaced,
     queries::NoAnswer,
     received_args::{EncodedArg, ReceivedArg, ReceivedArgs},
@@ -366,6 +367,13 @@ impl CoreWorker {
         self.link.is_gone()
     }
 
+    /// Completes with the reason when the node of this driver ends. A shutdown of the runtime does not complete it.
+    pub async fn node_lost(&self) -> String {
+        let mut loss = self.link.loss.subscribe();
+        let reason = loss.wait_for(Option::is_some).await;
+        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
+    }
+
     #[must_use]
     pub fn me(&self) -> ProcessId {
         self.hello.process
@@ -560,11 +568,10 @@ impl CoreWorker {
         if task.head().is_cancelled() {
             return Err(task.head().cancelled_error());
         }
-        self.export(to, |exporter| {
+        // The children of the task can depend on references within its arguments.
+        let has_fingerprints = !self.is_driver && task.head().kind() == TaskKind::Function;
+        self.export_with(to, has_fingerprints, |exporter| {
             let mut run = task.export(exporter).unwrap_or_else(|| Err(disconnected()))?;
-            if !self.is_driver {
-                task.head().set_arguments_hash(lineage::fingerprints::of_arguments(&run));
-            }
             self.make_fit(to, &mut run.args, WireArg::values_mut, Self::argument_id(run.id))?;
             Ok(run)
         })
@@ -683,6 +690,7 @@ impl CoreWorker {
             std::process::exit(0);
         }
         tracing::error!(reason, "the node has ended");
+        self.link.loss.send_replace(Some(reason.to_owned()));
         self.fail_waits();
         if let Some(node) = self.engine() {
             node.end_all("the node that this process was connected to has ended", &disconnected());

@@ -257,3 +257,64 @@ fn the_arguments_of_a_constructor_are_recovered_for_a_restart() {
     wait_until("the host has ended", || has_ended(host as u32));
     assert_eq!(reader.sum_and_process().get_timeout(PATIENCE).unwrap()[0], 5);
 }
+
+#[remote]
+fn same_chunk(chunk: Vec<u64>) -> Vec<u64> {
+    chunk
+}
+
+#[remote]
+fn first_chunk(chunks: Chunks) -> Result<Vec<u64>, TaskError> {
+    chunks[0].get()
+}
+
+#[remote]
+fn with_twin(value: u64) -> (Vec<u64>, Vec<u64>) {
+    (vec![value; LARGE], vec![u64::MAX; LARGE])
+}
+
+const WAYS: u64 = 7;
+
+/// Three chunks of equal size for each way to create one. Each run has another order, as with a `HashMap`.
+#[remote]
+fn split_in_any_order(folder: PathBuf) -> Chunks {
+    own(&folder);
+    let run = runs(&folder, "parent") as u64;
+    let put = |value| actinic::put(vec![value; LARGE]).unwrap();
+    let awaited = |chunk: ObjectRef<Vec<u64>>| chunk.get().map(|_| chunk).unwrap();
+    let chunk = |value| match value / 3 {
+        0 => put(value),
+        1 => same_chunk.remote(vec![value; LARGE]),
+        2 => same_chunk.remote(put(value)),
+        3 => first_chunk.remote(vec![put(value)]),
+        4 => same_chunk.remote(filled.remote(value, LARGE)),
+        5 => awaited(filled.remote(value, LARGE)),
+        _ => awaited(with_twin.remote(value).0),
+    };
+    (0..3 * WAYS).map(|at| chunk(at / 3 * 3 + (at + run - 1) % 3)).collect()
+}
+
+#[test]
+fn objects_of_equal_size_are_not_swapped_by_a_recovery() {
+    let (_cluster, rt, folder) = one_node();
+    let chunks = rt.get(split_in_any_order.remote(folder.path().to_owned())).unwrap();
+    kill_owner(folder.path());
+    assert_eq!(heads_here(&rt, &chunks), (0..3 * WAYS).collect::<Vec<_>>());
+}
+
+#[remote]
+fn ask_in_any_order(folder: PathBuf, mut readers: Vec<ChunkReaderHandle>) -> Vec<ObjectRef<[u64; 2]>> {
+    own(&folder);
+    readers.rotate_left(runs(&folder, "parent") - 1);
+    readers.iter().map(ChunkReaderHandle::sum_and_process).collect()
+}
+
+#[test]
+fn the_result_of_a_method_is_not_replaced_by_a_guess() {
+    let (_cluster, rt, folder) = one_node();
+    let reader = |value| ChunkReader::options().num_cpus(0.1).remote(vec![value], vec![filled.remote(0, SMALL)]);
+    let sums = rt.get(ask_in_any_order.remote(folder.path().to_owned(), vec![reader(1_u64), reader(2)])).unwrap();
+    kill_owner(folder.path());
+    let error = rt.get_timeout(&sums[0], PATIENCE).unwrap_err();
+    assert!(matches!(error.kind(), TaskErrorKind::OwnerDied { .. }), "{error}");
+}

@@ -44,6 +44,8 @@ pub(super) struct NodeLink {
     /// The node that manages new detached actors.
     head: Mutex<NodeId>,
     is_gone: AtomicBool,
+    /// Why the node has ended before this process has left it.
+    pub(super) loss: tokio::sync::watch::Sender<Option<String>>,
     /// When the node has last reported a suspended session.
     suspended: Arc<Mutex<Option<Instant>>>,
 }
@@ -57,6 +59,7 @@ impl NodeLink {
             stream,
             head: Mutex::new(head),
             is_gone: AtomicBool::new(false),
+            loss: tokio::sync::watch::Sender::new(None),
             suspended: Arc::default(),
         }
     }

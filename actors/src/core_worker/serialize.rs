@@ -157,7 +157,7 @@ impl CoreWorker {
         self.export_with(to, false, make)
     }
 
-    fn export_with<T>(
+    pub(super) fn export_with<T>(
         self: &Arc<Self>,
         to: ProcessId,
         has_fingerprints: bool,

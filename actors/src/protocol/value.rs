@@ -54,9 +54,9 @@ impl WireRef {
 /// Identifies an object among those that another run of its creator has created. Their ids differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint {
-    /// The hash of the function and of the index of the result. It is the same for all values of `put`.
+    /// The upper half of a hash of the task's function and arguments, or of the value of `put`.
     pub function: u32,
-    /// The hash of the task's arguments, or of the value of `put`. Zero if it is unknown.
+    /// The lower half. Zero if the hash is unknown.
     pub arguments: u32,
 }
 

@@ -79,6 +79,8 @@ pub struct RemoteObject {
     recovered: Mutex<Option<WireForm>>,
     /// Dropped with the object.
     kept: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// Set for a value that a task of this process has put.
+    pub(crate) content_hash: OnceLock<u64>,
 }
 
 /// The bytes of the whole object, while a reader uses any part of them.
@@ -105,7 +107,7 @@ impl RemoteObject {
         sender: Option<ProcessId>,
     ) -> Arc<Self> {
         let (view, recovered, kept) = (Mutex::default(), Mutex::default(), OnceLock::new());
-        Arc::new(Self { locator, refs, client, sender, view, recovered, kept })
+        Arc::new(Self { locator, refs, client, sender, view, recovered, kept, content_hash: OnceLock::new() })
     }
 
     /// Whether this process holds the object at its node.

@@ -3,7 +3,10 @@
 //! Queues, waiters and the task graph use these traits for tasks and objects of any type. The typed arguments and results are in
 //! the public crate. The part that all tasks have in common is the [`TaskHead`].
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::Any,
+    sync::{atomic::AtomicU64, Arc},
+};
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
@@ -185,6 +188,10 @@ pub trait Object: Send + Sync {
     }
     /// The locator, if the value is large and in the memory of some node.
     fn remote(&self) -> Option<Arc<RemoteObject>> {
+        None
+    }
+    /// The place for the hash of its fingerprint, unless the object always has its producer. Zero until the hash is known.
+    fn kept_hash(&self) -> Option<&AtomicU64> {
         None
     }
     /// The reference, if another process owns the object.

@@ -14,6 +14,7 @@
 //! Invariant: only the thread that changes the state from `Queued` to `Running` may execute a task. So a task runs once, even if it
 //! is still in a queue when its waiting caller runs it.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
@@ -156,7 +157,7 @@ struct RareTaskFields {
     timed: std::sync::atomic::AtomicU64,
     /// The argument of the latest [`TaskHead::set_attempts`].
     attempts_set: std::sync::atomic::AtomicU32,
-    arguments_hash: std::sync::atomic::AtomicU32,
+    call_hash: std::sync::atomic::AtomicU64,
 }
 
 /// The resources that were granted to a task.
@@ -435,14 +436,25 @@ impl TaskHead {
         self.has(Flag::Essential)
     }
 
-    /// The hash of the arguments, once a worker has sent the task to another process. Otherwise zero.
+    /// The hash of the function and its arguments, if the results can be recovered after the loss of this process.
+    #[inline]
+    #[must_use]
+    pub fn call_hash(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.rare.get()?.call_hash.load(Ordering::Acquire))
+    }
+
+    pub fn set_call_hash(&self, hash: u64) {
+        self.rare_or_default().call_hash.store(hash, Ordering::Release);
+    }
+
+    /// The lower half of [`TaskHead::call_hash`], or zero.
     #[must_use]
     pub fn arguments_hash(&self) -> u32 {
-        self.rare.get().map_or(0, |rare| rare.arguments_hash.load(Ordering::Acquire))
+        self.call_hash().map_or(0, |hash| hash.get() as u32)
     }
 
     pub fn set_arguments_hash(&self, hash: u32) {
-        self.rare_or_default().arguments_hash.store(hash, Ordering::Release);
+        self.set_call_hash(hash.into());
     }
 
     #[must_use]

@@ -1,86 +1,150 @@
 //! Computes the [`Fingerprint`]s of objects, and the outlines of values that contain references.
 //!
-//! Equal calls have equal fingerprints in every process of a job. Of a large value, only the size counts.
+//! | object | its fingerprint is a hash of |
+//! |---|---|
+//! | a result of a function | the function, its arguments, and the index of the result |
+//! | a value of `put` | all its bytes |
+//! | a result of a method | nothing: it depends on the state of the actor, so it has no fingerprint |
+//!
+//! A reference within an argument or a value counts with its own fingerprint.
+//!
+//! Invariants:
+//! - A hash covers all of its parts, or it is unknown.
+//! - A call is hashed at its submission, so the hash does not depend on when or where it runs.
 
 use std::{
     hash::{Hash, Hasher},
-    sync::Arc,
+    num::NonZeroU64,
+    sync::{atomic::Ordering, Arc},
 };
 
-use rustc_hash::FxHasher;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::pairing::ValueOutline;
 use crate::{
-    data::codec::AnyRef,
-    error::TaskError,
-    protocol::{Fingerprint, RunTask, WireArg, WireValue},
+    core_worker::actor_client::RemoteActor,
+    data::codec::{AnyRef, Encoded},
+    protocol::{Fingerprint, WireRef},
     runtime::{
-        references::BorrowedRef,
-        task::{Object, Task, TaskEncoder, TaskState},
+        context,
+        engine::Engine,
+        references::{BorrowedRef, OwnedRef},
+        task::{Object, TaskHead, TaskKind},
         WireForm,
     },
+    store::checksum::Checksum,
 };
 
-/// Encodes values only for their hash, so it registers no reference.
-struct HashEncoder;
+/// A value of `put` has a fingerprint if others are nested in it at most so deep.
+const DEPTH_MAX: u32 = 32;
 
-impl TaskEncoder for HashEncoder {
-    fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
-        Ok(match value {
-            WireForm::Inline(parts) => WireValue { meta: parts.meta, buffers: parts.buffers, ..WireValue::default() },
-            WireForm::Remote(remote) => {
-                WireValue { remote: Some(Box::new(remote.locator().clone())), ..WireValue::default() }
-            }
-        })
+/// Hashes the parts of a call or a value. Its methods return `None` for a part that cannot be identified, and can run user code.
+#[derive(Default)]
+pub struct FingerprintHasher {
+    state: u64,
+    depth: u32,
+}
+
+impl Hasher for FingerprintHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.state = xxh3_64_with_seed(bytes, self.state);
+    }
+
+    fn finish(&self) -> u64 {
+        self.state
     }
 }
 
-fn hash_values<'a>(values: impl IntoIterator<Item = &'a WireValue>) -> u64 {
-    let mut hasher = FxHasher::default();
-    for value in values {
-        (&value.meta, &value.buffers, value.remote.as_ref().map(|locator| locator.bytes)).hash(&mut hasher);
+impl FingerprintHasher {
+    /// Whether the running code creates objects that can be recovered. Those of drivers and actors cannot.
+    #[inline]
+    #[must_use]
+    pub fn is_needed(node: &Engine) -> bool {
+        node.config.cluster.as_ref().is_some_and(|cluster| !cluster.is_driver())
+            && context::current_task().is_none_or(|task| task.head().kind() == TaskKind::Function)
+    }
+
+    /// The hash of the result with this index.
+    #[inline]
+    #[must_use]
+    pub fn of_result(task: &TaskHead, index: u32) -> Option<NonZeroU64> {
+        Some(hash_of(("result", task.call_hash()?, index)))
+    }
+
+    pub fn add_value(&mut self, value: &WireForm) -> Option<()> {
+        match value {
+            WireForm::Inline(parts) => (0_u8, &parts.meta, &parts.buffers).hash(self),
+            WireForm::Remote(remote) => (1_u8, remote.content_hash.get()?).hash(self),
+        }
+        refs_of(&[value]).try_for_each(|inner| self.add_ref(inner))
+    }
+
+    pub fn add_object(&mut self, object: &Arc<dyn Object>) -> Option<()> {
+        (2_u8, hash_of_object(object, self.depth)?).hash(self);
+        Some(())
+    }
+
+    fn add_ref(&mut self, inner: &AnyRef) -> Option<()> {
+        let hash = if let Some(owned) = inner.downcast_ref::<OwnedRef>() {
+            hash_of_object(&owned.object, self.depth)?
+        } else if let Some(borrowed) = inner.downcast_ref::<BorrowedRef>() {
+            hash_of_borrowed(borrowed.wire())
+        } else {
+            hash_of(inner.downcast_ref::<RemoteActor>()?.wire().id)
+        };
+        hash.hash(self);
+        Some(())
+    }
+
+    /// The lowest bit is set, since zero in [`Fingerprint::arguments`] means unknown.
+    #[must_use]
+    pub fn into_hash(self) -> NonZeroU64 {
+        NonZeroU64::MIN | self.state
+    }
+}
+
+fn hash_of(value: impl Hash) -> NonZeroU64 {
+    let mut hasher = FingerprintHasher::default();
+    value.hash(&mut hasher);
+    hasher.into_hash()
+}
+
+/// An object without a fingerprint equals only itself.
+fn hash_of_borrowed(WireRef { id, fingerprint, .. }: WireRef) -> NonZeroU64 {
+    let hash = u64::from(fingerprint.function) << 32 | u64::from(fingerprint.arguments);
+    NonZeroU64::new(hash).unwrap_or_else(|| hash_of(id))
+}
+
+fn hash_of_object(object: &Arc<dyn Object>, depth: u32) -> Option<NonZeroU64> {
+    if let Some(borrowed) = object.borrowed() {
+        return Some(hash_of_borrowed(borrowed.wire()));
+    }
+    let Some(kept) = object.kept_hash() else {
+        return FingerprintHasher::of_result(object.clone().producer()?.head(), object.id().index);
+    };
+    if kept.load(Ordering::Relaxed) == 0 && depth < DEPTH_MAX {
+        let mut hasher = FingerprintHasher { state: 0, depth: depth + 1 };
+        hasher.add_value(&object.encoded()?.ok()?)?;
+        kept.store(hasher.into_hash().get(), Ordering::Relaxed);
+    }
+    NonZeroU64::new(kept.load(Ordering::Relaxed))
+}
+
+/// The hash of the bytes of a large value.
+pub(in crate::core_worker) fn of_content(value: &Encoded) -> u64 {
+    let mut hasher = FingerprintHasher::default();
+    for part in value.buffers.iter().map(|buffer| &buffer[..]).chain([&value.meta[..]]) {
+        let mut checksum = Checksum::new();
+        checksum.add(part);
+        (part.len(), checksum.sum()).hash(&mut hasher);
     }
     hasher.finish()
 }
 
-/// Never zero, which stands for unknown arguments.
-fn short(hash: u64) -> u32 {
-    ((hash >> 32) as u32 ^ hash as u32).max(1)
-}
-
-/// The hash of the encoded arguments of a task. Zero for one with a payload: another attempt may send the same call in another form.
-pub(in crate::core_worker) fn of_arguments(run: &RunTask) -> u32 {
-    match run.payload.is_empty() {
-        true => short(hash_values(run.args.iter().flat_map(WireArg::values))),
-        false => 0,
-    }
-}
-
-/// Zero if the task still waits for an argument, has a payload, or has run in this process.
-fn of_task(task: &dyn Task) -> u32 {
-    let head = task.head();
-    if head.arguments_hash() == 0 && head.state() != TaskState::Waiting {
-        if let Some(Ok(run)) = task.export(&HashEncoder) {
-            return of_arguments(&run);
-        }
-    }
-    head.arguments_hash()
-}
-
 /// The fingerprint of an object of this process. This can run user code.
 pub(in crate::core_worker) fn of_object(object: &Arc<dyn Object>) -> Fingerprint {
-    let (id, mut hasher) = (object.id(), FxHasher::default());
-    let arguments = match object.clone().producer() {
-        Some(task) => {
-            (task.head().function(), id.index).hash(&mut hasher);
-            of_task(&*task)
-        }
-        None => {
-            let value = object.encoded().and_then(|form| HashEncoder.value(form.ok()?).ok());
-            value.map_or(0, |value| short(hash_values([&value])))
-        }
-    };
-    Fingerprint { function: short(hasher.finish()), arguments }
+    let hash = hash_of_object(object, 0).map_or(0, NonZeroU64::get);
+    Fingerprint { function: (hash >> 32) as u32, arguments: hash as u32 }
 }
 
 /// The references within these values, in order.
@@ -92,10 +156,16 @@ pub(super) fn refs_of<'a>(values: &'a [&'a WireForm]) -> impl Iterator<Item = &'
 }
 
 pub(super) fn outline_of(values: &[&WireForm]) -> ValueOutline {
+    let mut hasher = FingerprintHasher::default();
     // Other results of the task, such as a duration, do not tell which reference is which.
-    let has_refs = |value: &&&WireForm| refs_of(&[**value]).next().is_some();
-    let encoded: Vec<WireValue> =
-        values.iter().filter(has_refs).filter_map(|value| HashEncoder.value((*value).clone()).ok()).collect();
-    let fingerprint = |inner: &AnyRef| (**inner).downcast_ref::<BorrowedRef>().map(|inner| inner.wire().fingerprint);
-    ValueOutline { hash: hash_values(&encoded), refs: refs_of(values).map(fingerprint).collect() }
+    for value in values.iter().filter(|value| refs_of(&[**value]).next().is_some()) {
+        match value {
+            WireForm::Inline(parts) => (&parts.meta, &parts.buffers).hash(&mut hasher),
+            WireForm::Remote(remote) => remote.size_bytes().hash(&mut hasher),
+        }
+    }
+    let fingerprint = |inner: &AnyRef| {
+        Some(inner.downcast_ref::<BorrowedRef>()?.wire().fingerprint).filter(|fingerprint| fingerprint.is_complete())
+    };
+    ValueOutline { hash: hasher.finish(), refs: refs_of(values).map(fingerprint).collect() }
 }

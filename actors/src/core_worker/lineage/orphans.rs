@@ -49,8 +49,9 @@ const DEPTH_MAX: u32 = 32;
 const NO_ORIGIN: &str =
     "only references that a task with retries has returned are recovered, not those of a driver, an actor or a stream";
 
-const NOT_DETERMINISTIC: &str = "it is not deterministic, and has created other objects in its new run; \
-    if its result or an argument of a child has a `HashMap` or `HashSet`, use a `BTreeMap` or `BTreeSet`";
+const NOT_DETERMINISTIC: &str = "its new run has no object that is provably the same: it is not deterministic, \
+    or the object depends on an actor or a stream; if its result, a value of `put` or an argument of a child \
+    has a `HashMap` or `HashSet`, use a `BTreeMap` or `BTreeSet`";
 
 /// Called with the values of a new run, or with the reason why there is none.
 pub(super) type OnRerun = Box<dyn FnOnce(Result<Vec<WireForm>, String>) + Send>;

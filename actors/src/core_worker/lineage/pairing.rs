@@ -2,7 +2,7 @@
 //!
 //! The position is not enough: a task that iterates over a `HashMap` submits its children in another order in each run.
 //!
-//! Invariant: a reference is never paired with one that is known to come from another function or from other arguments.
+//! Invariant: a reference is paired only with one that has the same fingerprint.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,16 @@ use crate::protocol::Fingerprint;
 pub(super) struct ValueOutline {
     /// The hash of the value without its references.
     pub(super) hash: u64,
-    /// The references in their order. `None` for a handle, and for an object of this process.
+    /// The references in their order. `None` for a handle, an object of this process, and one without a fingerprint.
     pub(super) refs: Vec<Option<Fingerprint>>,
 }
 
 impl ValueOutline {
-    /// The positions of the complete fingerprints. `None` for one that occurs several times.
+    /// The positions of the fingerprints. `None` for one that occurs several times.
     fn positions(&self) -> BTreeMap<Fingerprint, Option<usize>> {
         let mut positions = BTreeMap::new();
         for (position, fingerprint) in self.refs.iter().enumerate() {
-            if let Some(fingerprint) = fingerprint.filter(|fingerprint| fingerprint.is_complete()) {
+            if let Some(fingerprint) = *fingerprint {
                 positions.entry(fingerprint).and_modify(|known| *known = None).or_insert(Some(position));
             }
         }
@@ -30,21 +30,11 @@ impl ValueOutline {
     }
 }
 
-fn may_be_equal(one: Option<Fingerprint>, other: Option<Fingerprint>) -> bool {
-    match (one, other) {
-        (Some(one), Some(other)) if one.is_complete() && other.is_complete() => one == other,
-        (Some(one), Some(other)) => one.function == other.function,
-        (one, other) => one.is_none() && other.is_none(),
-    }
-}
-
 /// For each reference of `before`, the position of its replacement in `after`.
 pub(super) fn pair(before: &ValueOutline, after: &ValueOutline) -> Vec<Option<usize>> {
-    let is_same = before.hash == after.hash
-        && before.refs.len() == after.refs.len()
-        && before.refs.iter().zip(&after.refs).all(|(one, other)| may_be_equal(*one, *other));
-    if is_same {
-        return (0..before.refs.len()).map(Some).collect();
+    // Equal calls are told apart only by their places in an unchanged value.
+    if before == after {
+        return before.refs.iter().enumerate().map(|(position, fingerprint)| fingerprint.map(|_| position)).collect();
     }
     let (former, new) = (before.positions(), after.positions());
     let replacement = |fingerprint: &Option<Fingerprint>| {
@@ -60,13 +50,16 @@ mod tests {
 
     /// References to calls of one function. Zero stands for unknown arguments.
     fn outline(hash: u64, arguments: &[u32]) -> ValueOutline {
-        let refs = arguments.iter().map(|arguments| Some(Fingerprint { function: 1, arguments: *arguments }));
+        let refs = arguments
+            .iter()
+            .map(|arguments| (*arguments != 0).then_some(Fingerprint { function: 1, arguments: *arguments }));
         ValueOutline { hash, refs: refs.collect() }
     }
 
     #[test]
-    fn equal_values_are_paired_by_position() {
-        assert_eq!(pair(&outline(1, &[5, 5, 0]), &outline(1, &[5, 0, 7])), [Some(0), Some(1), Some(2)]);
+    fn a_position_pairs_only_equal_fingerprints() {
+        assert_eq!(pair(&outline(1, &[5, 5, 0]), &outline(1, &[5, 5, 0])), [Some(0), Some(1), None]);
+        assert_eq!(pair(&outline(1, &[5, 6, 0]), &outline(1, &[5, 0, 7])), [Some(0), None, None]);
     }
 
     #[test]

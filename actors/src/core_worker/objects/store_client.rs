@@ -23,7 +23,10 @@ use super::directory::core::{DirectoryCore, DirectoryEffect};
 use crate::{
     core_worker::{
         disconnected,
-        lineage::{Lineage, LINEAGE_BYTES_MAX},
+        lineage::{
+            fingerprints::{self, FingerprintHasher},
+            Lineage, LINEAGE_BYTES_MAX,
+        },
         poller, CoreWorker,
     },
     data::codec::{AnyRef, Encoded},
@@ -161,7 +164,12 @@ impl ObjectClient {
         self.directory.lock().on_owned(stored);
         let bytes = bytes as u64;
         let locator = Locator { stored, object, owner: self.me, bytes, placement, given: false };
-        Ok(self.observed(RemoteObject::new(self.clone(), locator, encoded.refs.into(), None)))
+        let hash = (object.is_put() && FingerprintHasher::is_needed(node)).then(|| fingerprints::of_content(&encoded));
+        let remote = RemoteObject::new(self.clone(), locator, encoded.refs.into(), None);
+        if let Some(hash) = hash {
+            remote.content_hash.get_or_init(|| hash);
+        }
+        Ok(self.observed(remote))
     }
 
     fn reserve(&self, node: &Arc<Engine>, bytes: u64) -> Result<GrantedReservation, TaskError> {
