@@ -69,6 +69,8 @@ mod member;
 mod own_timer;
 mod parking;
 mod passivation;
+#[cfg(feature = "web")]
+mod probe;
 mod remote_call;
 pub(crate) mod rows;
 mod short_bytes;
@@ -200,7 +202,7 @@ impl Sender {
                 input: Input::Stored(stored(&args.resolve()?)?),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
             };
-            let message = stored(&Message { to: to.clone(), action })?;
+            let message = wire::stored_record(&Message { to: to.clone(), action })?;
             let action = match self.reminder {
                 Some((name, due, period_ms)) => {
                     // A constructor or the hook `started` may run because of a tick.

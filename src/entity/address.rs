@@ -36,7 +36,7 @@ use super::{
     rows::PARTITIONS,
     short_bytes::ShortBytes,
     system,
-    wire::{to_stored, Action, Message},
+    wire::{to_stored_key, Action, Message},
 };
 use crate::object_ref::ObjectRef;
 
@@ -51,7 +51,7 @@ pub(crate) struct Address(ShortBytes);
 impl Address {
     /// Runs user code.
     pub(crate) fn of_key(class: &EntityType, key: &impl Serialize) -> Result<Self, TaskError> {
-        Self::new(class, |bytes| to_stored(key, bytes))
+        Self::new(class, |bytes| to_stored_key(key, bytes))
     }
 
     /// `append_key` appends the encoded key.

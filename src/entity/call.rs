@@ -35,7 +35,7 @@ use super::{
     own_timer,
     remote_call::{self, Origin},
     system::{self, Access},
-    wire::{from_stored, stored, to_stored, Answer, Delivery, Input, Outcome},
+    wire::{from_stored, stored, stored_record, to_stored, Answer, Delivery, Input, Outcome},
     Stored,
 };
 use crate::{
@@ -504,7 +504,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                 let ended = self.ended(node, given);
                 let answer = || match &ended {
                     Ended::Encoded(answer) => {
-                        stored(answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX).unwrap_or_default()
+                        stored_record(answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX).unwrap_or_default()
                     }
                     Ended::Given(_) => Bytes::new(),
                 };
@@ -533,7 +533,11 @@ impl<M: Method> TaskCell<EntityCall<M>> {
     }
 }
 
-fn stored_event(activation: &Activation, method: &str, params: &impl serde::Serialize) -> Result<Vec<u8>, TaskError> {
+fn stored_event(
+    activation: &Activation,
+    method: &str,
+    params: &(impl serde::Serialize + serde::de::DeserializeOwned),
+) -> Result<Vec<u8>, TaskError> {
     let mut event = activation.event_header(method);
     to_stored(params, &mut event)?;
     Ok(event)

@@ -34,7 +34,7 @@ use super::{
     ledger::core::Lane,
     member::Member,
     upcast::Upcast,
-    wire::{from_stored, stored, to_stored, Delivery, Input},
+    wire::{from_stored, stored_record, to_stored, Delivery, Input},
     Sender, Stored,
 };
 use crate::{
@@ -259,7 +259,7 @@ impl EntityType {
                 })
             }
             Input::Stored(args) if has_upcast && is_earlier && found.is_none_or(|found| !found.info.is_async) => {
-                Ok((self.deliver_upcast, Input::Stored(stored(&((version, method, args),))?)))
+                Ok((self.deliver_upcast, Input::Stored(stored_record(&((version, method, args),))?)))
             }
             input => {
                 let unknown = || {

@@ -39,7 +39,7 @@ pub(super) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> R
         let (before, expected) = row(node)?;
         let mut directory = before.clone();
         change(&mut directory);
-        let (key, new) = (node.config.kv_namespace.clone(), super::wire::stored(&directory)?);
+        let (key, new) = (node.config.kv_namespace.clone(), super::wire::stored_record(&directory)?);
         if directory == before || node.gcs.kv_compare_and_swap(NAMESPACE, key, expected, Some(new))? {
             return Ok(directory);
         }

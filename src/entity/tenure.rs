@@ -20,7 +20,7 @@ use super::{
     host::Host,
     ledger::core::{Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
     rows::{self, Change},
-    wire::{from_stored, stored, Action, Message, Outcome},
+    wire::{from_stored, stored_record, Action, Message, Outcome},
 };
 use crate::storage::{each_row, Storage, StorageError};
 
@@ -352,7 +352,7 @@ impl Step {
                 Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks }
             }
             Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
-            _ => Self::Post(partition, stored(&message)?),
+            _ => Self::Post(partition, stored_record(&message)?),
         })
     }
 

@@ -3,15 +3,13 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use actinic_actors::{
+    data::codec,
     error::{TaskError, TaskErrorKind},
     runtime::{task::Task, WireForm},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{
-    de::{DeserializeOwned, IgnoredAny},
-    Deserialize, Serialize,
-};
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use super::{
     address::Address,
@@ -19,9 +17,6 @@ use super::{
     ledger::core::{Receipt, UnixMs},
 };
 use crate::opaque::Opaque;
-
-/// The depth at which arrays and maps are refused in a stored value.
-const DEPTH_MAX: usize = 512;
 
 /// The arguments of a call.
 #[derive(Clone, Serialize, Deserialize)]
@@ -167,32 +162,33 @@ impl Drop for Delivery {
     }
 }
 
-/// Encodes a value for a store: MessagePack with the names of fields, so that a later version of the type can read it.
-pub(crate) fn to_stored<T: Serialize + ?Sized>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
-    let failed = |error: &dyn std::fmt::Display| {
-        TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
-    };
-    let start = into.len();
-    rmp_serde::encode::write_named(into, value).map_err(|error| failed(&error))?;
-    // A deeper value could be stored, but never loaded.
-    if into[start..].iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf)).nth(DEPTH_MAX - 1).is_some() {
-        let mut reader = rmp_serde::Deserializer::from_read_ref(&into[start..]);
-        reader.set_max_depth(DEPTH_MAX);
-        IgnoredAny::deserialize(&mut reader)
-            .map_err(|_| failed(&format_args!("it is nested {DEPTH_MAX} levels deep")))?;
-    }
-    Ok(())
+fn not_stored<T>(error: impl std::fmt::Display) -> TaskError {
+    TaskErrorKind::codec(std::any::type_name::<T>(), format!("it cannot be stored: {error}"))
+}
+
+/// Encodes a user's value for a store, or refuses one that would not load.
+pub(crate) fn to_stored<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
+    codec::stored::write(value, into).map_err(not_stored::<T>)
 }
 
 /// As [`to_stored`], into a new buffer.
-pub(crate) fn stored<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, TaskError> {
+pub(crate) fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, TaskError> {
     let mut bytes = Vec::new();
     to_stored(value, &mut bytes)?;
     Ok(bytes.into_boxed_slice().into())
 }
 
+pub(super) fn to_stored_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), TaskError> {
+    codec::stored::write_key(key, into).map_err(not_stored::<T>)
+}
+
+/// Encodes a record of the runtime, in which the values of users are encoded already. It is not read back.
+pub(super) fn stored_record<T: Serialize>(record: &T) -> Result<Bytes, TaskError> {
+    Ok(rmp_serde::to_vec_named(record).map_err(not_stored::<T>)?.into_boxed_slice().into())
+}
+
 pub(crate) fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaskError> {
-    rmp_serde::from_slice(bytes).map_err(|error| {
+    codec::stored::read(bytes).map_err(|error| {
         TaskErrorKind::codec(std::any::type_name::<T>(), format!("the stored value does not fit: {error}"))
     })
 }

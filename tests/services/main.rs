@@ -30,6 +30,7 @@ mod passivations;
 #[path = "../support/processes.rs"]
 mod processes;
 mod reminders;
+mod shapes;
 #[path = "../support/skips.rs"]
 mod skips;
 mod stores;
@@ -37,6 +38,7 @@ mod topics;
 mod tree_model;
 #[cfg(target_os = "linux")]
 mod upgrades;
+mod values;
 #[cfg(feature = "web")]
 mod web;
 

@@ -6,8 +6,6 @@
 //! - `buffers`, to which `meta` refers by index.
 //! - `refs`, the object references within the value, which keep their objects alive.
 //!
-//! MessagePack does not distinguish some values: `Some(None)` and `Some(())` are read as `None`.
-//!
 //! Types with two forms, such as `IpAddr` and `Uuid`, use the human-readable one, because serde reads the content of tagged,
 //! untagged and flattened types only in that form.
 //!
@@ -17,17 +15,19 @@
 use std::{any::Any, cell::Cell, sync::Arc};
 
 use bytes::Bytes;
-use serde::{
-    de::{DeserializeOwned, IgnoredAny},
-    Deserialize, Serialize,
-};
+use serde::{de::DeserializeOwned, Serialize};
+
+use self::{reader::Reader, writer::Writer};
 
 pub(crate) mod context;
 mod gather;
 pub(crate) mod raw;
+mod reader;
 mod ref_index;
+pub mod stored;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use gather::decode_all;
 pub(crate) use ref_index::BufferIndex;
@@ -226,12 +226,9 @@ pub fn decode<T: DeserializeOwned + 'static>(parts: &Parts) -> Result<T, CodecEr
     }
     // A number has no buffers and no references.
     let _decoding = raw::scalar_bytes_max::<T>().is_none().then(|| context::Decoding::begin(parts));
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(&*parts.meta).with_human_readable();
-    let value = T::deserialize(&mut deserializer)?;
-    match IgnoredAny::deserialize(&mut deserializer) {
-        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
-        Ok(_) | Err(_) => Err(CodecError::TrailingBytes),
-    }
+    let mut reader = Reader::new(&parts.meta, true);
+    let value = reader.read()?;
+    reader.bytes.is_empty().then_some(value).ok_or(CodecError::TrailingBytes)
 }
 
 /// For the `Serialize` implementations of object references: registers the reference and returns its index. `None` if this codec is
@@ -259,7 +256,7 @@ thread_local! {
 }
 
 fn write<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
-    value.serialize(&mut rmp_serde::Serializer::new(bytes).with_struct_map().with_human_readable())
+    value.serialize(&mut Writer::new(bytes, true))
 }
 
 /// Encodes a value into one vector, without out-of-band buffers and object references.
@@ -283,7 +280,7 @@ pub fn to_vec<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// [`CodecError::Decode`].
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let _outside = context::Outside::begin();
-    Ok(T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable())?)
+    Ok(Reader::new(bytes, true).read()?)
 }
 
 fn structured<T: Serialize + 'static>(value: &T) -> Result<Encoded, CodecError> {

@@ -169,7 +169,7 @@ impl Drop for ErrorValue {
 impl Serialize for ErrorValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.encode();
-        self.encoded.get().serialize(serializer)
+        self.encoded.get().and_then(Option::as_ref).serialize(serializer)
     }
 }
 

@@ -5,7 +5,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::{context, raw, CodecError, Parts};
+use super::{context, raw, reader::Reader, CodecError, Parts};
 
 type Error = rmp_serde::decode::Error;
 
@@ -15,12 +15,15 @@ type Error = rmp_serde::decode::Error;
 ///
 /// Any [`CodecError`] other than `Encode`.
 pub fn decode_all<T: DeserializeOwned + 'static>(elements: &[Parts]) -> Result<T, CodecError> {
-    Ok(T::deserialize(Elements(elements.iter()))?)
+    Ok(Reader::new(&[], true).run(|reader| T::deserialize(Elements { parts: elements.iter(), reader }))?)
 }
 
-struct Elements<'a>(std::slice::Iter<'a, Parts>);
+struct Elements<'r, 'de> {
+    parts: std::slice::Iter<'de, Parts>,
+    reader: &'r mut Reader<'de>,
+}
 
-impl<'de> Deserializer<'de> for Elements<'de> {
+impl<'de> Deserializer<'de> for Elements<'_, 'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -33,21 +36,21 @@ impl<'de> Deserializer<'de> for Elements<'de> {
     }
 }
 
-impl<'de> SeqAccess<'de> for Elements<'de> {
+impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(parts) = self.0.next() else { return Ok(None) };
+        let Some(parts) = self.parts.next() else { return Ok(None) };
         if raw::is_raw(parts) {
             return seed.deserialize(RawElement(parts)).map(Some);
         }
         let _decoding = context::Decoding::begin(parts);
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(&*parts.meta).with_human_readable();
-        seed.deserialize(&mut deserializer).map(Some)
+        self.reader.bytes = &parts.meta;
+        seed.deserialize(&mut *self.reader).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.0.len())
+        Some(self.parts.len())
     }
 }
 

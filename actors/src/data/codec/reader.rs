@@ -1,0 +1,460 @@
+//! Reads what the [writer](super::writer) or `rmp_serde` has written.
+//!
+//! Invariant: it accepts the conversions that `rmp_serde` accepts, such as bytes for a sequence. Stored values of changed types need them.
+
+use std::{any::type_name, io::ErrorKind::UnexpectedEof};
+
+use rmp::{decode, Marker};
+use rmp_serde::decode::Error;
+use serde::{
+    de::{self, value::SeqDeserializer, DeserializeSeed, IntoDeserializer, Visitor},
+    forward_to_deserialize_any, Deserialize,
+};
+
+use super::writer::{MARK, NIL};
+
+/// The depth at which arrays and maps are refused.
+const DEPTH_MAX: u16 = 1_024;
+
+/// Takes a value from the start of the bytes, if it is to be presented as this text.
+type TakeAsText = fn(&mut &[u8]) -> Option<String>;
+
+pub(super) struct Reader<'de> {
+    /// The bytes that are not read yet.
+    pub(super) bytes: &'de [u8],
+    pub(super) depth_left: u16,
+    /// Applies to values that are requested without a type.
+    pub(super) take_as_text: Option<TakeAsText>,
+    /// Whether a value was requested without a type, as by tagged, untagged and flattened types, or was a mark.
+    pub(super) has_untyped: bool,
+    /// Whether the type has ignored a value.
+    pub(super) has_ignored: bool,
+    is_human_readable: bool,
+    /// The visitors that get one `Some` less than a mark has; see [`Reader::run`].
+    adding_some: Vec<&'static str>,
+    /// The last visitor that may have failed because of a mark.
+    suspect: Option<&'static str>,
+}
+
+impl<'de> Reader<'de> {
+    #[inline]
+    pub(super) fn new(bytes: &'de [u8], is_human_readable: bool) -> Self {
+        Self {
+            bytes,
+            depth_left: DEPTH_MAX,
+            take_as_text: None,
+            has_untyped: false,
+            has_ignored: false,
+            is_human_readable,
+            adding_some: Vec::new(),
+            suspect: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn read<T: Deserialize<'de>>(&mut self) -> Result<T, Error> {
+        self.run(|reader| T::deserialize(reader))
+    }
+
+    /// A common `deserialize_with` for `Option<Option<T>>` reads the inner option, and adds the outer `Some` itself. It fails at
+    /// a mark. Then `read` runs again, and that visitor gets one `Some` less.
+    #[inline]
+    pub(super) fn run<T>(&mut self, read: impl Fn(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        let bytes = self.bytes;
+        loop {
+            let result = read(self);
+            match self.suspect.take() {
+                Some(visitor) if result.is_err() && !self.adding_some.contains(&visitor) => {
+                    self.adding_some.push(visitor)
+                }
+                _ => return result,
+            }
+            self.bytes = bytes;
+        }
+    }
+
+    #[inline]
+    fn peek(&self) -> Result<Marker, Error> {
+        self.bytes
+            .first()
+            .map(|byte| Marker::from_u8(*byte))
+            .ok_or_else(|| Error::InvalidMarkerRead(UnexpectedEof.into()))
+    }
+
+    #[inline]
+    fn take(&mut self, len: u32) -> Result<&'de [u8], Error> {
+        self.bytes.split_off(..len as usize).ok_or_else(|| Error::InvalidDataRead(UnexpectedEof.into()))
+    }
+
+    #[inline]
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        let (taken, rest) =
+            self.bytes.split_first_chunk().ok_or_else(|| Error::InvalidDataRead(UnexpectedEof.into()))?;
+        self.bytes = rest;
+        Ok(*taken)
+    }
+
+    #[inline]
+    fn take_prefix<const N: usize>(&mut self, prefix: [u8; N]) -> bool {
+        self.bytes.strip_prefix(&prefix).map(|rest| self.bytes = rest).is_some()
+    }
+
+    #[inline]
+    fn take_mark(&mut self, visitor: &'static str) -> Result<Option<Somes>, Error> {
+        if !self.take_prefix(MARK) {
+            return Ok(None);
+        }
+        self.has_untyped = true;
+        let [somes] = self.take_array()?;
+        Ok(Some(Somes(somes.saturating_sub(self.adding_some.contains(&visitor).into()))))
+    }
+
+    fn binary(&mut self) -> Result<&'de [u8], Error> {
+        let len = decode::read_bin_len(&mut self.bytes)?;
+        self.take(len)
+    }
+
+    fn wide(&mut self) -> Result<i128, Error> {
+        match self.peek()? {
+            Marker::Bin8 => self.binary()?.try_into().map(i128::from_be_bytes).map_err(|_| Error::LengthMismatch(16)),
+            _ => Ok(decode::read_int(&mut self.bytes)?),
+        }
+    }
+
+    fn scalar<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let [marker] = self.take_array()?;
+        match Marker::from_u8(marker) {
+            Marker::Null => visitor.visit_unit(),
+            Marker::True => visitor.visit_bool(true),
+            Marker::False => visitor.visit_bool(false),
+            Marker::FixPos(value) => visitor.visit_u8(value),
+            Marker::FixNeg(value) => visitor.visit_i8(value),
+            Marker::U8 => visitor.visit_u8(u8::from_be_bytes(self.take_array()?)),
+            Marker::U16 => visitor.visit_u16(u16::from_be_bytes(self.take_array()?)),
+            Marker::U32 => visitor.visit_u32(u32::from_be_bytes(self.take_array()?)),
+            Marker::U64 => visitor.visit_u64(u64::from_be_bytes(self.take_array()?)),
+            Marker::I8 => visitor.visit_i8(i8::from_be_bytes(self.take_array()?)),
+            Marker::I16 => visitor.visit_i16(i16::from_be_bytes(self.take_array()?)),
+            Marker::I32 => visitor.visit_i32(i32::from_be_bytes(self.take_array()?)),
+            Marker::I64 => visitor.visit_i64(i64::from_be_bytes(self.take_array()?)),
+            Marker::F32 => visitor.visit_f32(f32::from_be_bytes(self.take_array()?)),
+            Marker::F64 => visitor.visit_f64(f64::from_be_bytes(self.take_array()?)),
+            other => Err(Error::TypeMismatch(other)),
+        }
+    }
+
+    /// Reads the header of a value, unless it is a scalar.
+    #[inline]
+    fn header(&mut self) -> Result<ValueHeader<'de>, Error> {
+        use Marker as M;
+        Ok(match self.peek()? {
+            M::FixStr(len) => ValueHeader::Text(&self.take(1 + u32::from(len))?[1..]),
+            M::Str8 | M::Str16 | M::Str32 => {
+                let len = decode::read_str_len(&mut self.bytes)?;
+                ValueHeader::Text(self.take(len)?)
+            }
+            M::Bin8 | M::Bin16 | M::Bin32 => ValueHeader::Binary(self.binary()?),
+            M::FixArray(_) | M::Array16 | M::Array32 => ValueHeader::Array(decode::read_array_len(&mut self.bytes)?),
+            M::FixMap(_) | M::Map16 | M::Map32 => ValueHeader::Map(decode::read_map_len(&mut self.bytes)?),
+            M::FixExt1 | M::FixExt2 | M::FixExt4 | M::FixExt8 | M::FixExt16 | M::Ext8 | M::Ext16 | M::Ext32 => {
+                let meta = decode::read_ext_meta(&mut self.bytes)?;
+                ValueHeader::Extension(meta.typeid, self.take(meta.size)?)
+            }
+            _ => ValueHeader::Scalar,
+        })
+    }
+
+    fn value<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        match self.header()? {
+            ValueHeader::Scalar => self.scalar(visitor),
+            ValueHeader::Text(text) => visitor.visit_borrowed_str(std::str::from_utf8(text)?),
+            ValueHeader::Binary(bytes) => visitor.visit_borrowed_bytes(bytes),
+            ValueHeader::Array(len) => self.nested(len, |entries| visitor.visit_seq(entries)),
+            ValueHeader::Map(len) => self.nested(len, |entries| visitor.visit_map(entries)),
+            ValueHeader::Extension(kind, data) => visit_extension(kind, data, visitor),
+        }
+    }
+
+    fn sequence<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        match self.peek()? {
+            Marker::Bin8 | Marker::Bin16 | Marker::Bin32 => {
+                visitor.visit_seq(SeqDeserializer::new(self.binary()?.iter().copied()))
+            }
+            _ => self.value(visitor),
+        }
+    }
+
+    #[inline]
+    fn nested<T>(
+        &mut self,
+        len: u32,
+        visit: impl FnOnce(&mut Entries<'_, 'de>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        if self.depth_left <= 1 {
+            return Err(Error::DepthLimitExceeded);
+        }
+        self.depth_left -= 1;
+        let mut entries = Entries { reader: self, left: len };
+        let result = visit(&mut entries);
+        let left = entries.left;
+        self.depth_left += 1;
+        if left > 0 && result.is_ok() {
+            return Err(Error::LengthMismatch(len - left));
+        }
+        result
+    }
+}
+
+enum ValueHeader<'de> {
+    Scalar,
+    Text(&'de [u8]),
+    Binary(&'de [u8]),
+    Array(u32),
+    Map(u32),
+    Extension(i8, &'de [u8]),
+}
+
+macro_rules! read_by {
+    ($read:ident: $($method:ident($($unused:ty),*))+) => {
+        $(#[inline]
+        fn $method<V: Visitor<'de>>(self, $(_: $unused,)* visitor: V) -> Result<V::Value, Error> {
+            self.$read(visitor)
+        })+
+    };
+}
+
+impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
+    type Error = Error;
+
+    fn is_human_readable(&self) -> bool {
+        self.is_human_readable
+    }
+
+    read_by! { scalar:
+        deserialize_bool() deserialize_f32() deserialize_f64()
+        deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64()
+        deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64()
+    }
+    read_by! { value:
+        deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
+        deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_map()
+    }
+    read_by! { sequence:
+        deserialize_seq() deserialize_tuple(usize) deserialize_tuple_struct(&'static str, usize)
+        deserialize_struct(&'static str, &'static [&'static str])
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.has_untyped = true;
+        if let Some(somes) = self.take_mark(type_name::<V>())? {
+            // Serde buffers such a value, so a failure comes later.
+            self.suspect = Some(type_name::<V>());
+            return somes.deserialize_any(visitor);
+        }
+        match self.take_as_text.and_then(|take| take(&mut self.bytes)) {
+            Some(text) => visitor.visit_string(text),
+            None => self.value(visitor),
+        }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.has_ignored = true;
+        self.value(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.take_prefix([NIL]) {
+            return visitor.visit_none();
+        }
+        match self.take_mark(type_name::<V>())? {
+            Some(somes) => somes.deserialize_option(visitor).inspect_err(|_| self.suspect = Some(type_name::<V>())),
+            None => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_i128(self.wide()?)
+    }
+
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_u128(self.wide()? as u128)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        match self.take_prefix([Marker::FixArray(0).to_u8()]) {
+            true => visitor.visit_unit(),
+            false => self.value(visitor),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
+        if name != rmp_serde::MSGPACK_EXT_STRUCT_NAME {
+            return visitor.visit_newtype_struct(self);
+        }
+        let marker = self.peek()?;
+        let ValueHeader::Extension(kind, data) = self.header()? else { return Err(Error::TypeMismatch(marker)) };
+        visit_extension(kind, data, visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let has_content = self.take_prefix([Marker::FixMap(1).to_u8()]);
+        visitor.visit_enum(Variant { reader: self, has_content })
+    }
+}
+
+/// The rest of an array or a map.
+struct Entries<'r, 'de> {
+    reader: &'r mut Reader<'de>,
+    left: u32,
+}
+
+impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        seed.deserialize(&mut *self.reader).map(Some)
+    }
+
+    #[inline]
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.reader.bytes.len().min(self.left as usize))
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    #[inline]
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.reader)
+    }
+
+    #[inline]
+    fn size_hint(&self) -> Option<usize> {
+        de::SeqAccess::size_hint(self)
+    }
+}
+
+struct Variant<'r, 'de> {
+    reader: &'r mut Reader<'de>,
+    has_content: bool,
+}
+
+impl<'r, 'de> Variant<'r, 'de> {
+    #[inline]
+    fn content(self) -> Result<&'r mut Reader<'de>, Error> {
+        let missing = || de::Error::invalid_type(de::Unexpected::UnitVariant, &"a variant with content");
+        self.has_content.then_some(self.reader).ok_or_else(missing)
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        Ok((seed.deserialize(&mut *self.reader)?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn unit_variant(self) -> Result<(), Error> {
+        if self.has_content {
+            decode::read_nil(&mut self.reader.bytes)?;
+        }
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.content()?)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+        self.content()?.sequence(visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+        self.content()?.sequence(visitor)
+    }
+}
+
+/// A `nil` within this number of `Some`s.
+struct Somes(u8);
+
+impl<'de> de::Deserializer<'de> for Somes {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0 {
+            0 => visitor.visit_unit(),
+            somes => visitor.visit_some(Self(somes - 1)),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0 {
+            0 => visitor.visit_none(),
+            _ => self.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct
+        seq tuple tuple_struct map struct enum identifier ignored_any
+    }
+}
+
+/// Serde's form of an extension is a newtype around a pair.
+fn visit_extension<'de, V: Visitor<'de>>(kind: i8, data: &'de [u8], visitor: V) -> Result<V::Value, Error> {
+    visitor
+        .visit_newtype_struct(SeqDeserializer::new([ExtensionPart::Kind(kind), ExtensionPart::Data(data)].into_iter()))
+}
+
+enum ExtensionPart<'de> {
+    Kind(i8),
+    Data(&'de [u8]),
+}
+
+impl<'de> IntoDeserializer<'de, Error> for ExtensionPart<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> de::Deserializer<'de> for ExtensionPart<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self {
+            Self::Kind(kind) => visitor.visit_i8(kind),
+            Self::Data(data) => visitor.visit_borrowed_bytes(data),
+        }
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
+    }
+}

@@ -1,0 +1,126 @@
+//! The stored form of a user's value: the state, events, messages and keys of entities, and the messages of durable topics.
+//!
+//! | version | bytes |
+//! |---|---|
+//! | 1 | MessagePack with named fields, in serde's compact form, without marks for `Some(None)` |
+//! | 2 | `0xC1`, `2`, and the form of [`to_vec`](super::to_vec). MessagePack never uses `0xC1` |
+//!
+//! Invariants:
+//! - A value is written in the lowest version from which it reads back. If there is none, it is refused.
+//! - A key always has version 1, since its bytes identify its entity.
+
+use std::net::{IpAddr, SocketAddr};
+
+use rmp_serde::{decode, encode};
+use serde::{
+    de::{DeserializeOwned, IgnoredAny},
+    Serialize,
+};
+
+use super::{
+    raw::RAW_MARKER,
+    reader::Reader,
+    writer::{shape_of, Writer},
+};
+
+const VERSION: u8 = 2;
+/// The depth at which arrays and maps are refused.
+const DEPTH_MAX: u16 = 512;
+
+/// Why a value cannot be stored or loaded.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoredValueError {
+    #[error(transparent)]
+    Encode(#[from] encode::Error),
+    #[error(transparent)]
+    Decode(#[from] decode::Error),
+    #[error("it is nested {DEPTH_MAX} levels deep")]
+    TooDeep,
+    #[error("its type cannot read it back: {0}")]
+    Unreadable(#[source] decode::Error),
+    #[error("its type reads it back as another value; check its untagged enums and flattened fields")]
+    Changed,
+    #[error("a key with `Some(None)` or `Some(())` would name the same entity as one with `None`; use an enum")]
+    AmbiguousKey,
+    #[error("it has encoding {0}, and this build reads up to {VERSION}; use a newer release of actinic")]
+    Version(u8),
+}
+
+/// Appends a key.
+///
+/// # Errors
+/// `Encode` or `AmbiguousKey`.
+#[inline]
+pub fn write_key<T: Serialize>(key: &T, into: &mut Vec<u8>) -> Result<(), StoredValueError> {
+    let mut writer = Writer::new(into, false);
+    key.serialize(&mut writer)?;
+    match writer.has_marks {
+        true => Err(StoredValueError::AmbiguousKey),
+        false => Ok(()),
+    }
+}
+
+/// Appends a value, and reads it back.
+///
+/// # Errors
+/// `Encode`, `TooDeep`, `Unreadable` or `Changed`.
+pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> Result<(), StoredValueError> {
+    let start = into.len();
+    let mut writer = Writer::new(into, false);
+    value.serialize(&mut writer)?;
+    if !writer.has_marks && check(value, &into[start..]).is_ok() {
+        return Ok(());
+    }
+    into.truncate(start);
+    into.extend([RAW_MARKER, VERSION]);
+    super::write(value, into)?;
+    check(value, &into[start..])
+}
+
+fn check<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<(), StoredValueError> {
+    // A deeper value could exhaust the stack of a load. Few values have so many bytes that can begin an array or a map.
+    if bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf)).nth(usize::from(DEPTH_MAX) - 1).is_some() {
+        let mut reader = reader_of(bytes)?;
+        reader.depth_left = DEPTH_MAX;
+        reader.read::<IgnoredAny>().map_err(|_| StoredValueError::TooDeep)?;
+    }
+    let mut reader = reader_of(bytes)?;
+    let loaded: T = reader.read().map_err(StoredValueError::Unreadable)?;
+    // Serde guesses only at values without a type. A type with `skip_deserializing` loads as another value on purpose.
+    match reader.has_untyped && !reader.has_ignored && shape_of(value) != shape_of(&loaded) {
+        true => Err(StoredValueError::Changed),
+        false => Ok(()),
+    }
+}
+
+/// Reads a value or a key of any version.
+///
+/// # Errors
+/// `Decode` or `Version`.
+pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoredValueError> {
+    reader_of(bytes)?.read().or_else(|error| {
+        let mut reader = reader_of(bytes)?;
+        reader.take_as_text = Some(take_address);
+        reader.read().map_err(|_| error.into())
+    })
+}
+
+fn reader_of(bytes: &[u8]) -> Result<Reader<'_>, StoredValueError> {
+    match bytes {
+        [RAW_MARKER, VERSION, value @ ..] => Ok(Reader::new(value, true)),
+        [RAW_MARKER, version, ..] => Err(StoredValueError::Version(*version)),
+        _ => Ok(Reader::new(bytes, false)),
+    }
+}
+
+/// Version 1 has addresses in their compact form. Within tagged, untagged and flattened types, serde reads only their text.
+fn take_address(bytes: &mut &[u8]) -> Option<String> {
+    fn take<A: DeserializeOwned + ToString>(bytes: &mut &[u8]) -> Option<String> {
+        let mut reader = Reader::new(bytes, false);
+        let address: A = reader.read().ok()?;
+        *bytes = reader.bytes;
+        Some(address.to_string())
+    }
+    take::<IpAddr>(bytes).or_else(|| take::<SocketAddr>(bytes))
+}

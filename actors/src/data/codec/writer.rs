@@ -1,0 +1,323 @@
+//! Writes the values of users as MessagePack with named fields.
+//!
+//! MessagePack has one `nil` for `None`, `Some(None)` and `Some(())`. So a `nil` within `Some` becomes a *mark*: the extension `S`, with
+//! the number of `Some`s around it.
+//!
+//! Invariant: a value without a mark has the bytes that `rmp_serde` writes. The keys of stored entities depend on that.
+
+use rmp::encode;
+use rmp_serde::encode::Error;
+use serde::{ser, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(super) const NIL: u8 = 0xC0;
+/// A mark without its last byte, the number.
+pub(super) const MARK: [u8; 2] = [0xD4, b'S'];
+
+pub(super) struct Writer<'a> {
+    bytes: &'a mut Vec<u8>,
+    is_human_readable: bool,
+    pub(super) has_marks: bool,
+    /// Only for [`shape_of`].
+    shape: Option<u64>,
+}
+
+/// A hash of the types, fields and variants within a value. It ignores their order, which a `HashMap` does not keep.
+pub(super) fn shape_of<T: Serialize>(value: &T) -> Option<u64> {
+    let mut bytes = Vec::new();
+    let mut writer = Writer { shape: Some(0), ..Writer::new(&mut bytes, false) };
+    value.serialize(&mut writer).ok().and(writer.shape)
+}
+
+impl<'a> Writer<'a> {
+    #[inline]
+    pub(super) fn new(bytes: &'a mut Vec<u8>, is_human_readable: bool) -> Self {
+        Self { bytes, is_human_readable, has_marks: false, shape: None }
+    }
+
+    #[inline]
+    fn add_to_shape(&mut self, name: &str) {
+        #[cold]
+        fn add(shape: &mut u64, name: &str) {
+            *shape = shape.wrapping_add(xxh3_64(name.as_bytes()));
+        }
+        if let Some(shape) = &mut self.shape {
+            add(shape, name);
+        }
+    }
+
+    #[inline]
+    fn name(&mut self, name: &str) -> Result<(), Error> {
+        self.add_to_shape(name);
+        Ok(encode::write_str(self.bytes, name)?)
+    }
+
+    #[inline]
+    fn variant(&mut self, name: &str) -> Result<(), Error> {
+        encode::write_map_len(self.bytes, 1)?;
+        self.name(name)
+    }
+
+    #[inline]
+    fn begin(&mut self, name: &str, is_map: bool, len: Option<usize>) -> Result<Collection<'_, 'a>, Error> {
+        self.add_to_shape(name);
+        let header_at = match len {
+            Some(len) => write_header(self.bytes, is_map, len).map(|()| None)?,
+            None => Some(self.bytes.len()),
+        };
+        Ok(Collection { writer: self, is_map, header_at, len: 0 })
+    }
+
+    /// The bytes from `start` on are the content of a `Some`.
+    #[inline]
+    fn mark_if_nil(&mut self, start: usize) -> Result<(), Error> {
+        let somes = match self.bytes[start..] {
+            [NIL] => 1,
+            [marker, kind, somes] if [marker, kind] == MARK => somes.checked_add(1).ok_or(Error::DepthLimitExceeded)?,
+            _ => return Ok(()),
+        };
+        self.bytes.truncate(start);
+        self.bytes.extend([MARK[0], MARK[1], somes]);
+        self.has_marks = true;
+        Ok(())
+    }
+
+    /// The bytes from `start` on are a pair of a type and data, which is serde's form of an extension.
+    fn convert_to_extension(&mut self, start: usize) -> Result<(), Error> {
+        let mut pair = &self.bytes[start..];
+        let header = (
+            rmp::decode::read_array_len(&mut pair),
+            rmp::decode::read_int(&mut pair),
+            rmp::decode::read_bin_len(&mut pair),
+        );
+        let (Ok(2), Ok(kind), Ok(len)) = header else { return Err(Error::InvalidDataModel("expected i8 and bytes")) };
+        let data = self.bytes.len() - pair.len()..self.bytes.len();
+        encode::write_ext_meta(self.bytes, len, kind)?;
+        self.bytes.extend_from_within(data.clone());
+        self.bytes.drain(start..data.end);
+        Ok(())
+    }
+}
+
+#[inline]
+fn checked_len(len: usize) -> Result<u32, Error> {
+    u32::try_from(len).map_err(|_| Error::InvalidDataModel("a length exceeds 32 bits"))
+}
+
+#[inline]
+fn write_header(bytes: &mut Vec<u8>, is_map: bool, len: usize) -> Result<(), Error> {
+    match is_map {
+        true => encode::write_map_len(bytes, checked_len(len)?)?,
+        false => encode::write_array_len(bytes, checked_len(len)?)?,
+    };
+    Ok(())
+}
+
+macro_rules! write_scalars {
+    ($($method:ident($value:ident: $type:ty) => $write:ident($written:expr);)+) => {
+        $(#[inline]
+        fn $method(self, $value: $type) -> Result<(), Error> {
+            self.add_to_shape(stringify!($method));
+            encode::$write(self.bytes, $written)?;
+            Ok(())
+        })+
+    };
+}
+
+impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Collection<'w, 'a>;
+    type SerializeTuple = Collection<'w, 'a>;
+    type SerializeTupleStruct = Collection<'w, 'a>;
+    type SerializeTupleVariant = Collection<'w, 'a>;
+    type SerializeMap = Collection<'w, 'a>;
+    type SerializeStruct = Collection<'w, 'a>;
+    type SerializeStructVariant = Collection<'w, 'a>;
+
+    fn is_human_readable(&self) -> bool {
+        self.is_human_readable
+    }
+
+    write_scalars! {
+        serialize_i8(value: i8) => write_sint(value.into());
+        serialize_i16(value: i16) => write_sint(value.into());
+        serialize_i32(value: i32) => write_sint(value.into());
+        serialize_i64(value: i64) => write_sint(value);
+        serialize_i128(value: i128) => write_bin(&value.to_be_bytes());
+        serialize_u8(value: u8) => write_uint(value.into());
+        serialize_u16(value: u16) => write_uint(value.into());
+        serialize_u32(value: u32) => write_uint(value.into());
+        serialize_u64(value: u64) => write_uint(value);
+        serialize_u128(value: u128) => write_bin(&value.to_be_bytes());
+        serialize_f32(value: f32) => write_f32(value);
+        serialize_f64(value: f64) => write_f64(value);
+        serialize_char(value: char) => write_str(value.encode_utf8(&mut [0; 4]));
+        serialize_str(value: &str) => write_str(checked_len(value.len()).map(|_| value)?);
+        serialize_bytes(value: &[u8]) => write_bin(checked_len(value.len()).map(|_| value)?);
+    }
+
+    #[inline]
+    fn serialize_bool(self, value: bool) -> Result<(), Error> {
+        self.add_to_shape("bool");
+        self.bytes.push(if value { rmp::Marker::True } else { rmp::Marker::False }.to_u8());
+        Ok(())
+    }
+
+    #[inline]
+    fn serialize_unit(self) -> Result<(), Error> {
+        self.add_to_shape("nil");
+        self.bytes.push(NIL);
+        Ok(())
+    }
+
+    #[inline]
+    fn serialize_none(self) -> Result<(), Error> {
+        self.serialize_unit()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.add_to_shape("Some");
+        let start = self.bytes.len();
+        value.serialize(&mut *self)?;
+        self.mark_if_nil(start)
+    }
+
+    #[inline]
+    fn serialize_unit_struct(self, name: &'static str) -> Result<(), Error> {
+        self.begin(name, false, Some(0))?.finish()
+    }
+
+    #[inline]
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<(), Error> {
+        self.name(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<(), Error> {
+        self.add_to_shape(name);
+        let start = self.bytes.len();
+        value.serialize(&mut *self)?;
+        if name == rmp_serde::MSGPACK_EXT_STRUCT_NAME {
+            self.convert_to_extension(start)?;
+        }
+        Ok(())
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        self.variant(variant)?;
+        value.serialize(self)
+    }
+
+    #[inline]
+    fn serialize_seq(self, len: Option<usize>) -> Result<Collection<'w, 'a>, Error> {
+        self.begin("sequence", false, len)
+    }
+
+    #[inline]
+    fn serialize_tuple(self, len: usize) -> Result<Collection<'w, 'a>, Error> {
+        self.begin("tuple", false, Some(len))
+    }
+
+    #[inline]
+    fn serialize_tuple_struct(self, name: &'static str, len: usize) -> Result<Collection<'w, 'a>, Error> {
+        self.begin(name, false, Some(len))
+    }
+
+    #[inline]
+    fn serialize_tuple_variant(
+        self,
+        name: &'static str,
+        _: u32,
+        variant: &'static str,
+        len: usize,
+    ) -> Result<Collection<'w, 'a>, Error> {
+        self.variant(variant)?;
+        self.begin(name, false, Some(len))
+    }
+
+    #[inline]
+    fn serialize_map(self, len: Option<usize>) -> Result<Collection<'w, 'a>, Error> {
+        self.begin("map", true, len)
+    }
+
+    #[inline]
+    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Collection<'w, 'a>, Error> {
+        self.begin(name, true, Some(len))
+    }
+
+    #[inline]
+    fn serialize_struct_variant(
+        self,
+        name: &'static str,
+        _: u32,
+        variant: &'static str,
+        len: usize,
+    ) -> Result<Collection<'w, 'a>, Error> {
+        self.variant(variant)?;
+        self.begin(name, true, Some(len))
+    }
+}
+
+/// An array or a map that is being written.
+pub(super) struct Collection<'w, 'a> {
+    writer: &'w mut Writer<'a>,
+    is_map: bool,
+    /// The place of the header, if the length is known only at the end.
+    header_at: Option<usize>,
+    len: usize,
+}
+
+impl Collection<'_, '_> {
+    #[inline]
+    fn finish(self) -> Result<(), Error> {
+        let Some(at) = self.header_at else { return Ok(()) };
+        let bytes = &mut *self.writer.bytes;
+        let content_len = bytes.len() - at;
+        write_header(bytes, self.is_map, self.len)?;
+        bytes[at..].rotate_left(content_len);
+        Ok(())
+    }
+}
+
+macro_rules! collections {
+    ($($kind:ident::$method:ident($($name:ident)?) $({ $other:item })?;)+) => {
+        $(impl ser::$kind for Collection<'_, '_> {
+            type Ok = ();
+            type Error = Error;
+
+            $($other)?
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<(), Error> {
+                $(self.writer.name($name)?;)?
+                self.len += 1;
+                value.serialize(&mut *self.writer)
+            }
+
+            #[inline]
+            fn end(self) -> Result<(), Error> {
+                self.finish()
+            }
+        })+
+    };
+}
+
+collections! {
+    SerializeSeq::serialize_element();
+    SerializeTuple::serialize_element();
+    SerializeTupleStruct::serialize_field();
+    SerializeTupleVariant::serialize_field();
+    SerializeStruct::serialize_field(name);
+    SerializeStructVariant::serialize_field(name);
+    SerializeMap::serialize_value() {
+        fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+            key.serialize(&mut *self.writer)
+        }
+    };
+}
