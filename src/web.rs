@@ -52,6 +52,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use actinic_actors::core_worker::CoreWorker;
 use actix_web::{
     dev::Server,
     http::{header, StatusCode},
@@ -65,7 +66,9 @@ pub use self::{
     requests::Requests,
     streams::{events, values, websocket},
 };
-use crate::{cancel_on_drop::CancelOnDrop, AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind};
+use crate::{
+    cancel_on_drop::CancelOnDrop, services::Services, AskError, Data, ObjectRef, Runtime, TaskError, TaskErrorKind,
+};
 
 /// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.
 const CLOSE_MIN: Duration = Duration::from_secs(2);
@@ -197,10 +200,12 @@ impl<T: Data> Future for JsonFuture<T> {
 
 /// A handler for readiness probes: status 200, or 503 once the runtime is drained, has ended, or has lost its cluster.
 ///
+/// If the program has a storage, each probe reads from it. The status is 503 while that fails or takes over five seconds.
+///
 /// # Errors
 /// If the runtime is not ready.
 pub async fn ready(rt: Runtime) -> Result<&'static str> {
-    match rt.is_draining() || rt.has_ended() {
+    match rt.is_draining() || rt.has_ended() || !Services::of(&rt.node).entities.is_storage_ready(&rt.node).await {
         true => Err(actinic_actors::runtime::services::refused_by_drain().into()),
         false => Ok("ready\n"),
     }
@@ -229,7 +234,7 @@ pub fn termination() -> impl Future<Output = ()> {
 /// After the timeout, running tasks and open connections each get two more seconds. Build the server with `disable_signals()`.
 ///
 /// # Errors
-/// Those of the server.
+/// Those of the server. If the runtime's node ends before `stop`, the server stops with `NotConnected`, so that the process can be replaced.
 pub async fn serve(
     server: Server,
     rt: Runtime,
@@ -238,16 +243,27 @@ pub async fn serve(
 ) -> std::io::Result<bool> {
     let handle = server.handle();
     let drain = async move {
-        stop.await;
+        if let Either::Right((error, _)) = future::select(pin!(stop), pin!(node_lost(&rt))).await {
+            drop(handle.stop(true));
+            return (Err(error), CLOSE_MIN);
+        }
         let began = Instant::now();
         let is_drained = tokio::task::spawn_blocking(move || rt.drain(timeout)).await.unwrap_or(false);
         drop(handle.stop(is_drained));
-        (is_drained, timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN))
+        (Ok(is_drained), timeout.saturating_sub(began.elapsed()).max(CLOSE_MIN))
     };
     match future::select(server, pin!(drain)).await {
         Either::Left((ended, _)) => ended.map(|()| false),
-        Either::Right(((is_drained, left), server)) => {
-            tokio::time::timeout(left, server).await.map_or(Ok(false), |ended| ended.map(|()| is_drained))
-        }
+        Either::Right(((drained, left), server)) => match tokio::time::timeout(left, server).await {
+            Ok(ended) => ended.and(drained),
+            Err(_) => drained.map(|_| false),
+        },
     }
+}
+
+/// Completes when the runtime has lost its node. It never connects again.
+async fn node_lost(rt: &Runtime) -> std::io::Error {
+    let Some(core) = CoreWorker::of(&rt.node) else { return future::pending().await };
+    let message = format!("the node of this service has ended ({}); start both again", core.node_lost().await);
+    std::io::Error::new(std::io::ErrorKind::NotConnected, message)
 }

@@ -431,6 +431,12 @@ impl Host {
 
     // --- tenures ---------------------------------------------------------------------------------------------------
 
+    /// The storage, if it is open. Blocks while partitions are loaded.
+    #[cfg(feature = "web")]
+    pub(super) fn storage(&self) -> Option<Arc<dyn Storage>> {
+        self.store.lock().storage.clone()
+    }
+
     /// Repeats a request to the storage while it fails, for a limited time.
     pub(super) fn patiently<T>(&self, request: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
         let (began, mut wait) = (Instant::now(), RETRY.0);

@@ -8,6 +8,7 @@ use std::{
 
 use actinic_actors::{
     error::TaskError,
+    gcs::FOLDER_LABEL,
     protocol::DrainStep,
     runtime::{
         actor::dropping_here, context, engine::Engine, services::refused_by_drain, shutdown::let_all_end, slot::Stored,
@@ -16,6 +17,8 @@ use actinic_actors::{
 };
 use parking_lot::Mutex;
 
+#[cfg(feature = "web")]
+use super::probe::StorageProbe;
 use super::{
     activation::Activation,
     address::Address,
@@ -25,7 +28,7 @@ use super::{
     keeper::Keeper,
     member::Member,
     remote_call::{submit_in_order, Origin},
-    tenure::Tenure,
+    tenure::{warn, Tenure},
     wire::{Action, Delivery, Message, Outcome, Urgency},
 };
 use crate::{
@@ -45,6 +48,8 @@ pub(super) enum Access {
 #[derive(Default)]
 pub(crate) struct EntitySystem {
     url: OnceLock<StorageUrl>,
+    #[cfg(feature = "web")]
+    probe: OnceLock<StorageProbe>,
     access: OnceLock<Result<Access, TaskError>>,
     /// On a cluster: keeps a host of this job on each node.
     keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
@@ -170,7 +175,27 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
     requested.and_then(|requested| requested).unwrap_or_else(ObjectRef::failed)
 }
 
+/// Warns if no node of the cluster keeps the control store on a disk.
+fn warn_if_in_memory(node: &Engine) {
+    let Ok(nodes) = node.gcs.nodes() else { return };
+    if !nodes.iter().any(|node| node.is_alive() && node.spec.labels.contains_key(FOLDER_LABEL)) {
+        warn(true, || {
+            "the state of durable entities is only in memory, and is lost when the cluster stops; start the nodes \
+             with `--gcs-folder`, or set `ACTINIC_STORAGE` or `RuntimeBuilder::storage`"
+                .to_owned()
+        });
+    }
+}
+
 impl EntitySystem {
+    /// Whether the storage answers, if the program uses one.
+    #[cfg(feature = "web")]
+    pub(crate) async fn is_storage_ready(&self, node: &Arc<Engine>) -> bool {
+        let Some(probe) = self.probe.get() else { return true };
+        let tested = probe.test(node.clone()).await;
+        tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
+    }
+
     fn url(&self, node: &Engine) -> StorageUrl {
         self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
     }
@@ -180,18 +205,23 @@ impl EntitySystem {
         class::check()?;
         let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
+        let has_durable = class::of_program().any(|class| class.is_durable());
+        #[cfg(feature = "web")]
+        if (is_set || has_durable) && (has_hosts || node.config.cluster.is_none()) {
+            self.probe.get_or_init(|| StorageProbe::new(url.clone()));
+        }
         if node.config.cluster.is_some() {
             if !has_hosts {
                 self.keeper.get_or_init(|| Keeper::start(node, None)).clone()?;
             } else if is_set || has_classes {
                 Keeper::check(node, url)?;
+                if has_durable && !is_set {
+                    warn_if_in_memory(node);
+                }
                 self.keeper(node)?;
                 Keeper::wait_for_takeover(node);
             }
-        } else if is_set
-            || class::of_program().any(|class| class.is_durable())
-            || (has_classes && Path::new(DEFAULT_FOLDER).is_dir())
-        {
+        } else if is_set || has_durable || (has_classes && Path::new(DEFAULT_FOLDER).is_dir()) {
             if let Access::Embedded(host) = access(node)? {
                 host.open()?;
             }
@@ -251,6 +281,8 @@ impl EntitySystem {
     }
 
     pub(crate) fn shut_down(&self, until: Instant) {
+        #[cfg(feature = "web")]
+        self.probe.get().into_iter().for_each(StorageProbe::close);
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.close();
         }

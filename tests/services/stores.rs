@@ -314,3 +314,48 @@ fn events_write_no_more_than_in_proportion_to_their_size() {
     let (bytes, rows) = store.with(|disk| (disk.bytes, disk.rows.len()));
     assert!(bytes < 5 * 3_000 * 100 && rows < 3_000, "{bytes} bytes, {rows} rows");
 }
+
+#[cfg(feature = "web")]
+#[test]
+fn a_service_is_not_ready_while_its_storage_fails() {
+    use actix_web::ResponseError;
+    let cluster = Cluster::local(1).unwrap();
+    for builder in [Runtime::builder(), Runtime::builder().address(cluster.address())] {
+        let rt = builder.storage("controlled:probed").init().unwrap();
+        let system = actix_web::rt::System::new();
+        let status = || {
+            system.block_on(actinic::web::ready(rt.clone())).map_or_else(|error| error.status_code().as_u16(), |_| 200)
+        };
+        assert_eq!(status(), 200);
+        Controlled::named("controlled:probed").with(|disk| disk.fails_next_scan = true);
+        assert_eq!([status(), status()], [503, 200]);
+    }
+}
+
+#[test]
+fn durable_state_in_the_memory_of_a_cluster_gives_a_warning() {
+    const ADDRESS: &str = "WARNED_CLUSTER";
+    if let Ok(address) = std::env::var(ADDRESS) {
+        return Runtime::builder().address(address).init().unwrap().shutdown();
+    }
+    let warns = |cluster: &Cluster, storage: &str| {
+        let mut program = std::process::Command::new(std::env::current_exe().unwrap());
+        program.args(["--exact", "stores::durable_state_in_the_memory_of_a_cluster_gives_a_warning", "--nocapture"]);
+        let output = program.env(ADDRESS, cluster.address()).env("ACTINIC_STORAGE", storage).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("is lost when the cluster stops")
+    };
+    let cluster = Cluster::local(1).unwrap();
+    assert!(warns(&cluster, ""));
+    assert!(!warns(&cluster, "control-store"));
+    if cfg!(feature = "rocksdb") {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(!warns(&Cluster::builder().gcs_folder(folder.path()).start(&[&[("CPU", 1.0)]]).unwrap(), ""));
+    }
+}
+
+/// Earlier versions can corrupt a database that several processes write.
+#[test]
+fn sqlite_has_no_race_at_the_reset_of_its_log() {
+    assert!(rusqlite::version_number() >= 3_051_003, "{}", rusqlite::version());
+}

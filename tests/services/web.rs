@@ -311,3 +311,18 @@ fn termination_catches_a_signal_before_its_first_poll() {
     child.args(["--exact", "web::termination_catches_a_signal_before_its_first_poll"]).env(IS_CHILD, "1");
     assert!(child.output().unwrap().status.success());
 }
+
+#[test]
+fn a_service_ends_with_an_error_when_its_node_is_killed() {
+    let mut cluster = actinic::cluster::Cluster::local(1).unwrap();
+    let rt = crate::on_cluster(&cluster);
+    let served = actix_web::rt::System::new().block_on(async {
+        let server = HttpServer::new(App::new).workers(1).disable_signals().bind("127.0.0.1:0").unwrap().run();
+        let never = async {
+            cluster.nodes()[0].kill().unwrap();
+            std::future::pending().await
+        };
+        tokio::time::timeout(crate::processes::PATIENCE, web::serve(server, rt, never, Duration::ZERO)).await
+    });
+    assert_eq!(served.unwrap().unwrap_err().kind(), std::io::ErrorKind::NotConnected);
+}
