@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A version is never zero.
-//! - Within a version, fields are only appended, with a serde default. So every build reads the records of older builds.
+//! - Every build reads the records of older builds. If the bytes of a stored record change, it gets a new version, and so does
+//!   [`FORMAT`](crate::store::FORMAT).
 //! - A record of a newer version gives an error that names both versions.
 //! - Decoding never panics.
 

@@ -241,7 +241,7 @@ pub enum ReplicaFailed {
     #[error("the consensus module failed")]
     Raft(#[from] raft::Error),
     /// The log is damaged.
-    #[error("the log of this replica is damaged: {0}; remove the replica from its group and add it anew, empty")]
+    #[error("the log of this replica is damaged: {0}; {remedy}", remedy = crate::store::DAMAGE_REMEDY)]
     Log(String),
     /// No thread could be started for the disk.
     #[error("no thread could be started for the control store's disk; check the limit on threads (ulimit -u)")]

@@ -30,6 +30,16 @@ pub(crate) use rocks::{damage, Generation};
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksOptions, RocksStore, StoreIdentity};
 
+/// The format of the rows that this build writes, and the newest one that it reads. A copy of the rows should include it.
+///
+/// Each row shows its own layout, so the rows of earlier formats are read as they are.
+pub const FORMAT: u32 = 2;
+
+/// The remedy for a damaged replica. It may be the only copy of its data.
+#[doc(hidden)]
+pub const DAMAGE_REMEDY: &str =
+    "keep its folder; if most replicas still run, add it anew with another folder, and otherwise restore a backup";
+
 pub type Row = (Bytes, Bytes);
 
 /// An ordered key-value store with several columns.
@@ -187,7 +197,7 @@ pub enum Unusable {
     #[error("another process uses it; end that process, or choose another folder")]
     InUse,
     /// The store belongs to another cluster.
-    #[error("it belongs to cluster {found}, not to {expected}; choose another folder, or empty this one")]
+    #[error("it belongs to cluster {found}, not to {expected}; choose another folder")]
     Foreign { found: String, expected: String },
     /// The store belongs to another replica or shard.
     #[error("it holds {found}, not {expected}; choose another folder")]
@@ -203,6 +213,6 @@ pub enum Unusable {
     #[error("the folder cannot be used: {0}")]
     Folder(#[source] std::io::Error),
     /// The store is damaged.
-    #[error("it is damaged: {0}; remove this replica from its group, empty the folder, and add it anew")]
+    #[error("it is damaged: {0}; {DAMAGE_REMEDY}")]
     Damaged(String),
 }

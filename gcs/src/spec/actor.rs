@@ -4,6 +4,8 @@
 //! - [`ActorState::Dead`] is final.
 //! - The incarnation is the number of restarts, so it only grows. Writes of an older incarnation are refused.
 
+mod layouts;
+
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use super::Limit;
 use crate::{ActorId, FunctionId, JobId, Millis, NodeId, ObjectId, ResourceSet, TaskId, WorkerId};
 
 /// The specification of an actor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ActorSpec {
     /// The id, derived from the creation task.
     pub id: ActorId,
@@ -37,14 +39,12 @@ pub struct ActorSpec {
     /// The maximum number of waiting calls.
     pub max_pending_calls: Limit,
     /// What happens to further calls.
-    #[serde(default)]
     pub overflow: OverflowPolicy,
     /// The number of calls between two checkpoints. `None` if there are no checkpoints.
     pub checkpoint_every: Option<u32>,
     /// The resources that the actor reserves for its life.
     pub resources: ResourceSet,
     /// The process that created and manages the actor. `None` in an embedded runtime.
-    #[serde(default)]
     pub owner: Option<ActorLocation>,
 }
 

@@ -99,18 +99,12 @@ impl RocksStore {
         open::open(path, identity, options).map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
     }
 
-    /// The replica that the store in `path` belongs to. No file changes.
+    /// The identity of the store in the folder `path`. No file changes.
     ///
     /// # Errors
-    /// [`StoreError::Unusable`].
+    /// [`StoreError::Unusable`] if the folder has no store, a damaged one, or one of a newer format.
     pub fn identity_of(path: &Path) -> Result<StoreIdentity, StoreError> {
-        let row = Db::open_for_read_only(&rocksdb::Options::default(), path, false)
-            .and_then(|db| db.get(identity::IDENTITY_KEY));
-        let missing = || super::Unusable::Damaged("it has no identity".to_owned());
-        let identity = row
-            .map_err(failure::unusable)
-            .and_then(|row| StoreIdentity::decoded(&row.unwrap_or_default()).ok_or_else(missing));
-        identity.map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
+        open::identity_of(path).map_err(|reason| StoreError::Unusable { path: path.to_owned(), reason })
     }
 
     /// The size of the store's files in bytes, without those that only a [view](Store::view) needs.

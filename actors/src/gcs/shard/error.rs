@@ -5,7 +5,7 @@ use std::error::Error;
 use actinic_gcs::{
     replica::ReplicaFailed,
     shard::ShardFailed,
-    store::{StoreError, Unusable},
+    store::{StoreError, Unusable, DAMAGE_REMEDY},
 };
 
 pub(super) fn describe(failure: &ReplicaFailed) -> String {
@@ -31,7 +31,7 @@ fn hint(failure: &ReplicaFailed) -> Option<&'static str> {
             ),
             // These errors contain their own advice.
             StoreError::Unusable { reason, .. } if !matches!(reason, Unusable::Folder(_)) => None,
-            StoreError::Corrupt { .. } => Some("remove the replica from its group, empty its folder, and add it anew"),
+            StoreError::Corrupt { .. } => Some(DAMAGE_REMEDY),
             _ => Some("check its device: the replica is opened again until that succeeds"),
         },
         _ => None,

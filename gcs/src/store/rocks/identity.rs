@@ -5,10 +5,7 @@
 
 use std::fmt;
 
-use super::super::Unusable;
-
-/// The format that this build writes, and the newest one that it reads.
-const FORMAT: u32 = 1;
+use super::super::{Unusable, FORMAT};
 
 pub(super) const FORMAT_KEY: &[u8] = b"format";
 pub(super) const IDENTITY_KEY: &[u8] = b"identity";
@@ -45,16 +42,19 @@ impl StoreIdentity {
         })
     }
 
-    /// Checks that this replica and this build may open a store with these values.
-    pub(super) fn check(self, format: &[u8], identity: &[u8]) -> Result<(), Unusable> {
+    /// The identity of a store with these values, if this build reads its format.
+    pub(super) fn stored(format: &[u8], identity: &[u8]) -> Result<Self, Unusable> {
         let format = format.try_into().map(u32::from_be_bytes);
         let format = format.map_err(|_| Unusable::Damaged("its format is not a number".to_owned()))?;
         // A newer format may encode identities differently, so it is checked first.
         if format > FORMAT {
             return Err(Unusable::Newer { found: format, supported: FORMAT });
         }
-        let found =
-            Self::decoded(identity).ok_or_else(|| Unusable::Damaged("its identity is not three numbers".to_owned()))?;
+        Self::decoded(identity).ok_or_else(|| Unusable::Damaged("its identity is not three numbers".to_owned()))
+    }
+
+    /// Checks that this replica may open the store of `found`.
+    pub(super) fn check(self, found: Self) -> Result<(), Unusable> {
         if found.cluster != self.cluster {
             let id = |cluster: u128| format!("{cluster:032x}");
             return Err(Unusable::Foreign { found: id(found.cluster), expected: id(self.cluster) });

@@ -1,7 +1,9 @@
 //! Opens a store: checks that the folder belongs to this replica, and removes an old stage, a partial installation and views.
 //!
-//! Invariants: no file changes before the identity is checked, except by the recovery of RocksDB itself; a folder with a damaged
-//! store is never treated as a new one.
+//! Invariants:
+//! - No file changes in a store of another replica or a newer format.
+//! - A store has the format of this build before this build writes a row, so older builds refuse it.
+//! - A folder with a damaged store is never treated as a new one.
 
 use std::{fs, os::unix::fs::DirBuilderExt, path::Path};
 
@@ -24,6 +26,12 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
     let cache = Cache::new_lru_cache(options.cache_bytes_max);
     let mut database = options.database().map_err(unusable)?;
     let families: Vec<String> = if path.join(CURRENT_FILE).try_exists().map_err(Unusable::Folder)? {
+        match identity_of(path) {
+            Ok(found) => identity.check(found)?,
+            Err(newer @ Unusable::Newer { .. }) => return Err(newer),
+            // The store is in use, damaged or incomplete. The steps below tell these apart.
+            Err(_) => {}
+        }
         wal::check(path)?;
         Db::list_cf(&database, path).map_err(unusable)?
     } else {
@@ -44,6 +52,16 @@ pub(super) fn open(path: &Path, identity: StoreIdentity, options: RocksOptions) 
     Ok(RocksStore { db, path: path.to_owned(), options, cache, families, dirty: false, failed: None })
 }
 
+/// Reads the identity without the recovery of RocksDB, which rewrites files.
+pub(super) fn identity_of(path: &Path) -> Result<StoreIdentity, Unusable> {
+    // The bindings would create a missing folder.
+    fs::metadata(path.join(CURRENT_FILE)).map_err(Unusable::Folder)?;
+    let options = RocksOptions::default().database().map_err(unusable)?;
+    let db = Db::open_cf_for_read_only(&options, path, [DEFAULT_COLUMN_FAMILY_NAME], false).map_err(unusable)?;
+    let read = |key| db.get(key).map_err(unusable)?.ok_or_else(|| Unusable::Damaged("it has no identity".to_owned()));
+    StoreIdentity::stored(&read(FORMAT_KEY)?, &read(IDENTITY_KEY)?)
+}
+
 /// Refuses a folder with tables or logs, but without `CURRENT`: RocksDB would create a new store there.
 fn refuse_remains(path: &Path) -> Result<(), Unusable> {
     for entry in fs::read_dir(path).map_err(Unusable::Folder)? {
@@ -56,17 +74,22 @@ fn refuse_remains(path: &Path) -> Result<(), Unusable> {
     Ok(())
 }
 
-/// Checks the identity, or writes it to a new store. Returns the current generation.
+/// Checks the identity, or writes it to a new store. Raises an earlier format. Returns the current generation.
 fn read_head(db: &Db, identity: StoreIdentity) -> Result<Generation, Unusable> {
     let read = |key| db.get(key).map_err(unusable);
     match (read(FORMAT_KEY)?, read(IDENTITY_KEY)?, read(GENERATION_KEY)?) {
         (Some(format), Some(found), generation) => {
-            identity.check(&format, &found)?;
+            identity.check(StoreIdentity::stored(&format, &found)?)?;
             let generation = generation.as_deref().and_then(Generation::decoded);
-            generation.ok_or_else(|| Unusable::Damaged("its generation is neither of two".to_owned()))
+            let generation =
+                generation.ok_or_else(|| Unusable::Damaged("its generation is neither of two".to_owned()))?;
+            if format != format_encoded() {
+                write_head(db, identity, generation)?;
+            }
+            Ok(generation)
         }
         (None, None, None) if is_empty(db)? => {
-            write_head(db, identity)?;
+            write_head(db, identity, Generation::Even)?;
             Ok(Generation::Even)
         }
         _ => Err(Unusable::Damaged("it has no identity".to_owned())),
@@ -86,11 +109,11 @@ fn is_empty(db: &Db) -> Result<bool, Unusable> {
     Ok(true)
 }
 
-fn write_head(db: &Db, identity: StoreIdentity) -> Result<(), Unusable> {
+fn write_head(db: &Db, identity: StoreIdentity, generation: Generation) -> Result<(), Unusable> {
     let mut head = WriteBatch::default();
     head.put(FORMAT_KEY, format_encoded());
     head.put(IDENTITY_KEY, identity.encoded());
-    head.put(GENERATION_KEY, Generation::Even.encoded());
+    head.put(GENERATION_KEY, generation.encoded());
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
     db.write_opt(head, &synced).map_err(unusable)

@@ -49,7 +49,30 @@ fn a_newer_format_is_refused() {
     let root = TempDir::new().unwrap();
     open(root.path());
     raw(root.path()).put(b"format", 9_u32.to_be_bytes()).unwrap();
-    assert!(matches!(reason(root.path(), IDENTITY), Unusable::Newer { found: 9, supported: 1 }));
+    let files = || -> std::collections::BTreeMap<_, _> {
+        let paths = fs::read_dir(root.path()).unwrap().map(|entry| entry.unwrap().path());
+        paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    };
+    // First the format is in the log. Then it is in a table, beside an unknown column.
+    for column in ["one", "two"] {
+        let before = files();
+        assert!(matches!(reason(root.path(), IDENTITY), Unusable::Newer { found: 9, supported: 2 }));
+        assert!(files() == before, "a file has changed");
+        raw(root.path()).create_cf(column, &Options::default()).unwrap();
+    }
+}
+
+#[test]
+fn an_earlier_format_is_raised_and_keeps_its_generation() {
+    let root = TempDir::new().unwrap();
+    let mut store = open(root.path());
+    store.stage(&[(Column::Jobs, "key".into(), "value".into())]).unwrap();
+    store.install(Batch::new()).unwrap();
+    drop(store);
+    raw(root.path()).put(b"format", 1_u32.to_be_bytes()).unwrap();
+    open(root.path());
+    assert_eq!(raw(root.path()).get(b"format").unwrap().unwrap(), crate::store::FORMAT.to_be_bytes());
+    assert!(open(root.path()).get(Column::Jobs, b"key").unwrap().is_some());
 }
 
 #[test]
