@@ -39,6 +39,8 @@ use actix::{
 use futures::future::{select, Either};
 use tokio::sync::oneshot;
 
+#[doc(hidden)]
+pub use self::proxy::RegisteredMessage;
 use self::{
     delivery::{Delivery, Handled},
     host::Hosting,
@@ -49,6 +51,14 @@ pub use self::{
     spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
 };
 use crate::error::TaskError;
+
+/// A message that can be encoded. Implemented for every type with the required traits.
+pub trait RemoteMessage:
+    Message<Result: Send> + serde::Serialize + serde::de::DeserializeOwned + Send + 'static
+{
+}
+
+impl<M: Message<Result: Send> + serde::Serialize + serde::de::DeserializeOwned + Send + 'static> RemoteMessage for M {}
 
 /// Why a message has no answer.
 #[derive(Clone, thiserror::Error)]

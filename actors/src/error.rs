@@ -21,6 +21,10 @@ use crate::text::{shortened, ERROR_BYTES_MAX};
 #[serde(transparent)]
 pub struct TaskError(Arc<Failure>);
 
+// A panic cannot leave an error half changed: each part is set once.
+impl std::panic::UnwindSafe for TaskError {}
+impl std::panic::RefUnwindSafe for TaskError {}
+
 #[derive(Serialize, Deserialize)]
 struct Failure {
     kind: TaskErrorKind,

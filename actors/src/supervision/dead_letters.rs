@@ -15,6 +15,14 @@ pub enum DeadLetterReason {
     ActorDead,
     /// The mailbox was full. With the overflow policy `DropOldest`, this is the oldest message and not the new one.
     MailboxFull,
+    /// Only for programs that name it. The runtime never gives this reason.
+    DroppedAtRestart,
+    /// Only for programs that name it. The runtime never gives this reason.
+    DroppedAtShutdown,
+    /// Only for programs that name it. The runtime never gives this reason.
+    DroppedByCaller,
+    /// Only for programs that name it. The runtime never gives this reason.
+    Expired,
 }
 
 /// A message that was not delivered.
