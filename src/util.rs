@@ -8,6 +8,9 @@ mod queue;
 mod under_way;
 
 #[doc(hidden)]
+pub use actinic_actors::format::FormatVersion;
+
+#[doc(hidden)]
 pub use self::file_lock::FileLock;
 pub use self::{
     map::{map, map_unordered, Progress},

@@ -48,6 +48,7 @@ pub mod data;
 pub mod environment;
 pub mod error;
 pub mod event_queue;
+pub mod format;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod gcs;

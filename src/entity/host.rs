@@ -505,6 +505,7 @@ impl Host {
         if !self.has_lease() {
             return Err(StorageError::new(&store.url, "its host cannot reach the control store"));
         }
+        super::rows::check_format(&*storage, &store.url)?;
         for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
             let tenure = Tenure::load(&storage, *partition, epoch)?;
             *self.partitions[usize::from(*partition)].tenure.write() = Some(tenure);

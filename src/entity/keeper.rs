@@ -95,7 +95,7 @@ impl Keeper {
 
     /// Checks that the storage can be opened, and that the running jobs of the namespace belong to the same application.
     pub(super) fn check(node: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
-        drop(url.open(node, Role::Driver)?);
+        super::rows::check_format(&*url.open(node, Role::Driver)?, url)?;
         let classes = class_names();
         for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {

@@ -1,4 +1,4 @@
-//! The keys of a partition's rows, and changes of them. These formats are stored, so they never change.
+//! The keys of a partition's rows, and changes of them. A change of these formats needs a new [`FORMAT`].
 //!
 //! | key | value |
 //! |---|---|
@@ -9,12 +9,18 @@
 //! | `2 2` number | partition, message: an entry of the outbox |
 //! | `2 2` address name number | the same, for the tick of a reminder |
 //! | `2 3` address name | due time, period, message: a reminder |
+//! | `3`, in partition 0 | the version of these formats in decimal digits; missing in version 1 |
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 
 use std::{collections::BTreeMap, ops::Range};
 
-use crate::storage::{successor, Batch};
+use actinic_actors::format::FormatVersion;
+
+use crate::storage::{each_row, successor, Batch, Storage, StorageError, StorageUrl};
+
+/// The version of the keys and values in every kind of store.
+const FORMAT: FormatVersion = FormatVersion(1);
 
 /// The number of partitions. It decides where rows are stored.
 pub(crate) const PARTITIONS: u16 = 128;
@@ -25,6 +31,13 @@ pub(crate) const STATE: &[u8] = &[1];
 pub(crate) const RECEIPT: &[u8] = &[2, 1];
 pub(crate) const OUTBOX: &[u8] = &[2, 2];
 pub(crate) const REMINDER: &[u8] = &[2, 3];
+
+/// Refuses a store with rows of a newer format. It only reads.
+pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
+    each_row(storage, 0, vec![3]..successor(&[3]), |(_, mark)| {
+        FORMAT.check_mark(&mark).map_err(|error| StorageError::new(url, error))
+    })
+}
 
 /// The keys of receipts, outbox and reminders.
 pub(crate) fn ledger() -> Range<Vec<u8>> {

@@ -21,7 +21,7 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 const READERS_MAX: usize = 8;
 /// The size after which a page of a scan ends.
 const PAGE_BYTES_MAX: usize = 4 << 20;
-/// The version of the tables and of the rows in them.
+/// The version of the tables. The rows have their own.
 const FORMAT: u32 = 1;
 
 const SCHEMA: &str = "

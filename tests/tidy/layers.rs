@@ -18,7 +18,7 @@ const LAYERS: [&[&str]; 13] = [
     &["error"],
     &["data"],
     &["event_queue", "panics", "log_rate", "environment", "random_cases", "recent"],
-    &["before_main", "sync", "text"],
+    &["before_main", "format", "sync", "text"],
 ];
 
 /// Known imports against the order: the importing file, and the imported folder. This list may only shrink.

@@ -9,11 +9,12 @@
 //! Invariants:
 //! - Only the user can read the files.
 //! - A node needs at most four files of [`FILE_BYTES_MAX`] and one batch. Of the folders of ended clusters, the newest [`ENDED_MAX`] remain.
-//! - A file that ends within a batch is read up to that batch.
+//! - A file is read up to its first cut or damaged batch. Each report has a warning for each file with an unreadable part.
+//! - A folder of a newer format is not read, written or removed.
 
 use std::{
     fs::{self, DirBuilder, File},
-    io::{self, BufReader, Write},
+    io::{self, BufRead, BufReader, Write},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     time::SystemTime,
@@ -25,10 +26,12 @@ use super::{
     history::{Batch, History, NODE_TASKS_MAX},
     report::{GcsRows, Report, Want},
 };
-use crate::{net::connection::read_frame, store::files};
+use crate::{format::FormatVersion, net::connection::read_frame, store::files};
 
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 pub const ENDED_MAX: usize = 8;
+
+const FORMAT: FormatVersion = FormatVersion(1);
 
 /// The name of a cluster's folder begins with this.
 const PREFIX: &str = "history-";
@@ -84,9 +87,11 @@ impl ArchiveWriter {
     /// # Errors
     /// That of the system.
     pub fn create(root: &Path, cluster: NodeId, node: NodeId) -> io::Result<Self> {
-        let ended = archives(root).into_iter().filter(|folder| !is_written(folder));
+        let ended =
+            archives(root).into_iter().filter(|folder| !is_written(folder) && FORMAT.check_folder(folder).is_ok());
         ended.skip(ENDED_MAX).for_each(|folder| _ = fs::remove_dir_all(folder));
         let folder = root.join(format!("{PREFIX}{}", cluster.short()));
+        FORMAT.check_folder(&folder)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let create = |ending| BatchFile::create(folder.join(format!("{}.{ending}", node.short())));
         Ok(Self { tasks: create("batches")?, logs: create("logs")? })
@@ -141,47 +146,69 @@ pub struct Archive {
     pub folder: PathBuf,
     nodes: Vec<History>,
     gcs: GcsRows,
+    warnings: Vec<String>,
 }
 
 impl Archive {
     /// Reads the folder of a cluster, or the newest such folder in `path`.
     ///
     /// # Errors
-    /// That of the system, or `NotFound` if there is no history.
+    /// That of the system, or `NotFound` if there is no history. A newer format is an error too.
     pub fn open(path: &Path) -> io::Result<Self> {
         let folder = archives(path).into_iter().next().unwrap_or_else(|| path.to_owned());
+        FORMAT.check_folder(&folder)?;
         let current = newest_first(&folder, |name| name.ends_with(".batches"));
         if current.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "it contains no history"));
         }
         let tables = newest_first(&folder, |name| name.ends_with(".tables"));
-        let gcs = tables.iter().find_map(|path| msgpack::from_slice(&fs::read(path).ok()?).ok()).unwrap_or_default();
-        Ok(Self { nodes: current.iter().map(|path| read_node(path)).collect::<io::Result<_>>()?, gcs, folder })
+        let mut warnings = Vec::new();
+        let read = |path: &Path| msgpack::from_slice(&fs::read(path)?).map_err(io::Error::other);
+        let gcs =
+            tables.iter().find_map(|path| read(path).map_err(|error| warnings.push(unreadable(path, &error))).ok());
+        let nodes = current.iter().map(|path| read_node(path, &mut warnings)).collect::<io::Result<_>>()?;
+        Ok(Self { folder, nodes, gcs: gcs.unwrap_or_default(), warnings })
     }
 
     #[must_use]
     pub fn report(&self, want: &Want) -> Report {
         let gcs = if want.has_usage() { self.gcs.clone() } else { GcsRows::default() };
-        let mut report = Report { gcs, ..Report::default() };
+        let mut report = Report { gcs, warnings: self.warnings.clone(), ..Report::default() };
         self.nodes.iter().for_each(|node| report.merge(node.report(want), want));
         report
     }
 }
 
-fn read_node(path: &Path) -> io::Result<History> {
-    let batches = |file: File| {
-        let mut reader = BufReader::new(file);
-        std::iter::from_fn(move || read_frame::<Batch>(&mut reader).ok())
-    };
+fn unreadable(path: &Path, error: &io::Error) -> String {
+    format!("{} cannot be read to its end: {error}", path.display())
+}
+
+fn read_batches(path: &Path, warnings: &mut Vec<String>) -> io::Result<Vec<Batch>> {
+    let mut reader = BufReader::new(File::open(path)?);
+    let mut batches = Vec::new();
+    while !reader.fill_buf()?.is_empty() {
+        match read_frame(&mut reader) {
+            Ok(batch) => batches.push(batch),
+            Err(error) => {
+                warnings.push(unreadable(path, &error));
+                break;
+            }
+        }
+    }
+    Ok(batches)
+}
+
+fn read_node(path: &Path, warnings: &mut Vec<String>) -> io::Result<History> {
     let mut history = History::new(NODE_TASKS_MAX);
     for path in [path.to_owned(), path.with_extension("logs")] {
         // The rows of the previous file count as dropped in the first batch of the current one.
         let mut found = (0, 0);
-        for Batch { tasks, logs, events, .. } in File::open(old(&path)).into_iter().flat_map(batches) {
+        let previous = if old(&path).try_exists()? { read_batches(&old(&path), warnings)? } else { Vec::new() };
+        for Batch { tasks, logs, events, .. } in previous {
             found = (found.0 + tasks.len() as u64, found.1 + logs.len() as u64);
             history.add(Batch { tasks, logs, events, ..Batch::default() });
         }
-        for mut batch in batches(File::open(path)?) {
+        for mut batch in read_batches(&path, warnings)? {
             let (tasks, logs) = std::mem::take(&mut found);
             batch.dropped_tasks = batch.dropped_tasks.saturating_sub(tasks);
             batch.dropped_logs = batch.dropped_logs.saturating_sub(logs);

@@ -10,7 +10,7 @@ use std::{
     sync::LazyLock,
 };
 
-use actinic::util::FileLock;
+use actinic::util::{FileLock, FormatVersion};
 use arrow::datatypes::{DataType, TimeUnit};
 use parquet::{arrow::ArrowWriter, basic::Compression, file::properties::WriterProperties};
 use serde::{Deserialize, Serialize};
@@ -23,13 +23,15 @@ use crate::{
     Dataset, Error, Result, Table,
 };
 
+/// The version of the names and the marks in an output folder.
+const FOLDER_FORMAT: FormatVersion = FormatVersion(1);
 const PLAN: &str = "_plan";
 const PROGRAM: &str = "_program";
 const LOCK: &str = "_lock";
 const SUCCESS: &str = "_SUCCESS";
 const PART_PREFIX: &str = "part-";
 const TEMPORARY_PREFIX: &str = ".incomplete-";
-const REMEDY: &str = "remove the folder to start again, or keep its files with `resume_unchecked`";
+const REMEDY: &str = "choose another folder to start again, or keep these files with `resume_unchecked`";
 
 /// A hash of this executable. It is empty if the file cannot be read.
 static EXECUTABLE: LazyLock<String> = LazyLock::new(|| {
@@ -127,6 +129,9 @@ impl Part {
 
 /// Refuses the output of a run that has not ended, since rows would be missing.
 pub(crate) fn check_complete(folder: &Path) -> Result<()> {
+    if folder.join(PLAN).exists() {
+        FOLDER_FORMAT.check_folder(folder).map_err(Error::of_file(folder))?;
+    }
     match folder.join(PLAN).exists() && !folder.join(SUCCESS).exists() {
         true => Err(Error::of_file(folder)("it is an incomplete output; run its pipeline again to complete it, and keep it outside of that pipeline's input")),
         false => Ok(()),
@@ -142,6 +147,7 @@ struct Output {
 impl Output {
     fn open(folder: &Path) -> Result<Self> {
         let folder = fs::create_dir_all(folder).and_then(|()| folder.canonicalize()).map_err(Error::of_file(folder))?;
+        FOLDER_FORMAT.check_folder(&folder).map_err(Error::of_file(&folder))?;
         let refuse = |reason: &str| Err(Error::of_file(&folder)(reason));
         let is_own = |name: &String| name == LOCK || name.starts_with(TEMPORARY_PREFIX);
         if !folder.join(PLAN).exists() && !names(&folder)?.iter().all(is_own) {

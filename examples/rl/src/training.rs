@@ -8,13 +8,15 @@ use std::{
     time::Instant,
 };
 
-use actinic::prelude::*;
+use actinic::{prelude::*, util::FormatVersion};
 use actinic_plot::{Line, Plot};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{check_positive, Error, Policy, Result};
 
+/// Version 1 has the fields of the state by position, and version 2 by name. One reader serves both.
+const FORMAT: FormatVersion = FormatVersion(2);
 const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
 /// The episodes of one evaluation task.
 const EPISODES_PER_TASK: usize = 50;
@@ -223,10 +225,13 @@ impl Training {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Curve::default()),
             read => read.map_err(|error| file_error(&path, error))?,
         };
-        let damaged = |error| file_error(&path, format_args!("it is damaged ({error}); remove it to start again"));
+        let (_, bytes) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
+        let damaged =
+            |error| file_error(&path, format_args!("it is damaged ({error}); restore it, or choose another folder"));
         let checked = bytes.split_last_chunk().filter(|(content, sum)| xxh3_64(content).to_le_bytes() == **sum);
-        let (bytes, _) = checked
-            .ok_or_else(|| file_error(&path, "it is damaged (its checksum is wrong); remove it to start again"))?;
+        let (bytes, _) = checked.ok_or_else(|| {
+            file_error(&path, "it is damaged (its checksum is wrong); restore it, or choose another folder")
+        })?;
         let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(damaged)?;
         let describe = |name: &str, policy: &Policy| format!("{name} on {} with {:?}", policy.env(), policy.network());
         let (found, wanted) = (describe(&saved.algorithm, &saved.policy), describe(A::NAME, algorithm.policy()));
@@ -240,15 +245,19 @@ impl Training {
     fn save<A: Algorithm>(&self, algorithm: &A, curve: &Curve) -> Result<()> {
         let Some(folder) = &self.folder else { return Ok(()) };
         let not_encoded = |error| file_error(&folder.join(CHECKPOINT_FILE), error);
-        let state = rmp_serde::to_vec(&algorithm.save()).map_err(not_encoded)?.into();
+        let state = rmp_serde::to_vec_named(&algorithm.save()).map_err(not_encoded)?;
+        rmp_serde::from_slice::<A::State>(&state)
+            .map_err(|error| file_error(folder, format_args!("the state of {} cannot be stored: {error}", A::NAME)))?;
         let policy = algorithm.policy().clone();
         let svg = curve.svg(&format!("{} on {}", A::NAME, policy.env()))?;
-        let checkpoint = Checkpoint { algorithm: A::NAME.to_owned(), policy, curve: curve.clone(), state };
+        let checkpoint =
+            Checkpoint { algorithm: A::NAME.to_owned(), policy, curve: curve.clone(), state: state.into() };
         // The checkpoint is last, so that the curves of a finished training are complete.
         replace(folder, "curve.csv", curve.csv().as_bytes())?;
         replace(folder, "curve.svg", svg.as_bytes())?;
         let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(not_encoded)?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        bytes.insert(0, FORMAT.0);
         replace(folder, CHECKPOINT_FILE, &bytes)
     }
 }

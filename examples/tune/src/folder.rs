@@ -17,11 +17,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actinic::Bytes;
+use actinic::{util::FormatVersion, Bytes};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result, Results, Study, Trial};
 
+const FORMAT: FormatVersion = FormatVersion(1);
 const JOURNAL: &str = "trials.jsonl";
 
 /// A trial as it was after some steps.
@@ -54,6 +55,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 impl Folder {
     /// Opens or creates the folder. Also returns the ended trials.
     pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Trial>)> {
+        FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
         let open = || File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
         let journal = fs::create_dir_all(path).and_then(|()| open()).map_err(|failure| error(path, failure))?;
         if matches!(journal.try_lock(), Err(fs::TryLockError::WouldBlock)) {
@@ -77,8 +79,11 @@ impl Folder {
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
         self.journal.set_len(bytes.len() as u64)?;
         let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Trial>();
-        let damaged =
-            |failure| io::Error::other(format!("it is damaged ({failure}); remove that line to run its trial again"));
+        let damaged = |failure| {
+            io::Error::other(format!(
+                "it is damaged ({failure}); repair that line, or move it to another file to run its trial again"
+            ))
+        };
         trials.map(|trial| trial.map(|trial| (trial.id, trial)).map_err(damaged)).collect()
     }
 
@@ -91,8 +96,9 @@ impl Folder {
 
     pub(crate) fn checkpoint(&self, trial: usize) -> Result<Option<Checkpoint>> {
         let path = self.path.join(checkpoint_name(trial));
-        let damaged =
-            |failure| error(&path, format_args!("it is damaged ({failure}); remove it to start its trial again"));
+        let damaged = |failure| {
+            error(&path, format_args!("it is damaged ({failure}); restore it, or rename it to start its trial again"))
+        };
         read(&path)?.map(|bytes| rmp_serde::from_slice(&bytes).map_err(damaged)).transpose()
     }
 

@@ -16,6 +16,10 @@ use actinic_gcs::{
 use bytes::Bytes;
 
 use super::{actor_states::ActorTransition, port::GcsEvent, GcsError, GcsPort};
+use crate::format::FormatVersion;
+
+/// The version of a detached actor's record, with its checkpoint, logged calls and answers. The root has the mark.
+const DETACHED_FORMAT: FormatVersion = FormatVersion(1);
 
 pub(crate) fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -120,10 +124,15 @@ impl GcsPort {
         self.all_pages(ActorRead::List, |reply| expect_reply!(reply, "list actors", Reply::Actors(page) => page))
     }
 
-    /// The living detached actors that have a record.
+    /// The living detached actors that have a record. One of a newer format is reported and left out, so no node changes it.
     pub(crate) fn detached_actors(&self) -> Result<Vec<DetachedActor>, GcsError> {
         let page = |reply| expect_reply!(reply, "list detached actors", Reply::DetachedActors(page) => page);
-        self.all_pages(ActorRead::Detached, page)
+        let mut actors = self.all_pages(ActorRead::Detached, page)?;
+        actors.retain(|DetachedActor { info, root }| {
+            let report = |error| tracing::error!(actor = %info.spec.id, "cannot continue a detached actor: {error}");
+            DETACHED_FORMAT.split(root).map_err(report).is_ok()
+        });
+        Ok(actors)
     }
 
     /// The root and the parts of a detached actor's record.

@@ -1,0 +1,55 @@
+//! The versions of stored formats, and the refusal of newer ones. `docs/FORMATS.md` lists the formats.
+//!
+//! Data without a mark has version 1. Each later version writes its mark before any other change, where these checks look for it.
+
+use std::{fs, io, path::Path};
+
+/// The file with the mark of a folder.
+const MARK_FILE: &str = "_format";
+
+/// The newest version of a format that this build reads.
+#[derive(Clone, Copy, Debug)]
+pub struct FormatVersion(pub u8);
+
+impl FormatVersion {
+    fn check(self, found: u32) -> io::Result<()> {
+        let Self(supported) = self;
+        if found > supported.into() {
+            return Err(io::Error::other(format!(
+                "it has format {found}, and this build reads formats up to {supported}; use a newer version of Actinic"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks a mark of decimal digits.
+    ///
+    /// # Errors
+    /// If the version is newer, or the mark is no number.
+    pub fn check_mark(self, mark: &[u8]) -> io::Result<()> {
+        let found = String::from_utf8_lossy(mark).trim().parse();
+        self.check(found.map_err(|_| io::Error::other("its format is not a number; restore it from a backup"))?)
+    }
+
+    /// Checks the file `_format` of a folder. The folder need not exist.
+    ///
+    /// # Errors
+    /// As [`FormatVersion::check_mark`], or that of the system.
+    pub fn check_folder(self, folder: &Path) -> io::Result<()> {
+        match fs::read(folder.join(MARK_FILE)) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
+            mark => self.check_mark(&mark?),
+        }
+    }
+
+    /// The version and the body of a MessagePack struct. Its mark is a first byte below 128, with which no struct begins.
+    ///
+    /// # Errors
+    /// If the version is newer.
+    pub fn split(self, record: &[u8]) -> io::Result<(u8, &[u8])> {
+        match record {
+            [version @ 1..128, body @ ..] => self.check((*version).into()).map(|()| (*version, body)),
+            _ => Ok((1, record)),
+        }
+    }
+}
