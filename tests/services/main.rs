@@ -27,6 +27,9 @@ mod model;
 #[path = "../cluster/hosts/network.rs"]
 mod network;
 mod passivations;
+#[cfg(feature = "postgres")]
+#[path = "../support/postgres.rs"]
+mod postgres;
 #[path = "../support/processes.rs"]
 mod processes;
 mod reminders;

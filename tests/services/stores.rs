@@ -81,83 +81,8 @@ fn a_bad_storage_is_refused_at_the_start() {
 
 #[cfg(feature = "postgres")]
 mod postgres {
-    use std::{
-        os::unix::{fs::PermissionsExt, process::CommandExt},
-        path::PathBuf,
-        process::{Child, Command, Stdio},
-    };
-
     use super::*;
-
-    /// A server with a Unix socket in a folder of its own. It ends with the process of the test.
-    struct Server {
-        folder: tempfile::TempDir,
-        programs: PathBuf,
-        shell: Option<Child>,
-    }
-
-    impl Server {
-        /// `None` if PostgreSQL is not installed.
-        fn start(test: &str) -> Option<Self> {
-            let versions = std::fs::read_dir("/usr/lib/postgresql")
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path().join("bin"));
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            let Some(programs) =
-                versions.chain(std::env::split_paths(&path)).find(|folder| folder.join("initdb").exists())
-            else {
-                crate::skips::passed_over(test, "PostgreSQL is not installed");
-                return None;
-            };
-            let mut server = Self { folder: tempfile::tempdir().unwrap(), programs, shell: None };
-            if rustix::process::geteuid().is_root() {
-                std::os::unix::fs::chown(server.folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
-            }
-            std::fs::set_permissions(server.folder.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
-            assert!(server.shell("\"$0/initdb\" -N -A trust -U actinic -D data").status().unwrap().success());
-            server.run();
-            Some(server)
-        }
-
-        fn shell(&self, script: &str) -> Command {
-            let mut shell = Command::new("sh");
-            shell.args(["-c", script]).arg(&self.programs).current_dir(self.folder.path());
-            shell.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::null());
-            if rustix::process::geteuid().is_root() {
-                shell.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
-            }
-            shell
-        }
-
-        fn run(&mut self) {
-            let script =
-                "\"$0/postgres\" -D data -k \"$PWD\" -c listen_addresses= & cat > /dev/null; kill -QUIT $!; wait";
-            self.shell = Some(self.shell(script).stdin(Stdio::piped()).process_group(0).spawn().unwrap());
-            wait_until("the server is ready", || {
-                self.shell("\"$0/pg_isready\" -U actinic -h \"$PWD\"").status().unwrap().success()
-            });
-        }
-
-        /// Ends the server without a checkpoint, as in a crash.
-        fn crash(&mut self) {
-            self.shell.take().iter_mut().for_each(|shell| drop(shell.wait()));
-        }
-
-        fn url(&self) -> String {
-            format!("postgres:///postgres?user=actinic&host={}", self.folder.path().display())
-        }
-    }
-
-    impl Drop for Server {
-        fn drop(&mut self) {
-            self.crash();
-        }
-    }
-
-    /// PostgreSQL refuses to run as root.
-    const UNPRIVILEGED: u32 = 65_534;
+    use crate::postgres::Server;
 
     #[test]
     fn state_survives_restarts_in_postgresql() {
