@@ -169,6 +169,9 @@ impl ActorAddresses {
             status.waiting.extend(waiting);
             status.leases = leases;
         }
+        if let Some(pool) = self.pool.get() {
+            status.waiting.extend(pool.send(super::worker_pool::MissingExecutables).await.unwrap_or_default());
+        }
         if let Some(objects) = self.objects.get() {
             status.objects = objects.send(Figures).await.unwrap_or_default();
         }

@@ -35,6 +35,7 @@ use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster};
 use super::{restart::NodeFolder, NodeShared};
 use crate::{
     error::sentence,
+    format::FormatVersion,
     gcs::{
         client::{messages::TransferLeadership, GcsError},
         server::HAND_OVER_MAX,
@@ -58,17 +59,15 @@ const SLOW_LEARNER: Duration = Duration::from_secs(30);
 pub(super) enum VotersError {
     #[error(transparent)]
     Gcs(#[from] GcsError),
-    #[error(
-        "the control store's list of voters has version {0}, and this build reads 1; use a newer version of Actinic"
-    )]
-    Newer(u8),
+    #[error("the control store's list of voters cannot be read: {0}")]
+    Newer(#[from] std::io::Error),
     #[error(
         "the control store's list of voters is damaged ({0}); `actinic restore` makes a new cluster from a folder"
     )]
     Damaged(rmp_serde::decode::Error),
 }
 
-/// The replicas of the control store, as stored in it. Version 1 is a bare MessagePack array. A later version begins with its number.
+/// The replicas of the control store, as stored in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcsMembers {
     /// Intended number of replicas of each shard.
@@ -91,10 +90,8 @@ impl GcsMembers {
     }
 
     fn decode(row: &[u8]) -> Result<Self, VotersError> {
-        match row.first() {
-            Some(version @ 2..0x80) => Err(VotersError::Newer(*version)),
-            _ => actinic_gcs::msgpack::from_slice(row).map_err(VotersError::Damaged),
-        }
+        let (_, body) = FormatVersion(1).split(row)?;
+        actinic_gcs::msgpack::from_slice(body).map_err(VotersError::Damaged)
     }
 
     /// A subscription to changes of the row.
@@ -361,7 +358,7 @@ mod tests {
         let bytes = b"\x93\x03\x91\x81\x07\xa3a:1\x40";
         assert_eq!(rmp_serde::to_vec(&row).unwrap(), bytes);
         assert_eq!(GcsMembers::decode(bytes).unwrap(), row);
-        assert!(matches!(GcsMembers::decode(b"\x02\x90"), Err(VotersError::Newer(2))));
+        assert!(matches!(GcsMembers::decode(b"\x02\x90"), Err(VotersError::Newer(_))));
         assert!(matches!(GcsMembers::decode(&bytes[..5]), Err(VotersError::Damaged(_))));
     }
 }

@@ -139,8 +139,23 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// The folder of the replica in a node's folder, if it has one. In release 61661cfb, they are the same.
+pub(super) fn replica_folder(folder: &Path) -> Option<PathBuf> {
+    let itself = || folder.join("CURRENT").exists().then(|| folder.to_owned());
+    Some(shard_folder(folder, 0)).filter(|shard| shard.exists()).or_else(itself)
+}
+
+/// The lock of a node's folder. Closing it would not suffice while another thread starts a process.
+pub(super) struct FolderLock(File);
+
+impl Drop for FolderLock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 /// Creates a folder for a node if there is none, and locks it.
-pub(super) fn claim(path: &Path) -> io::Result<File> {
+pub(super) fn claim(path: &Path) -> io::Result<FolderLock> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
     if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o022 != 0 {
@@ -150,7 +165,7 @@ pub(super) fn claim(path: &Path) -> io::Result<File> {
     match folder.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another process uses it; give each node its own")),
         // Some network file systems cannot lock a folder. RocksDB still locks the replica.
-        _ => Ok(folder),
+        _ => Ok(FolderLock(folder)),
     }
 }
 
@@ -162,8 +177,7 @@ pub(super) fn entry_besides(folder: &Path, names: &[&str]) -> io::Result<Option<
 
 pub(super) struct NodeFolder {
     path: PathBuf,
-    /// The folder itself, locked against other nodes and restores.
-    lock: File,
+    lock: FolderLock,
     /// The content of the file, once this node has written it.
     saved: Mutex<Option<SavedNode>>,
 }
@@ -190,14 +204,13 @@ impl NodeFolder {
         if self.path.join(RESTORING).exists() {
             return Err(io::Error::other("a restore into it has not succeeded; run `actinic restore` again"));
         }
-        let replica = shard_folder(&self.path, 0);
         if self.path.join(FOUNDING).exists() {
-            remove(&replica)?;
+            remove(&shard_folder(&self.path, 0))?;
             remove(&self.path.join(EXECUTABLES))?;
         }
         match entry_besides(&self.path, &[DRAFT, FOUNDING, IDENTITY, "identity.draft", RESTORED])? {
             None => Ok(None),
-            Some(_) if replica.exists() => {
+            Some(_) if replica_folder(&self.path).is_some() => {
                 Err(io::Error::other(format!("it has a replica, but no {SAVED}; {RESTORE_ADVICE}")))
             }
             Some(name) => {
@@ -209,7 +222,7 @@ impl NodeFolder {
     /// Lets the next node open the folder.
     pub(super) fn release(&self) {
         *self.saved.lock() = None;
-        let _ = self.lock.unlock();
+        let _ = self.lock.0.unlock();
     }
 
     /// Call it before the first replica of a new cluster is created. Until [`NodeFolder::save`], the start can be repeated.

@@ -25,6 +25,7 @@ use crate::{error::sentence, protocol::ExecutableHash, store::files};
 
 pub(super) const MAGIC: &[u8; 15] = b"actinic backup\n";
 pub(super) const FORMAT: u32 = 1;
+const _: () = assert!(actinic_gcs::store::FORMAT == 2, "rows of a new layout need a new format of backups");
 
 /// The usual size of a part. Its last row can exceed it.
 const CHUNK_BYTES: usize = 1 << 20;

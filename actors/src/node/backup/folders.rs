@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     error::sentence,
-    node::{gcs_membership::shard_folder, restart::EXECUTABLES},
+    node::restart::{replica_folder, EXECUTABLES},
     protocol::ExecutableHash,
     store::files,
 };
@@ -70,10 +70,9 @@ fn replica_in(folder: &Path, copy: &Path) -> Result<Option<(StoreIdentity, Salva
     if !folder.metadata()?.is_dir() {
         return Err("a restore reads one backup, or folders of nodes".into());
     }
-    let replica = shard_folder(folder, 0);
-    if !replica.try_exists()? {
-        return Ok(None);
-    }
+    // Fails for a folder of another user, which would look empty.
+    fs::read_dir(folder)?;
+    let Some(replica) = replica_folder(folder) else { return Ok(None) };
     copy_store(&replica, copy)?;
     let identity = RocksStore::identity_of(copy)?;
     Ok(salvage(RocksStore::open(copy, identity, RocksOptions::default())?)?.map(|replica| (identity, replica)))

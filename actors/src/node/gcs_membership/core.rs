@@ -74,6 +74,8 @@ pub struct GcsMembershipCore {
     requested: BTreeSet<NodeId>,
     /// The learner that has no entries and does not answer, and the number of rounds for which this is so.
     silent: Option<(ReplicaId, u32)>,
+    /// The end of the log before the learner was added. An answer up to there can be from an earlier membership.
+    added_after: u64,
     /// Nodes that could not start a replica.
     refused: BTreeSet<NodeId>,
 }
@@ -115,7 +117,7 @@ impl GcsMembershipCore {
         let removal = MembershipStep::Change(MembershipChange::Remove(learner));
         let Some((node, address)) = group.fit_node(learner).filter(|_| group.lacks_voters()) else { return removal };
         let matched = status.matched.iter().find(|(id, _)| *id == learner).map_or(0, |(_, matched)| *matched);
-        if group.answers(learner) && matched > 0 && matched + BEHIND_MAX >= status.last {
+        if group.answers(learner) && matched > self.added_after && matched + BEHIND_MAX >= status.last {
             return MembershipStep::Change(MembershipChange::AddVoter(learner, address.clone()));
         }
         if self.is_lost(learner, matched == 0 && !group.answers(learner)) && group.free().next().is_some() {
@@ -138,6 +140,7 @@ impl GcsMembershipCore {
         if self.requested.insert(*node) {
             return vec![MembershipStep::Hold(*node)];
         }
+        self.added_after = group.status.last;
         let learner = MembershipChange::AddLearner(replica_of(*node), address.clone());
         vec![MembershipStep::Change(learner), MembershipStep::Hold(*node)]
     }

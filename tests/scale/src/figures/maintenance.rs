@@ -51,4 +51,9 @@ mod tests {
         let options = Options { seed: 1, nodes: 0, seeds: 200, plots: ".".into() };
         assert_eq!(figure(&options).map_err(|error| error.to_string()), Ok(()));
     }
+
+    #[test]
+    fn a_late_answer_gives_no_vote_to_a_node_that_has_left() {
+        assert_eq!(run(5_623, None).err(), None);
+    }
 }
