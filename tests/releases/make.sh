@@ -1,0 +1,57 @@
+#!/usr/bin/env bash
+# `make.sh COMMIT [OPTIONS OF CARGO BUILD]` builds a released commit, and lets it write the archives in the folder COMMIT here.
+# It needs that commit in git, COMMIT/write.rs, PostgreSQL, and a free port 27391. The tests never run it.
+set -euo pipefail
+shopt -s nullglob
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+
+release=${1:?name a commit}
+shift
+out=$PWD/tests/releases/$release
+build=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$release")
+scratch=$(mktemp -d)
+postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)
+unset "${!ACTINIC_@}"
+export ACTINIC_RUN_DIR=$scratch/run
+
+# PostgreSQL refuses to run as root.
+database() {
+    local user=()
+    if ((EUID == 0)); then user=(setpriv --reuid 65534 --regid 65534 --clear-groups); fi
+    (cd "$scratch" && "${user[@]}" "$postgres/$1" -D postgres "${@:2}" >/dev/null)
+}
+pack() { tar --sort=name --owner=0 --group=0 --numeric-owner -c "${@:2}" | gzip -9n >"$out/$1.tar.gz"; }
+trap '{ "$scratch/actinic" stop; database pg_ctl stop; } &>/dev/null || true; rm -rf "$scratch"' EXIT
+
+# The release as it was, with the writer as one more example. It has the name of the test, since ids of methods depend on that.
+mkdir -p "$build/source/tests/releases"
+git archive "$release" | tar -x -C "$build/source"
+cp -r tests/releases/writers "$out" "$build/source/tests/releases"
+cd "$build/source"
+programs=(examples/*.{rs,html} examples/*/examples examples/{,*/}data/*.gz)
+for main in examples/*/src/main.rs; do programs+=("$(dirname "$main")"); done
+pack examples "${programs[@]}"
+printf '\n[[example]]\nname = "releases"\npath = "tests/releases/%s/write.rs"\n' "$release" >>Cargo.toml
+if [[ -d examples/tune ]]; then
+    printf '[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl tune >>Cargo.toml
+    set -- "$@" --features actinic/postgres
+fi
+cargo build --target-dir "$build/target" --bin actinic --example releases --message-format json-render-diagnostics "$@" |
+    sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' | xargs -d '\n' cp -t "$scratch"
+
+mkdir "$scratch/postgres" "$scratch/data"
+if ((EUID == 0)); then chmod 711 "$scratch" && chown 65534 "$scratch/postgres"; fi
+database initdb -N -A trust -U actinic
+database pg_ctl start -o "-k $scratch/postgres -c listen_addresses="
+export POSTGRES_URL="postgres:///postgres?user=actinic&host=$scratch/postgres"
+
+cd "$scratch/data"
+../actinic start --head --tls --num-cpus 4 --listen 127.0.0.1:27391 --gcs-folder "$PWD/node" >/dev/null
+../releases
+../actinic stop
+for history in "$ACTINIC_RUN_DIR"/history-*; do mv "$history" history; done
+if [[ -d sqlite ]]; then
+    # Without the settings and commands that only some versions of PostgreSQL have.
+    "$postgres/pg_dump" --no-owner --inserts "$POSTGRES_URL" | grep -vE '^(--|SET |\\|$)' >postgres.sql
+fi
+pack data --exclude 'node/exe/*' --exclude 'LOG*' --exclude 'OPTIONS-*' ./*

@@ -1,0 +1,101 @@
+//! State, events, messages, reminders and topics in each kind of entity store.
+
+use std::{fs::File, path::Path};
+
+use actinic::{cluster::Cluster, prelude::*, topic::DurableTopic, RuntimeBuilder};
+use rusqlite::Connection;
+use tempfile::TempDir;
+
+use crate::{
+    assert_refused_untouched, assert_too_new, data_of, embedded,
+    postgres::Server,
+    processes::wait_until,
+    writers::services::{self, Account},
+    CHANGED, SECOND,
+};
+
+fn in_folder(folder: &Path) -> RuntimeBuilder {
+    embedded().storage(format!("folder:{}", folder.display()))
+}
+
+fn database(folder: &Path) -> Connection {
+    Connection::open(folder.join("default.sqlite")).unwrap()
+}
+
+fn assert_whole(builder: RuntimeBuilder) {
+    let rt = builder.init().unwrap();
+    rt.kv_delete("closed").unwrap();
+    assert_eq!(rt.get(Account::of("ada").profile()).unwrap(), Some(services::profile()));
+    let balances = || ["ada", "bob", "cy", "dee"].map(|owner| rt.get(Account::of(owner).balance()).ok());
+    wait_until("the stored messages arrive", || balances() == [100, 20, 3, 4].map(Some));
+    let topic = DurableTopic::<String>::new("news");
+    assert_eq!(topic.subscribe("reader").unwrap().recv().unwrap(), "second");
+    assert_eq!(topic.replay(0).unwrap().recv().unwrap(), "first");
+}
+
+#[test]
+fn sqlite_opens_whole_and_refuses_a_newer_format() {
+    let data = data_of(SECOND);
+    let folder = data.path().join("sqlite");
+    assert_whole(in_folder(&folder));
+    database(&folder).execute("INSERT INTO rows VALUES (0, x'03', CAST('9' AS BLOB))", []).unwrap();
+    assert_refused_untouched(&folder, || in_folder(&folder).init());
+    let cluster = Cluster::local(1).unwrap();
+    let driver = Runtime::builder().address(cluster.address()).storage(format!("folder:{}", folder.display()));
+    assert_refused_untouched(&folder, || driver.init());
+}
+
+#[test]
+fn the_control_store_opens_whole_and_refuses_a_newer_format() {
+    let data = data_of(SECOND);
+    let builder = embedded().gcs_folder(data.path().join("entities"));
+    assert_whole(builder.clone());
+    builder.clone().namespace("actinic.storage/default/0").init().unwrap().kv_put([3], "9", true).unwrap();
+    assert_too_new(builder.init());
+}
+
+#[test]
+fn postgresql_opens_whole_and_refuses_a_newer_format() {
+    let Some(server) = Server::start("postgresql_opens_whole_and_refuses_a_newer_format") else { return };
+    let psql = || server.shell("\"$0/psql\" -X -v ON_ERROR_STOP=1 -U actinic -h \"$PWD\" -d postgres \"$@\"");
+    let dump = File::open(data_of(SECOND).path().join("postgres.sql")).unwrap();
+    assert!(psql().stdin(dump).status().unwrap().success());
+    assert_whole(embedded().storage(server.url()));
+    let query = |text| psql().args(["-Atc", text]).stdout(std::process::Stdio::piped()).output().unwrap().stdout;
+    query("INSERT INTO actinic_rows VALUES ('default', 0, '\\x03', '9')");
+    assert_too_new(embedded().storage(server.url()).init());
+    assert_eq!(query("SELECT max(epoch) FROM actinic_partitions"), b"2\n", "the third runtime has claimed nothing");
+}
+
+#[test]
+fn a_released_reminder_fires_when_it_is_due() {
+    let data = data_of(SECOND);
+    let folder = data.path().join("sqlite");
+    let due_in_1970 = "UPDATE rows SET value = unhex('0000000000000001' || hex(substr(value, 9))) WHERE key > x'0203'";
+    assert_eq!(database(&folder).execute(due_in_1970, []).unwrap(), 1);
+    let rt = in_folder(&folder).init().unwrap();
+    wait_until("it fires", || rt.get(Account::of("ada").balance()).unwrap() == 101);
+}
+
+/// All rows, without the due times of reminders.
+fn rows(folder: &Path) -> Vec<(u16, bytes::Bytes, bytes::Bytes)> {
+    let database = database(folder);
+    let query = "SELECT partition, key, iif(key > x'0203', substr(value, 9), value) FROM rows ORDER BY key, partition";
+    let mut select = database.prepare(query).unwrap();
+    let rows = select.query_map([], |row| <(u16, Vec<u8>, Vec<u8>)>::try_from(row)).unwrap();
+    rows.map(Result::unwrap).map(|(partition, key, value)| (partition, key.into(), value.into())).collect()
+}
+
+#[test]
+fn each_row_of_an_entity_store_has_its_released_bytes() {
+    let today = TempDir::new().unwrap();
+    let rt = in_folder(today.path()).init().unwrap();
+    services::entities(&rt);
+    services::undelivered(&rt);
+    drop(rt);
+    let released = rows(&data_of(SECOND).path().join("sqlite"));
+    for kind in [&[0][..], &[1], &[2, 1], &[2, 2], &[2, 3]] {
+        assert!(released.iter().any(|(_, key, _)| key.starts_with(kind)), "no sample has a row of kind {kind:?}");
+    }
+    assert_eq!(rows(today.path()), released, "{CHANGED}");
+}

@@ -1,0 +1,93 @@
+//! The folders of tune, RL and data.
+
+use std::{fs, path::Path};
+
+use actinic::{util::FormatVersion, Bytes};
+use actinic_data::Dataset;
+use actinic_rl::{Algorithm, Curve, Policy};
+use tempfile::TempDir;
+
+use crate::{
+    assert_refused_untouched, data_of, embedded, files, unchanged,
+    writers::libraries::{self, dqn, es, pipeline, ppo, search, training},
+    CHANGED, SECOND,
+};
+
+const CHECKPOINT: &str = "checkpoint.msgpack";
+
+#[test]
+fn a_search_resumes_within_its_running_trial() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(SECOND);
+    let resumed = search(&data.path().join("tune"), 2).unwrap();
+    assert_eq!(resumed.trials, search(&data.path().join("unbroken"), 8).unwrap().trials);
+}
+
+#[test]
+fn a_pipeline_resumes_with_its_missing_file() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(SECOND);
+    let written = pipeline().write_csv(data.path().join("data")).unwrap();
+    assert_eq!((written.resumed_files, written.files), (2, 1));
+    assert_eq!(Dataset::read_csv(data.path().join("data")).count().unwrap(), 6);
+}
+
+/// The name of the algorithm, its policy, its curve and its state.
+fn checkpoint(folder: &Path) -> (String, Policy, Curve, Bytes) {
+    let file = fs::read(folder.join(CHECKPOINT)).unwrap();
+    unchanged(FormatVersion(2).split(&file[..file.len() - 8]).unwrap().1)
+}
+
+#[test]
+fn each_algorithm_resumes_with_its_whole_state() {
+    fn resume(folder: &Path, mut algorithm: impl Algorithm) {
+        let (_, policy, curve, state) = checkpoint(folder);
+        let outcome = training(folder).run(&mut algorithm, |_| panic!("it has trained again")).unwrap();
+        assert_eq!((outcome.policy, outcome.curve.points), (policy, curve.points));
+        assert_eq!(rmp_serde::to_vec(&algorithm.save()).unwrap(), &state[..], "{CHANGED}");
+    }
+    let _rt = embedded().init().unwrap();
+    let data = data_of(SECOND);
+    resume(&data.path().join("ppo"), ppo());
+    resume(&data.path().join("dqn"), dqn());
+    resume(&data.path().join("es"), es());
+}
+
+#[test]
+fn each_file_of_a_library_has_its_released_bytes() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(SECOND);
+    let today = TempDir::new().unwrap();
+    libraries::write(today.path());
+    for name in ["tune", "data"] {
+        assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
+    }
+    // The numbers of a training depend on the machine. Version 2 adds its mark and these names.
+    let names = ["ppo", "dqn", "es"].map(|name| {
+        assert_eq!(fs::read(today.path().join(name).join(CHECKPOINT)).unwrap()[0], 2);
+        field_names(&rmp_serde::from_slice(&checkpoint(&today.path().join(name)).3).unwrap())
+    });
+    assert_eq!(names.join("\n") + "\n", include_str!("rl_fields.txt"), "{CHANGED}");
+}
+
+fn field_names(value: &serde_json::Value) -> String {
+    let Some(fields) = value.as_object() else { return String::new() };
+    let mut names: Vec<_> = fields.iter().map(|(name, inner)| name.clone() + &field_names(inner)).collect();
+    names.sort();
+    format!("({})", names.join(" "))
+}
+
+#[test]
+fn newer_folders_of_the_libraries_are_refused_untouched() {
+    let _rt = embedded().init().unwrap();
+    let data = data_of(SECOND);
+    let [tune, output, rl] = ["tune", "data", "es"].map(|name| data.path().join(name));
+    for folder in [&tune, &output] {
+        fs::write(folder.join("_format"), "9\n").unwrap();
+    }
+    fs::write(rl.join(CHECKPOINT), [9, 0xc1]).unwrap();
+    assert_refused_untouched(&tune, || search(&tune, 8));
+    assert_refused_untouched(&output, || pipeline().write_csv(&output));
+    assert_refused_untouched(&output, || Dataset::read_csv(&output).count());
+    assert_refused_untouched(&rl, || training(&rl).run(&mut es(), |_| ()));
+}

@@ -1,0 +1,81 @@
+//! Opens what the releases have stored, and compares it with what the same programs store today.
+#![allow(clippy::unwrap_used)]
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use actinic::{Runtime, RuntimeBuilder};
+use actinic_gcs::replica::SingleReplica;
+use serde::{de::DeserializeOwned, Serialize};
+use tempfile::TempDir;
+
+mod control_store;
+mod detached;
+mod entities;
+mod first_api;
+mod history;
+mod libraries;
+#[path = "../../support/postgres.rs"]
+mod postgres;
+#[path = "../../support/processes.rs"]
+mod processes;
+mod rl_states;
+#[path = "../../support/skips.rs"]
+mod skips;
+#[path = "../writers"]
+mod writers {
+    pub(crate) mod libraries;
+    pub(crate) mod program;
+    pub(crate) mod second_layout;
+    pub(crate) mod services;
+    pub(crate) mod tables;
+}
+
+const FIRST: &str = "61661cfb";
+const SECOND: &str = "a10b2ba6";
+const CHANGED: &str = "stored bytes have changed; give their format a new version (CONTRIBUTING.md)";
+
+/// A copy of all that a release has written.
+fn data_of(release: &str) -> TempDir {
+    let folder = TempDir::new().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(format!("{release}/data.tar.gz")).arg("-C").arg(folder.path());
+    assert!(tar.status().unwrap().success());
+    folder
+}
+
+fn embedded() -> RuntimeBuilder {
+    Runtime::builder().num_cpus(2).storage("control-store")
+}
+
+/// The files of a folder by name.
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    entries.map(|entry| (entry.file_name().into(), fs::read(entry.path()).unwrap())).collect()
+}
+
+#[track_caller]
+fn assert_too_new<T>(opened: Result<T, impl Display>) {
+    let error = opened.err().expect("it has opened").to_string();
+    assert!(error.contains("it has format 9") && error.contains("use a newer version"), "{error}");
+}
+
+#[track_caller]
+fn assert_refused_untouched<T, E: Display>(folder: &Path, open: impl FnOnce() -> Result<T, E>) {
+    let before = files(folder);
+    assert_too_new(open());
+    assert!(files(folder) == before, "a file has changed");
+}
+
+/// Decodes a record, and checks that this build encodes it as the same bytes.
+#[track_caller]
+fn unchanged<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> T {
+    let record = actinic_gcs::msgpack::from_slice(bytes).expect(CHANGED);
+    assert_eq!(rmp_serde::to_vec(&record).unwrap(), bytes, "{CHANGED}");
+    record
+}
