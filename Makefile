@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -53,7 +53,11 @@ guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	@command -v mdbook >/dev/null || $(CARGO) install --locked mdbook
 	mdbook build docs/guide
 
-publishable: setup ## The checks before a release: packages, oldest Rust, licences, semver, size of the command.
+compatible: setup ## The examples and the public API of earlier releases against this checkout; a part of `make test`.
+	@CARGO="$(CARGO)" scripts/compatible.sh examples
+	@CARGO="$(CARGO)" scripts/compatible.sh api
+
+publishable: setup ## The checks before a release: packages, oldest Rust, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.

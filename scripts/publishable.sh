@@ -37,13 +37,6 @@ licences() {
     "$cargo" deny --all-features check
 }
 
-semver() {
-    local release
-    release=$(git describe --tags --abbrev=0 --match 'v*' 2>/dev/null) || { echo "there is no earlier release to compare with"; return; }
-    needs semver-checks
-    "$cargo" semver-checks --workspace --baseline-rev "$release" --only-explicit-features
-}
-
 # The build of docs/CLUSTER.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.
 command_size() {
     "$cargo" build --profile dist --locked --bin actinic --no-default-features --features cli,rocksdb
@@ -53,7 +46,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages oldest_rust licences semver command_size
+(($#)) || set -- packages oldest_rust licences command_size
 for check; do
     echo
     echo "== $check"

@@ -119,6 +119,10 @@ step "the benches of serving and data, short" bounded 300 "$target/suite/actinic
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 
+step "the examples of the releases" scripts/compatible.sh examples
+tests "tests of the comparison of APIs" scripts/compatible.sh test
+step "the API of the releases" scripts/compatible.sh api
+
 # Ray's side, as far as that goes without Ray.
 if command -v python3 >/dev/null; then
     step "the scripts beside Ray" bounded 60 benches/peers/check.sh

@@ -98,7 +98,10 @@ impl<'de> Visitor<'de> for EitherLayout {
 }
 
 impl<'de> Deserialize<'de> for ActorSpec {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+    fn deserialize<D>(deserializer: D) -> Result<Self, D::Error>
+    where
+        D: Deserializer<'de>,
+    {
         deserializer.deserialize_struct("ActorSpec", FIELDS, EitherLayout)
     }
 }

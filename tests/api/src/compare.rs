@@ -1,0 +1,69 @@
+//! Finds the lines of a released listing that the current one lacks.
+//!
+//! A change can be accepted for an item of an internal crate, unless programs can reach that item through another crate.
+
+use std::collections::BTreeSet;
+
+const INTERNAL: [&str; 2] = ["actinic_actors", "actinic_gcs"];
+
+fn facts(listing: &str) -> impl Iterator<Item = (&str, &str)> {
+    listing.lines().filter_map(|line| line.split_once('\t'))
+}
+
+/// The paths into internal crates that a text contains.
+fn internal_paths(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    words.filter(|word| INTERNAL.iter().any(|name| word.starts_with(name))).map(|word| word.trim_end_matches(':'))
+}
+
+/// Whether a signature passes a part of the engine to the code that macros generate. Programs cannot name those types.
+fn is_for_macros(fact: &str) -> bool {
+    let is_of_engine = |path: &str| matches!(path.split("::").nth(1), Some("runtime" | "core_worker"));
+    !fact.starts_with("pub use ") && internal_paths(fact).any(|path| is_of_engine(path) && !path.ends_with("Error"))
+}
+
+/// The items of the public crates, and all that their signatures lead to.
+fn reachable(listing: &str) -> BTreeSet<&str> {
+    let mut items = BTreeSet::new();
+    let mut named = BTreeSet::new();
+    loop {
+        let before = (items.len(), named.len());
+        for (item, fact) in facts(listing) {
+            // An item is also named by its module, and by a path under which it is exported.
+            let is_declaration = ["pub struct ", "pub enum ", "pub trait "].iter().any(|kind| fact.contains(kind));
+            let exported = internal_paths(fact).next().filter(|_| is_declaration);
+            let module = item.rsplit_once("::").map(|(module, _)| module);
+            let is_named = [Some(item), module, exported].iter().flatten().any(|path| named.contains(path));
+            if is_named || items.contains(item) || internal_paths(item).next().is_none() {
+                items.insert(item);
+                // A conversion is listed with both of its types, but gives no access to the other one.
+                if !fact.starts_with("impl") && !fact.contains("::from(") && !is_for_macros(fact) {
+                    named.extend(internal_paths(fact));
+                }
+            }
+        }
+        if before == (items.len(), named.len()) {
+            return items;
+        }
+    }
+}
+
+/// `accepted` has the path of an item in each line. A `#` begins a comment.
+pub(crate) fn faults(released: &str, current: &str, accepted: &str) -> Vec<String> {
+    let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
+    let lost: BTreeSet<(&str, &str)> = facts(released).filter(|(_, fact)| !current.contains(fact)).collect();
+    let accepted: BTreeSet<&str> =
+        accepted.lines().filter_map(|line| line.split('#').next()?.split_whitespace().next()).collect();
+    let reachable = reachable(released);
+    let mut faults = Vec::new();
+    for (item, fact) in &lost {
+        if reachable.contains(item) {
+            faults.push(format!("{item} breaks programs; restore: {fact}"));
+        } else if !accepted.contains(item) {
+            faults.push(format!("{item} is internal; add it to accepted.txt, or restore: {fact}"));
+        }
+    }
+    let unused = accepted.into_iter().filter(|accepted| lost.iter().all(|(item, _)| item != accepted));
+    faults.extend(unused.map(|item| format!("{item} has not changed; take it out of accepted.txt")));
+    faults
+}

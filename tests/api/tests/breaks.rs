@@ -1,0 +1,55 @@
+//! Small crates with one change each, through rustdoc and the command.
+
+use std::{fs, path::Path, process::Command};
+
+const TOOL: &str = env!("CARGO_BIN_EXE_actinic-api");
+
+const RELEASED: &str = "
+    pub struct Settings { pub mode: Mode, /*field*/ }
+    pub enum Mode { Fast { level: u8, /*inner*/ }, /*variant*/ }
+    #[non_exhaustive] pub enum Failure { Lost, /*open*/ }
+    pub enum Wire { Ping, /*message*/ }
+    pub trait Store { fn get(&self); /*method*/ }
+    #[derive(Clone)] pub struct Handle(Box<u8>);
+    pub fn start(count: u32) {}";
+
+fn listing(folder: &Path, source: &str) -> String {
+    fs::write(folder.join("actinic_actors.rs"), source).unwrap();
+    let mut rustdoc = Command::new("rustdoc");
+    rustdoc.args(["-Zunstable-options", "--output-format=json", "actinic_actors.rs"]).env("RUSTC_BOOTSTRAP", "1");
+    assert!(rustdoc.current_dir(folder).status().unwrap().success());
+    let listed = Command::new(TOOL).args(["list", "doc/actinic_actors.json"]).current_dir(folder).output().unwrap();
+    assert!(listed.status.success(), "{listed:?}");
+    String::from_utf8(listed.stdout).unwrap() + "actinic\tpub use actinic::Settings = actinic_actors::Settings\n"
+}
+
+#[test]
+fn breaks_fail_and_additions_pass() {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    fs::write(folder.join("released"), listing(folder, RELEASED)).unwrap();
+    for (from, to, accepted, passes) in [
+        ("/*open*/", "Late", "", true),
+        ("/*method*/", "fn put(&self) {}", "", true),
+        ("count", "number", "", true),
+        ("/*message*/", "Pong", "actinic_actors::Wire # a new message", true),
+        ("/*message*/", "Pong", "", false),
+        ("/*message*/", "", "actinic_actors::Wire", false),
+        ("/*variant*/", "Slow", "actinic_actors::Mode", false),
+        ("/*field*/", "pub size: u8", "", false),
+        ("/*field*/", "size: u8", "", false),
+        ("/*inner*/", "size: u8", "", false),
+        ("/*method*/", "fn put(&self);", "", false),
+        ("/*method*/", "fn put<T>(&self) {}", "", false),
+        ("#[derive(Clone)]", "", "", false),
+        ("Box", "std::rc::Rc", "", false),
+        ("u32", "u64", "", false),
+        ("pub fn start", "fn start", "", false),
+    ] {
+        fs::write(folder.join("current"), listing(folder, &RELEASED.replace(from, to))).unwrap();
+        fs::write(folder.join("accepted"), accepted).unwrap();
+        let mut compare = Command::new(TOOL);
+        let compared =
+            compare.args(["compare", "released", "current", "accepted"]).current_dir(folder).output().unwrap();
+        assert_eq!(compared.status.success(), passes, "{from} -> {to}: {compared:?}");
+    }
+}
