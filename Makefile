@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -102,6 +102,9 @@ sim-scale: ## The schedulers in virtual time, as up to 1,000 nodes; NODES=10000 
 
 sim-recovery: ## Actors, lineage and the control store under 10,000 seeds of losses, then eight known bugs; SEEDS=n, SEED=x.
 	$(CARGO) run --release -p actinic-scale -- recovery --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
+
+sim-maintenance: ## The control store under 10,000 seeds of drains, restarts, new disks and losses of power; SEEDS=n, SEED=x.
+	$(CARGO) run --release -p actinic-scale -- maintenance --seed $(or $(SEED),1) --seeds $(or $(SEEDS),10000)
 
 chaos: setup ## Kills, pauses, cuts and a full disk under tasks, objects, streams and actors for ten minutes; FOR=seconds, SEED=x. Needs root.
 	@scripts/setup.sh network

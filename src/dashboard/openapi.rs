@@ -80,7 +80,7 @@ pub(super) fn description() -> Value {
     paths["/api/v1/live"] = get("An overview, about every second.", &[], "text/event-stream", text.clone());
     paths["/metrics"] = get("Metrics for Prometheus.", &[], "text/plain", text);
     paths["/healthz"] =
-        get("Whether a node of this machine, or the embedded runtime, runs.", &[], json, object.clone());
+        get("Whether a node or the embedded runtime runs, and reaches its control store.", &[], json, object.clone());
     paths["/healthz"]["get"]["security"] = json!([]);
     for kind in ["tasks", "actors", "jobs", "nodes"] {
         let summary = format!("Ends one of the {kind}. This needs full access.");

@@ -20,6 +20,7 @@ mod entities;
 mod first_api;
 mod history;
 mod libraries;
+mod nodes;
 #[path = "../../support/postgres.rs"]
 mod postgres;
 #[path = "../../support/processes.rs"]
