@@ -8,7 +8,7 @@ mod queue;
 mod under_way;
 
 #[doc(hidden)]
-pub use actinic_actors::format::FormatVersion;
+pub use actinic_actors::{data::codec::stored, format::FormatVersion};
 
 #[doc(hidden)]
 pub use self::file_lock::FileLock;

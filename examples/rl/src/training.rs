@@ -8,7 +8,10 @@ use std::{
     time::Instant,
 };
 
-use actinic::{prelude::*, util::FormatVersion};
+use actinic::{
+    prelude::*,
+    util::{stored, FormatVersion},
+};
 use actinic_plot::{Line, Plot};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -238,15 +241,16 @@ impl Training {
         if found != wanted {
             return Err(file_error(&path, format_args!("it has {found}, not {wanted}; choose another folder")));
         }
-        algorithm.restore(rmp_serde::from_slice(&saved.state).map_err(damaged)?);
+        let unfit = |error| file_error(&path, format_args!("the state of {} cannot be loaded: {error}", A::NAME));
+        algorithm.restore(stored::read(&saved.state).map_err(unfit)?);
         Ok(saved.curve)
     }
 
     fn save<A: Algorithm>(&self, algorithm: &A, curve: &Curve) -> Result<()> {
         let Some(folder) = &self.folder else { return Ok(()) };
         let not_encoded = |error| file_error(&folder.join(CHECKPOINT_FILE), error);
-        let state = rmp_serde::to_vec_named(&algorithm.save()).map_err(not_encoded)?;
-        rmp_serde::from_slice::<A::State>(&state)
+        let mut state = Vec::new();
+        stored::write(&algorithm.save(), &mut state)
             .map_err(|error| file_error(folder, format_args!("the state of {} cannot be stored: {error}", A::NAME)))?;
         let policy = algorithm.policy().clone();
         let svg = curve.svg(&format!("{} on {}", A::NAME, policy.env()))?;

@@ -20,6 +20,7 @@ enum Peer {
 enum State {
     Empty,
     Tagged(Peer),
+    Nested(Option<Option<u8>>),
     Sparse {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         low: Option<u8>,
@@ -65,7 +66,8 @@ fn the_state_of_an_algorithm_loads_again_or_is_refused() {
     for (state, loads) in [
         (State::Sparse { low: None, high: Some(1) }, true),
         (State::Flat { id: u128::MAX, rest: [("a".to_owned(), 1)].into() }, true),
-        (State::Tagged(Peer::Web { from: [192, 0, 2, 1].into() }), false),
+        (State::Tagged(Peer::Web { from: [192, 0, 2, 1].into() }), true),
+        (State::Nested(Some(None)), true),
         (State::Unreadable, false),
     ] {
         let folder = tempfile::tempdir().unwrap();
