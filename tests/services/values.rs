@@ -90,6 +90,18 @@ fn a_value_that_loads_as_another_one_is_refused() {
     assert!(store(&Cached(Ambiguous::Short { id: 1 }, Cache { lines: vec![1] })).is_ok());
 }
 
+#[test]
+fn an_ambiguous_value_is_stored_if_it_loses_no_data() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Number {
+        Signed(i64),
+        Unsigned(u64),
+    }
+    assert_eq!(store(&Number::Unsigned(5)).unwrap(), [5]);
+    assert_eq!(stored::read::<Number>(&[5]).unwrap(), Number::Signed(5));
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[error("rejected")]
 struct Rejected(Shape);

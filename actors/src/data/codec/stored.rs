@@ -6,11 +6,16 @@
 //! | 2 | `0xC1`, `2`, and the form of [`to_vec`](super::to_vec). MessagePack never uses `0xC1` |
 //!
 //! Invariants:
-//! - A value is written in the lowest version from which it reads back. If there is none, it is refused.
+//! - A value is written in the lowest version from which it reads back unchanged. One that does not load, or loses data, is refused.
 //! - A key always has version 1, since its bytes identify its entity.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeSet,
+    io::Write as _,
+    net::{IpAddr, SocketAddr},
+};
 
+use parking_lot::Mutex;
 use rmp_serde::{decode, encode};
 use serde::{
     de::{DeserializeOwned, IgnoredAny},
@@ -39,9 +44,9 @@ pub enum StoredValueError {
     TooDeep,
     #[error("its type cannot read it back: {0}")]
     Unreadable(#[source] decode::Error),
-    #[error("its type reads it back as another value; check its untagged enums and flattened fields")]
+    #[error("its type reads it back as another value, with less data; check its untagged enums, and its flattened or skipped fields")]
     Changed,
-    #[error("a key with `Some(None)` or `Some(())` would name the same entity as one with `None`; use an enum")]
+    #[error("a key with `Some(None)`, `Some(())` or `Some(Null)` would name the same entity as one with `None`; use an enum")]
     AmbiguousKey,
     #[error("it has encoding {0}, and this build reads up to {VERSION}; use a newer release of actinic")]
     Version(u8),
@@ -69,16 +74,38 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, into: &mut Vec<u8>) -> 
     let start = into.len();
     let mut writer = Writer::new(into, false);
     value.serialize(&mut writer)?;
-    if !writer.has_marks && check(value, &into[start..]).is_ok() {
+    let first = (!writer.has_marks).then(|| loads_unchanged(value, &into[start..]).ok()).flatten();
+    if first == Some(true) {
         return Ok(());
     }
-    into.truncate(start);
-    into.extend([RAW_MARKER, VERSION]);
-    super::write(value, into)?;
-    check(value, &into[start..])
+    let mut second = vec![RAW_MARKER, VERSION];
+    super::write(value, &mut second)?;
+    let is_unchanged = match (first, loads_unchanged(value, &second)) {
+        (Some(_), Ok(false) | Err(_)) => false,
+        (_, loaded) => {
+            into.splice(start.., second);
+            loaded?
+        }
+    };
+    if !is_unchanged {
+        warn_of_ambiguity(std::any::type_name::<T>());
+    }
+    Ok(())
 }
 
-fn check<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<(), StoredValueError> {
+/// Such a type loads the same way from any format, and a refusal would make its stored values read-only.
+#[cold]
+fn warn_of_ambiguity(name: &'static str) {
+    static WARNED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    if WARNED.lock().insert(name) {
+        let _ = writeln!(
+            std::io::stderr(),
+            "actinic: a stored value of {name} will load as another one; check its untagged enums, and its flattened or skipped fields"
+        );
+    }
+}
+
+fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<bool, StoredValueError> {
     // A deeper value could exhaust the stack of a load. Few values have so many bytes that can begin an array or a map.
     if bytes.iter().filter(|byte| matches!(byte, 0x80..=0x9f | 0xdc..=0xdf)).nth(usize::from(DEPTH_MAX) - 1).is_some() {
         let mut reader = reader_of(bytes)?;
@@ -88,10 +115,11 @@ fn check<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> Result<(),
     let mut reader = reader_of(bytes)?;
     let loaded: T = reader.read().map_err(StoredValueError::Unreadable)?;
     // Serde guesses only at values without a type. A type with `skip_deserializing` loads as another value on purpose.
-    match reader.has_untyped && !reader.has_ignored && shape_of(value) != shape_of(&loaded) {
-        true => Err(StoredValueError::Changed),
-        false => Ok(()),
+    if !reader.has_untyped || reader.has_ignored || shape_of(value) == shape_of(&loaded) {
+        return Ok(true);
     }
+    let len_of = |value: &T| super::to_vec(value).map_or(0, |bytes| bytes.len());
+    (len_of(&loaded) >= len_of(value)).then_some(false).ok_or(StoredValueError::Changed)
 }
 
 /// Reads a value or a key of any version.
