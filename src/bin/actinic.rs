@@ -15,7 +15,7 @@ use actinic::{
 use actinic_actors::{
     error::sentence,
     node::STOP_MAX,
-    protocol::run_dir::{by_cluster, clusters_at, is_auto},
+    protocol::run_dir::{by_cluster, clusters_at, is_auto, starting},
 };
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
@@ -117,7 +117,7 @@ enum What {
         /// The same as --format json.
         #[arg(long, conflicts_with = "format")]
         json: bool,
-        /// Exits with 3 if a node or process does not answer, or a replica of the control store is lost or not yet in a folder.
+        /// Exits with 3 if a node or process does not answer, or a replica of the control store is lost, drained or not yet in a folder.
         #[arg(long)]
         check: bool,
     },
@@ -323,6 +323,11 @@ impl Which {
     }
 
     fn none(&self) -> String {
+        if let (Some(pid), None) = (starting().first(), self.cluster.as_deref().or(self.address())) {
+            return format!(
+                "a node is starting here, and waits for a majority of the control store; `kill {pid}` ends it"
+            );
+        }
         match self.cluster.as_deref().or(self.address()) {
             Some(address) => format!("no node of the cluster {address} runs here"),
             None => "no node runs here; `actinic start --head` creates a cluster".to_owned(),
@@ -414,6 +419,7 @@ fn stop(which: &Which, all: bool) -> Outcome {
     if nodes.is_empty() {
         match which.address() {
             _ if which.cluster.is_some() => return Err(which.none().into()),
+            None if !starting().is_empty() => return Err(which.none().into()),
             None if !find()?.is_empty() => {
                 say!("only temporary clusters run here, which end with their programs; --all ends them")
             }

@@ -128,6 +128,13 @@ impl StateSnapshot {
         let lost = self.shards.iter().filter(|replica| replica.role == "LOST");
         let lost = lost.map(|replica| format!("the replica of the control store at {} is lost", replica.address));
         let mut faults: Vec<String> = self.warnings.iter().cloned().chain(silent).chain(lost).collect();
+        let has_replica = |node: &&NodeRow| self.shards.iter().any(|replica| replica.node == Some(node.id));
+        let drained = self.nodes.iter().filter(|node| node.state == "DRAINING").filter(has_replica);
+        faults.extend(
+            drained.map(|node| {
+                format!("node {} has a replica of the control store, and is being drained", node.id.short())
+            }),
+        );
         if !self.shards.is_empty() && self.shards.iter().all(|replica| replica.role != "LEADER") {
             faults.push("the control store has no leader".to_owned());
         }
@@ -269,11 +276,15 @@ fn shard_rows(report: &Report) -> Vec<ShardRow> {
         let has_failed =
             |node: &&NodeInfo| matches!(node.state, NodeState::Dead { cause, .. } if cause != NodeDeath::Left);
         let (nodes, wanted) = (&report.gcs.nodes, report.gcs.replicas.wanted as usize);
-        let had_all = nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
+        // A voter in a folder stays listed until it is replaced.
+        let had_all = !nodes.iter().any(|node| node.spec.labels.contains_key(actinic_actors::gcs::FOLDER_LABEL))
+            && nodes.iter().filter(|node| node.is_alive() || has_failed(node)).count() >= wanted;
         let removed = nodes.iter().filter(has_failed).map(|node| &node.spec.address);
         let removed = removed.filter(|address| had_all && voters.iter().all(|(voter, _)| voter != *address));
         let unreplaced = removed.take(wanted.saturating_sub(voters.len()));
-        for address in voters.iter().map(|(address, _)| address).chain(unreplaced).filter(|address| is_lost(address)) {
+        // The successor of a lost voter can have a replica at the same address.
+        let lost = voters.iter().filter(|(address, lives)| !lives || is_lost(address)).map(|(address, _)| address);
+        for address in lost.chain(unreplaced.filter(|address| is_lost(address))) {
             let (node, term, committed, applied, lag, log_bytes) = Default::default();
             let (address, role) = (address.clone(), "LOST".to_owned());
             rows.push(ShardRow { shard, node, address, role, term, committed, applied, lag, log_bytes });

@@ -55,6 +55,10 @@ fn a_backup_under_load_has_one_moment_of_the_cluster() {
         ["a", "z"].map(|key| str::from_utf8(&rt.kv_get(key).unwrap().unwrap()).unwrap().parse::<u64>().unwrap());
     assert!(z >= acknowledged && (a == z || a == z + 1), "{a} and {z} after {acknowledged}");
     (0..20_u8).for_each(|n| assert_eq!(rt.kv_get(format!("m{n}")).unwrap().unwrap()[..], vec![n; 300_000]));
+    let replaced = Backup::of(&head.card.address).token(&head.card.token).save(&file).unwrap_err();
+    assert!(
+        replaced.to_string().contains("of another cluster") && verify_backup(&file).unwrap().cluster == card.cluster
+    );
     assert_eq!(rt.list_nodes().unwrap().iter().filter(|node| node.is_alive()).count(), 1);
 }
 

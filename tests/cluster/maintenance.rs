@@ -1,11 +1,11 @@
 //! The control store stays in the folders, and outlasts stops, stalls and failed starts.
 
-use std::{fs, net::TcpListener, time::Duration};
+use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
 use actinic::cluster::{LocalNode, NodeBuilder};
 
 use crate::{
-    cli::machine::Machine,
+    cli::machine::{Machine, Running},
     control::{has_replicas, status},
     processes::{connect, has_ended, here, holds, is_paused, let_go, signal, wait_until, PATIENCE},
     restart::{count, create_tally, driver},
@@ -112,14 +112,14 @@ fn a_head_with_a_new_disk_joins_and_a_lost_majority_shows() {
     let second = machine.start(&format!("--join {} {}", first.address, folder("b")));
     let third = machine.start(&format!("--join {} {} --dashboard 127.0.0.1:0", first.address, folder("c")));
     let shows = |words: &str| machine.run("status").text.contains(words);
-    let is_whole = || machine.run("status --check").succeeded && shows("3 of 3") && !shows("(lost)");
+    let is_whole = || machine.run("status --check").succeeded;
     wait_until("all vote", is_whole);
     signal("-KILL", first.pid);
     wait_until("its loss shows", || has_ended(first.pid) && shows("2 of 3 replicas"));
     let all = [&first, &second, &third].map(|node| node.address.as_str()).join(",");
     let first = machine.start(&format!("--head --join {all} --listen {} {}", first.address, folder("new")));
     wait_until("it replaces its old replica", is_whole);
-    assert!(!shows("other clusters") && shows("it is in folders"));
+    assert!(!shows("2 of 3") && !shows("other clusters") && shows("it is in folders"));
 
     let url = third.said.split_whitespace().find(|word| word.starts_with("http://")).unwrap().replace(';', "/healthz");
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
@@ -129,6 +129,25 @@ fn a_head_with_a_new_disk_joins_and_a_lost_majority_shows() {
     wait_until("the status is true", || shows("1 of 3 replicas") && shows("no majority") && health() == 503);
     machine.run("status --json").succeeds_with(&["\"has_majority\":false"]);
     machine.run("stop").succeeds_with(&["all nodes have ended"]);
+    wait_until("its process has ended", || machine.processes().is_empty());
+    let alone =
+        Running(machine.actinic(&format!("start --block {}", folder("c"))).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("the wait shows", || shows("waits for a majority"));
+    machine.run("stop").fails_with(PATIENCE, &[&format!("`kill {}`", alone.0.id())]);
+}
+
+#[test]
+fn the_check_fails_for_a_drained_voter_and_a_missing_folder() {
+    let machine = Machine::new();
+    let head = machine.start(&format!("--head --gcs-folder {}", machine.path("gcs").display()));
+    let plain = [(); 2].map(|()| machine.start(&format!("--join {}", head.address)));
+    signal("-KILL", plain[0].pid);
+    let check = || machine.run("status --check");
+    wait_until("a lost plain node is no lost replica", || has_ended(plain[0].pid) && check().succeeded);
+    machine.run(&format!("drain {} --timeout 1", head.name)).fails_with(PATIENCE, &["The drain goes on"]);
+    wait_until("the drain shows", || check().text.contains("is being drained"));
+    fs::rename(machine.path("gcs"), machine.path("gone")).unwrap();
+    check().fails_with(PATIENCE, &["--gcs-folder of node", "is gone"]);
 }
 
 #[test]

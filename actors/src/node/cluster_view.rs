@@ -114,9 +114,9 @@ impl ClusterState {
         let folders = Some(live.intersection(&in_folders).count()).filter(|folders| *folders > 0)?;
         let aim = voters_for(view.row.wanted as usize, folders);
         view.row.voters.iter().find_map(|voters| match voters.iter().find(|(voter, _)| !in_folders.contains(voter)) {
-            Some((_, address)) => {
-                Some(format!("the replica of the control store at {address} has not moved to a folder yet"))
-            }
+            Some((_, address)) => Some(format!(
+                "the replica of the control store at {address} is not in a folder yet, or of an earlier release"
+            )),
             None => (voters.len() < aim)
                 .then(|| format!("only {} of {aim} replicas of the control store vote yet", voters.len())),
         })

@@ -63,8 +63,9 @@ pub(super) fn found(
             (Some(identity), named) if named.is_none_or(|named| named == identity.fingerprint()) => identity,
             _ => {
                 return Err(NodeError::Refused(format!(
-                    "the token names another certificate than the one in {}. Its cluster needs `--join`, or that file from \
-                     another node. For a new cluster, pass only the secret (the part before .sha256-)",
+                    "the token names another certificate than the one in {}. For a new or restored cluster, unset ACTINIC_TOKEN, or \
+                     pass only the secret (the part before .sha256-). To join the token's cluster, start its other nodes first. If \
+                     this folder was moved or copied, put FOLDER.identity.pem from beside the original at that path",
                     folder.join(IDENTITY).display()
                 )))
             }

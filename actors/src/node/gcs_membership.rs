@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::core::{replica_of, GcsMembershipCore, MembershipStep, Roster};
-use super::{restart::NodeFolder, NodeShared};
+use super::{lifecycle::Fenced, restart::NodeFolder, NodeShared};
 use crate::{
     error::sentence,
     format::FormatVersion,
@@ -284,6 +284,10 @@ pub(super) fn start(shared: Arc<NodeShared>) -> std::io::Result<GcsMembership> {
 
 /// Checks the group of one shard.
 fn tend(shared: &NodeShared, server: &GcsServer, shard: usize, group: &mut LedGroup) {
+    // Otherwise the other nodes would count on its vote.
+    if server.shard(shard).is_some_and(|replica| !replica.connected()) {
+        return shared.lifecycle.fence(Fenced::ReplicaCrashed);
+    }
     let Some(status) = server.replica(shard).filter(|status| status.leads) else { return group.core.on_lost() };
     group.learning_since = status.learners.first().map(|_| group.learning_since.unwrap_or_else(Instant::now));
     if group.learning_since.take_if(|since| since.elapsed() > SLOW_LEARNER).is_some() {

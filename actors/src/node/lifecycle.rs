@@ -24,6 +24,11 @@ pub(super) enum Fenced {
          and the nodes with a replica work"
     )]
     Abandoned { seconds: u64 },
+    #[error(
+        "its replica of the control store has crashed. An older copy of its folder causes that; let the node join with a new \
+         folder then"
+    )]
+    ReplicaCrashed,
 }
 
 pub(super) struct Lifecycle {

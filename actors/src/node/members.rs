@@ -103,6 +103,8 @@ pub(super) fn discover(nodes: &str, credentials: &Membership) -> Result<(u128, V
                 let found = if shards.is_empty() { vec![vec![node.to_owned()]] } else { shards };
                 return Ok((cluster, found));
             }
+            // The refusal of a running node is more useful than the absence of another one.
+            Err(NodeError::Net(NetError::Io { .. })) if failed.is_some() => {}
             Err(error) => failed = Some(error),
         }
     }

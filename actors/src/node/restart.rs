@@ -101,7 +101,8 @@ impl SavedNode {
         let given = settings.token.replace(self.token.clone()).unwrap_or_default();
         if !["", &self.token, &secret].contains(&given.as_str()) {
             return Err(format!(
-                "its cluster has another join token; omit the token. For a new token, {RESTORE_ADVICE}"
+                "its cluster has another join token; omit the token to return there. The cluster of the given token needs an \
+                 empty folder. To change a token, {RESTORE_ADVICE}"
             ));
         }
         if !self.is_head || settings.join.is_some() {

@@ -401,6 +401,9 @@ impl ServerState {
                 .push(format!("node {} has dropped {lost} batches of events and counts under load", node.short()));
         }
         if want.has_usage() {
+            if shared.replicas.kept().is_some_and(|kept| !super::restart::has_saved_node(kept.path())) {
+                report.warnings.push(format!("the --gcs-folder of node {} is gone; replace the node", node.short()));
+            }
             report.metrics.extend(self.history.borrow().counters(node));
             self.add_usage(&mut report, missing).await;
         }

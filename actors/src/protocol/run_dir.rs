@@ -143,6 +143,7 @@ impl NodeRunDir {
                 _ => error,
             });
         }
+        let _ = io::Write::write_all(&mut &lock, std::process::id().to_string().as_bytes());
         Ok(Self { path, _lock: lock, publishing: Mutex::default() })
     }
 
@@ -228,6 +229,19 @@ pub fn find() -> io::Result<Vec<Found>> {
     }
     found.sort_by_key(|found| (!found.card.is_head, found.card.pid));
     Ok(found)
+}
+
+/// The process ids of the nodes of this user that have not reached their cluster yet.
+#[must_use]
+pub fn starting() -> Vec<u32> {
+    let Ok(run) = run_folder() else { return Vec::new() };
+    sweep(&run);
+    let mut pids = Vec::new();
+    for path in node_folders(&run) {
+        let pid = fs::read_to_string(path.join("lock")).ok().and_then(|pid| pid.parse::<u32>().ok());
+        pids.extend(pid.filter(|_| !path.join("card.json").exists()));
+    }
+    pids
 }
 
 /// Groups nodes by cluster.

@@ -12,7 +12,7 @@ use crate::{any_node, output, start::Certificates, status::plain, Outcome, Which
 
 #[derive(Args)]
 pub(crate) struct Save {
-    /// The file, or - for standard output. An earlier backup there is replaced once the new one is complete.
+    /// The file, or - for standard output. An earlier backup of this cluster is replaced once the new one is complete.
     file: PathBuf,
     /// Checks an existing backup instead, and prints what it contains.
     #[arg(long)]
@@ -80,7 +80,10 @@ pub(crate) fn save(save: Save) -> Outcome {
 pub(crate) fn restore(restore: &Restore) -> Outcome {
     let sources: Vec<PathBuf> = restore.source.iter().cloned().map(input).collect();
     say!("restored: {}", report(&cluster::restore(&sources, &restore.gcs_folder)?));
-    say!("start the new cluster: actinic start --head --listen IP:PORT --gcs-folder {}", restore.gcs_folder.display());
+    say!(
+        "start the new cluster without the old token: actinic start --head --listen IP:PORT --gcs-folder {}",
+        restore.gcs_folder.display()
+    );
     say!("other nodes join it with empty folders, and with the new token that `actinic token` then prints");
     Ok(())
 }

@@ -263,6 +263,9 @@ fn tell(card: &NodeCard, log: &str) {
         // This output may become a log, so it has no login link.
         say!("its dashboard is at http://{}; `actinic dashboard` prints a login link", dashboard.address());
     }
+    if card.cluster == card.node {
+        say!("it has founded a new cluster");
+    }
     if card.is_head {
         advise(card);
     }

@@ -21,7 +21,7 @@ pub(crate) fn plain(text: impl ToString) -> String {
 pub(crate) fn show(found: &Found, status: &ClusterStatus) {
     let head = match status.nodes.iter().find(|node| node.spec.head) {
         Some(head) => format!("with its head at {}", plain(&head.spec.address)),
-        None => "without a living head".to_owned(),
+        None => "without a head, which only its founding needed".to_owned(),
     };
     say!("cluster {} {head}", &found.card.cluster[..8]);
     say!();

@@ -55,7 +55,7 @@ impl Backup {
         Self { tls_files: Some(files), ..self }
     }
 
-    /// Writes the backup to a file that only this user can read. It replaces an earlier backup there once it is complete.
+    /// Writes the backup to a file that only this user can read. It replaces an earlier backup of the same cluster once it is complete.
     ///
     /// # Errors
     /// [`BackupError`], also if `path` names another kind of file. Nothing has changed then.
@@ -66,7 +66,15 @@ impl Backup {
         }
         let mut draft = path.as_os_str().to_owned();
         draft.push(format!(".{}.partial", fresh_id().short()));
-        file::publish(&PathBuf::from(draft), path, |file| self.write_to(file))
+        file::publish(&PathBuf::from(draft), path, |file| {
+            let summary = self.write_to(file)?;
+            match file::cluster_of(path).filter(|earlier| *earlier != summary.cluster) {
+                Some(earlier) => {
+                    Err(unusable(path, format!("it is a backup of another cluster, {earlier:.8}; name another file")))
+                }
+                None => Ok(summary),
+            }
+        })
     }
 
     /// Writes the backup to a stream.
@@ -104,7 +112,8 @@ impl Backup {
             }
             if began.elapsed() > SEARCH_MAX {
                 return Err(BackupError::Cluster(format!(
-                    "the control store has no leader ({}). Without a majority, `actinic restore` reads the folder of a node",
+                    "no replica has sent one ({}). Without a majority, or with nodes of a release without backups, copy the folders of \
+                     stopped nodes; `actinic restore` reads those",
                     refusals.join("; ")
                 )));
             }

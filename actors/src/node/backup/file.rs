@@ -183,6 +183,16 @@ fn decode(body: &[u8]) -> Result<BackupPart, BackupError> {
     }
 }
 
+/// The cluster of the backup in a file, if its beginning can be read.
+pub(super) fn cluster_of(path: &Path) -> Option<String> {
+    let mut source = FrameSource { from: open(path).ok()?, hasher: blake3::Hasher::new() };
+    source.bytes(MAGIC.len() + size_of_val(&FORMAT)).ok()?;
+    match decode(&source.frame().ok()?) {
+        Ok(BackupPart::Origin { cluster, .. }) => Some(cluster),
+        _ => None,
+    }
+}
+
 pub(super) fn open(path: &Path) -> Result<File, BackupError> {
     File::open(path).map_err(|error| unusable(path, error))
 }
