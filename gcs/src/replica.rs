@@ -249,6 +249,11 @@ pub enum ReplicaFailed {
     /// The replica failed before.
     #[error("the replica has failed and must be opened anew")]
     Stopped,
+    /// The leader's log contradicts this one, because a replica has forgotten entries that it had confirmed.
+    #[error(
+        "this replica and its leader disagree about the committed entry {0}: a replica has started from an older copy"
+    )]
+    Contradicted(u64),
 }
 
 #[derive(Debug)]

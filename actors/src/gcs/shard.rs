@@ -194,6 +194,11 @@ impl GcsShard {
 
     /// The disk has failed. Another replica takes over at once, if there is one. This one is opened again later.
     fn step_aside(&mut self, failure: &ReplicaFailed, ctx: &mut Context<Self>) {
+        if matches!(failure, ReplicaFailed::Contradicted(_)) {
+            tracing::error!(shard = self.setup.index, error = %failure, "a replica of the control store ends");
+            self.core = None;
+            return ctx.stop();
+        }
         let failure = error::describe(failure);
         // Repeated attempts may fail in the same way for a long time.
         if self.failure.as_ref() != Some(&failure) {

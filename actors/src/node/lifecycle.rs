@@ -25,8 +25,8 @@ pub(super) enum Fenced {
     )]
     Abandoned { seconds: u64 },
     #[error(
-        "its replica of the control store has crashed. An older copy of its folder causes that; let the node join with a new \
-         folder then"
+        "its replica of the control store has ended; the log says why. If any node has started from an older copy of its folder, \
+         keep this folder: it may have writes that the cluster lacks, and `actinic restore` reads it. The node can join with a new one"
     )]
     ReplicaCrashed,
 }

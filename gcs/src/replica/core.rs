@@ -80,7 +80,8 @@ pub struct ReplicaCore {
     work: ReplicaWork,
     transfers: Transfers,
     removed: bool,
-    failed: bool,
+    /// The result of the next poll.
+    failure: Option<ReplicaFailed>,
 }
 
 impl ReplicaCore {
@@ -121,7 +122,7 @@ impl ReplicaCore {
             work: ReplicaWork::default(),
             transfers: Transfers::new(config.chunk_bytes_max),
             removed: false,
-            failed: false,
+            failure: None,
             position,
             raw,
             config,
@@ -167,6 +168,10 @@ impl ReplicaCore {
     pub fn on_message(&mut self, from: ReplicaId, message: PeerMessage, effects: &mut Vec<ReplicaEffect>) {
         match message {
             PeerMessage::Raft(message) if message.from == from.0 && message.to == self.config.id.0 => {
+                if let Some(index) = self.contradicted_entry(&message) {
+                    self.failure = Some(ReplicaFailed::Contradicted(index));
+                    return;
+                }
                 match message.get_msg_type() {
                     MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => self.on_candidate(*message),
                     MessageType::MsgHeartbeat => self.on_heartbeat(*message),
@@ -334,6 +339,26 @@ impl ReplicaCore {
     }
 
     // --- inside ----------------------------------------------------------------------------------------------------
+
+    /// A committed entry that a current leader lacks, or that this replica has lost. Raft rules out both unless a disk was rolled
+    /// back. It would ignore the first, and panic at the second.
+    fn contradicted_entry(&self, message: &Message) -> Option<u64> {
+        let log = &self.raw.raft.raft_log;
+        match message.get_msg_type() {
+            _ if message.term < self.raw.raft.term => None,
+            MessageType::MsgHeartbeat => Some(message.commit).filter(|commit| *commit > log.last_index()),
+            MessageType::MsgAppend => {
+                let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+                let all = [(message.index, message.log_term)].into_iter().chain(entries);
+                let mut committed = all.take_while(|(index, _)| *index <= log.committed);
+                // The term of a dropped entry is zero.
+                committed
+                    .find(|(index, term)| log.term(*index).is_ok_and(|own| own != 0 && own != *term))
+                    .map(|(index, _)| index)
+            }
+            _ => None,
+        }
+    }
 
     /// Whether the disk is installing a snapshot. The replica must not stand for election meanwhile: Raft would search for
     /// membership changes among entries that the snapshot has replaced.

@@ -63,6 +63,6 @@ mod tests {
         let corrupt = StoreError::Corrupt { column: Column::Jobs, detail: "a torn row".to_owned() };
         let words = describe(&ShardFailed::from(corrupt).into());
         assert_eq!(words.matches("a torn row").count(), 1, "{words}");
-        assert!(words.ends_with("add it anew"), "{words}");
+        assert!(words.contains("keep its folder") && words.contains("add it anew"), "{words}");
     }
 }

@@ -51,11 +51,8 @@ impl ReplicaCore {
     /// # Errors
     /// [`ReplicaFailed`] if the replica must stop. Effects that were added before remain valid.
     pub fn poll(&mut self, effects: &mut Vec<ReplicaEffect>) -> Result<(), ReplicaFailed> {
-        if self.failed {
-            return Err(ReplicaFailed::Stopped);
-        }
-        let polled = self.drain(effects);
-        self.failed = polled.is_err();
+        let polled = self.failure.take().map_or_else(|| self.drain(effects), Err);
+        self.failure = polled.is_err().then_some(ReplicaFailed::Stopped);
         polled
     }
 

@@ -228,3 +228,31 @@ fn a_connection_reset_by_mistake_does_not_replace_the_leader() {
     assert_eq!(group.leaders(), [3]);
     assert_eq!(group.core(1).leader(), Some(ReplicaId(3)));
 }
+
+#[test]
+fn a_replica_stops_if_a_disk_was_rolled_back() {
+    // The first replica confirms a write, and then forgets it. The second never has it.
+    let rolled_back = || {
+        let mut group = Group::new(3);
+        group.write(3, |id| id != 2);
+        group.cores[0] = Group::new(3).cores.remove(0);
+        group
+    };
+    let fails = |group: &mut Group, leader: u64, follower: u64| {
+        group.work(leader);
+        for (_, _, message) in std::mem::take(&mut group.sent).into_iter().filter(|(_, to, _)| *to == follower) {
+            group.core(follower).on_message(ReplicaId(leader), message, &mut Vec::new());
+        }
+        matches!(group.core(follower).poll(&mut Vec::new()), Err(crate::replica::ReplicaFailed::Contradicted(3)))
+    };
+    let mut group = rolled_back();
+    group.core(3).raw.ping();
+    assert!(fails(&mut group, 3, 1), "the leader counts on the lost entry");
+
+    let mut group = rolled_back();
+    [2, 1].into_iter().for_each(|id| group.core(id).on_peer_died(ReplicaId(3)));
+    group.settle_if(|from, to| from != 3 && to != 3);
+    group.core(1).raw.raft.mut_prs().get_mut(3).unwrap().resume();
+    group.core(1).raw.raft.send_append(3);
+    assert!(fails(&mut group, 1, 3), "the new leader lacks a committed entry");
+}
