@@ -413,7 +413,7 @@ async fn serve(
     let mut has_time = true;
     tokio::select! {
         () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),
-        () = shared.lifecycle.stopped() => tracing::info!("the node ends as requested"),
+        () = shared.lifecycle.stopped() => tracing::info!("the node ends"),
         _ = asked.recv() => tracing::info!("the node ends: received SIGTERM"),
         _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
         () = input_closed(input) => {

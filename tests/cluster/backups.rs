@@ -93,7 +93,12 @@ fn a_damaged_backup_is_refused_and_founds_no_empty_cluster() {
     let machine = Machine::new();
     let [good, bad, new] = ["good", "bad", "new"].map(|name| machine.path(name).display().to_string());
     let head = machine.start("--head");
+    fs::write(machine.path("good.partial"), "actinic backup\nthat was killed").unwrap();
     machine.run(&format!("backup {good}")).succeeds_with(&["written to"]);
+    assert!(!machine.path("good.partial").exists());
+    let twin = NodeBuilder::head().token(machine.token()).spawn().unwrap();
+    let mixed = Backup::of(format!("{},{}", twin.card.address, head.address)).token(machine.token()).save(&bad);
+    assert!(mixed.unwrap_err().to_string().contains("different clusters"));
     let bytes = fs::read(&good).unwrap();
     let mut altered = bytes.clone();
     altered[bytes.len() / 2] ^= 1;

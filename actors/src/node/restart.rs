@@ -96,6 +96,12 @@ impl SavedNode {
             return Err(self.moved());
         }
         (settings.listen, settings.advertise) = (self.listen, self.advertise.clone());
+        if self.token.is_empty() && settings.tls.files.is_none() {
+            return Err(
+                "its cluster uses certificates of your own; pass `--tls-ca`, `--tls-cert` and `--tls-key` again"
+                    .to_owned(),
+            );
+        }
         // A head is given only the secret, and adds the fingerprint.
         let secret = self.token.parse::<JoinToken>().map(|token| token.secret).unwrap_or_default();
         let given = settings.token.replace(self.token.clone()).unwrap_or_default();

@@ -59,14 +59,18 @@ pub(crate) fn save(save: Save) -> Outcome {
         say!("the checksum matches: {}", report(&cluster::verify_backup(input(save.file))?));
         return Ok(());
     }
+    let files = save.certificates.files()?;
     let backup = match (any_node(&save.which), save.which.address()) {
+        (Ok(here), _) if here.card.token.is_empty() && files.is_none() => {
+            return Err("this cluster uses certificates of your own; pass --tls-ca, --tls-cert and --tls-key".into());
+        }
         (Ok(here), _) => Backup::of(here.card.address).token(here.card.token),
         (Err(_), Some(address)) if save.which.cluster.is_none() => {
             Backup::of(address).token(save.token.unwrap_or_default())
         }
         (Err(error), _) => return Err(error),
     };
-    let backup = save.certificates.files()?.into_iter().fold(backup, Backup::tls_files);
+    let backup = files.into_iter().fold(backup, Backup::tls_files);
     if save.file.as_os_str() != "-" {
         say!("written to {}: {}", save.file.display(), report(&backup.save(&save.file)?));
     } else if std::io::stdout().is_terminal() {
@@ -84,6 +88,6 @@ pub(crate) fn restore(restore: &Restore) -> Outcome {
         "start the new cluster without the old token: actinic start --head --listen IP:PORT --gcs-folder {}",
         restore.gcs_folder.display()
     );
-    say!("other nodes join it with empty folders, and with the new token that `actinic token` then prints");
+    say!("other nodes join it with empty folders, and with its new `actinic token` or your own certificates");
     Ok(())
 }

@@ -16,7 +16,6 @@ use tokio::{
 use super::{file, unusable, BackupError, BackupSummary};
 use crate::{
     error::sentence,
-    gcs::client::fresh_id,
     net::{frame::Purpose, handshake, stream::Stream, tls::TlsFiles, Membership, NetLimits},
     node::{credentials, members},
 };
@@ -65,7 +64,13 @@ impl Backup {
             return Err(unusable(path, "it exists and is not a backup; name another file"));
         }
         let mut draft = path.as_os_str().to_owned();
-        draft.push(format!(".{}.partial", fresh_id().short()));
+        draft.push(".partial");
+        // A backup that was killed has left its draft, without the lock.
+        match File::open(&draft).map(|left| left.try_lock().is_ok()) {
+            Ok(true) if is_replaceable(draft.as_ref())? => std::fs::remove_file(&draft)?,
+            Ok(_) => return Err(unusable(draft.as_ref(), "another backup or program writes it")),
+            Err(_) => {}
+        }
         file::publish(&PathBuf::from(draft), path, |file| {
             let summary = self.write_to(file)?;
             match file::cluster_of(path).filter(|earlier| *earlier != summary.cluster) {
@@ -84,6 +89,13 @@ impl Backup {
     pub fn write_to(&self, mut to: impl Write) -> Result<BackupSummary, BackupError> {
         let failed = |error| BackupError::Cluster(sentence(&error));
         let credentials = credentials::of_caller(self.token.clone(), self.tls_files.as_ref()).map_err(failed)?;
+        let mut clusters =
+            self.nodes.split(',').filter_map(|node| Some((node, members::discover(node, &credentials).ok()?.0)));
+        if let Some((first, cluster)) = self.nodes.contains(',').then(|| clusters.next()).flatten() {
+            if let Some((other, _)) = clusters.find(|(_, other)| *other != cluster) {
+                return Err(BackupError::Cluster(format!("{first} and {other} belong to different clusters")));
+            }
+        }
         let began = Instant::now();
         loop {
             let (cluster, shards) = members::discover(&self.nodes, &credentials).map_err(failed)?;

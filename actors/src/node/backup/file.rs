@@ -204,6 +204,7 @@ pub(super) fn publish<T>(
     fill: impl FnOnce(&File) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
     let file = files::create_private(draft).map_err(|error| unusable(path, error))?;
+    let _ = file.try_lock();
     let published = fill(&file).and_then(|filled| {
         file.sync_all()?;
         fs::rename(draft, path)?;
@@ -249,7 +250,11 @@ mod tests {
         let summary = read(&bytes[..], &mut copy, keep).unwrap();
         assert_eq!((summary.rows, summary.executables, summary.bytes), (1, 1, bytes.len() as u64));
         assert_eq!((&copy, found), (&bytes, parts()));
-        assert_eq!((FORMAT, &blake3::hash(&bytes).to_hex()[..16]), (1, "PINNED"), "other bytes need a new format");
+        assert_eq!(
+            (FORMAT, &blake3::hash(&bytes).to_hex()[..16]),
+            (1, "7f6707826c7e7c52"),
+            "other bytes need a new format"
+        );
     }
 
     #[test]

@@ -83,6 +83,7 @@ fn a_failed_pass_is_repeated_after_a_pause() {
 #[test]
 fn an_orphaned_lease_ends_when_its_record_names_another() {
     let (mut core, alive, (worker, lease)) = (TakeoverCore::new(NodeId(4)), [1, 2, 3, 4], host(4));
+    assert!(matches!(list(&mut core, &[actor(1, 4)], &alive).0[..], [TakeoverEffect::Keep(_)]));
     core.on_orphaned(lease, worker);
     assert_eq!(list(&mut core, &[actor(1, 4)], &alive), (vec![], true));
     assert_eq!(list(&mut core, &[actor(1, 2)], &alive), (vec![TakeoverEffect::Abandon(worker, lease)], false));
