@@ -129,6 +129,6 @@ fn a_store_of_a_newer_version_is_refused_with_a_remedy() {
     newer.put(b"format", 9_u32.to_be_bytes()).unwrap();
     drop(newer);
     let said = cluster.refusal(cluster.spec(1));
-    assert_contains(&said, &["it has format 9, and this build reads formats up to 1; use a newer version of Actinic"]);
+    assert_contains(&said, &["it has format 9, and this build reads formats up to 2; use a newer version of Actinic"]);
     assert_contains(&said, &[&path.display().to_string()]);
 }
