@@ -42,7 +42,7 @@ mod entry;
 pub mod error;
 pub mod executables;
 mod fence;
-pub mod gcs_membership;
+pub(crate) mod gcs_membership;
 pub mod global_scheduler;
 pub mod input_monitor;
 mod lifecycle;
@@ -69,6 +69,9 @@ use actinic_gcs::{spec::NodeSpec, Millis, NodeId};
 use actix::prelude::*;
 use tokio::signal::unix::{signal, SignalKind};
 
+/// For the simulation of maintenance.
+#[doc(hidden)]
+pub use self::gcs_membership::core as replica_placement;
 pub use self::object_manager::{ObjectEvent, ObjectManager};
 use self::{
     actor_addresses::ActorAddresses,
@@ -413,7 +416,11 @@ async fn serve(
     let mut has_time = true;
     tokio::select! {
         () = std::future::ready(()), if reported.is_err() => tracing::info!("the node ends: its start was interrupted"),
-        () = shared.lifecycle.stopped() => tracing::info!("the node ends"),
+        () = shared.lifecycle.stopped() => {
+            if shared.lifecycle.fenced().is_none() {
+                tracing::info!("the node ends as requested");
+            }
+        }
         _ = asked.recv() => tracing::info!("the node ends: received SIGTERM"),
         _ = interrupted.recv() => tracing::info!("the node ends: received SIGINT"),
         () = input_closed(input) => {

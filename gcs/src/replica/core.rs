@@ -84,6 +84,9 @@ pub struct ReplicaCore {
     failure: Option<ReplicaFailed>,
 }
 
+// The stored failure has no invariant that a panic could break.
+impl std::panic::UnwindSafe for ReplicaCore {}
+
 impl ReplicaCore {
     /// Opens a replica with the state that its disk has recovered.
     ///

@@ -18,7 +18,7 @@ mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_actors::node::gcs_membership::core::{replica_of, voters_for, MembershipStep, Roster};
+use actinic_actors::node::replica_placement::{replica_of, voters_for, MembershipStep, Roster};
 use actinic_gcs::{
     replica::{can_spare, salvage, Bootstrap, MembershipChange, PeerMessage, ReplicaEffect, ReplicaId, ReplicaStatus},
     shard::{ClientId, Effect, RequestId},

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, rc::Rc};
 
-use actinic_actors::node::gcs_membership::core::{replica_of, GcsMembershipCore};
+use actinic_actors::node::replica_placement::{replica_of, GcsMembershipCore};
 use actinic_gcs::{
     replica::{
         Bootstrap, DiskCore, MembershipChange, ReplicaConfig, ReplicaCore, ReplicaEffect, ReplicaId, ReplicaStatus,
