@@ -66,7 +66,7 @@ examples() {
         rm -rf "${work:?}/$release"
         mkdir "$work/$release"
         tar -xmzf "$archive" -C "$work/$release"
-        for file in "$work/$release"/examples/{*.rs,*/examples/*.rs,*/src/main.rs}; do
+        for file in "$work/$release"/{examples,libraries}/{*.rs,*/examples/*.rs,*/src/main.rs}; do
             name=$(basename "${file%/src/main.rs}" .rs)
             printf '[[example]]\nname = "%s"\npath = "%s"\n' "$name-$release" "$file" >>"$work/Cargo.toml"
         done

@@ -9,8 +9,8 @@ cargo=${CARGO:-cargo}
 seconds=${1:-60}
 
 if "$cargo" +nightly fuzz --version >/dev/null 2>&1; then
-    "$cargo" +nightly run --manifest-path fuzz/Cargo.toml --bin seeds
-    exec "$cargo" +nightly fuzz run decoders -- -max_total_time="$seconds"
+    "$cargo" +nightly run --manifest-path tests/fuzz/Cargo.toml --bin seeds
+    exec "$cargo" +nightly fuzz run --fuzz-dir tests/fuzz decoders -- -max_total_time="$seconds"
 fi
 echo "cargo-fuzz or its nightly toolchain is not here (cargo +nightly install cargo-fuzz): samples are changed at random instead"
 # Where one decoder is named it has all of the time.

@@ -95,7 +95,7 @@ fi
 
 # Tests are there; what is run below is linked from the same pieces.
 step "examples and programs" "$cargo" build "${build[@]}" --bins --examples
-for file in examples/*.rs examples/*/examples/*.rs; do
+for file in examples/*.rs libraries/*/examples/*.rs; do
     example=$(basename "$file" .rs)
     step "example $example" bounded 120 "$target/suite/examples/$example"
 done
@@ -104,7 +104,7 @@ done
 on_cluster() { ACTINIC_RUN_DIR=$results/run ACTINIC_ADDRESS=auto bounded 120 "$@"; }
 trap 'on_cluster "$target/suite/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT
 step "a cluster for the examples" on_cluster "$target/suite/actinic" start --head --num-cpus 4 --num-gpus 4
-for file in examples/*.rs examples/*/examples/*.rs; do
+for file in examples/*.rs libraries/*/examples/*.rs; do
     example=$(basename "$file" .rs)
     step "example $example on a cluster" on_cluster "$target/suite/examples/$example"
 done

@@ -34,7 +34,7 @@ const SHELL_WORDS: [&str; 7] = ["actix", "tokio", "rocksdb", "rand", "SystemTime
 const SHELL_PATHS: [&str; 3] = ["Instant::now", "thread::", "std::net"];
 
 /// Folders with source files.
-const SOURCES: [&str; 7] = ["src", "actors", "gcs", "macros", "examples", "tests", "benches"];
+const SOURCES: [&str; 8] = ["src", "actors", "gcs", "macros", "libraries", "examples", "tests", "benches"];
 
 /// A file with its path from the root of the repository.
 struct File {
@@ -205,7 +205,7 @@ fn no_file_contains_a_path_of_one_machine() {
     let homes = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/Us", "ers/"), concat!("/wo", "rk/")];
     let mut files = rust_files();
     let endings = [".md", ".toml", ".sh", ".py", ".yml", "Makefile", "run"];
-    for folder in [".ci", "docs", "scripts", "actors", "gcs", "macros", "benches", "examples", "tests"] {
+    for folder in [".ci", "docs", "scripts", "actors", "gcs", "macros", "libraries", "benches", "examples", "tests"] {
         collect(&root().join(folder), &endings, &mut files);
     }
     for name in ["README.md", "CHANGELOG.md", "Makefile", "Cargo.toml", "deny.toml"] {

@@ -1,4 +1,4 @@
-//! Decoders of this crate, for tests with arbitrary input: `tests/decoders.rs` and the fuzz targets in `fuzz/`. Not part of the
+//! Decoders of this crate, for tests with arbitrary input: `tests/decoders.rs` and the fuzz targets in `tests/fuzz/`. Not part of the
 //! API.
 
 use std::{

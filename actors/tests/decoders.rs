@@ -1,7 +1,7 @@
 //! Fuzzes every decoder with changed valid inputs. The changes are the same in each run. A decoder must not panic, its
 //! results must round-trip, and its memory must be at most a small multiple of the input size.
 //!
-//! `fuzz/` runs the same targets under libFuzzer without a time limit.
+//! `tests/fuzz/` runs the same targets under libFuzzer without a time limit.
 #![allow(clippy::unwrap_used)]
 
 #[path = "decoders/corpus.rs"]

@@ -1,4 +1,4 @@
-//! Every decoder of this crate, for `actors/tests/decoders.rs` and `fuzz/`, which pass damaged input to them.
+//! Every decoder of this crate, for `actors/tests/decoders.rs` and `tests/fuzz/`, which pass damaged input to them.
 //!
 //! This module is not part of the API. Each kind of [`Record`] must be listed.
 

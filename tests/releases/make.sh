@@ -28,11 +28,11 @@ mkdir -p "$build/source/tests/releases"
 git archive "$release" | tar -x -C "$build/source"
 cp -r tests/releases/writers "$out" "$build/source/tests/releases"
 cd "$build/source"
-programs=(examples/*.{rs,html} examples/*/examples examples/{,*/}data/*.gz)
+programs=(examples/*.{rs,html} {examples,libraries}/*/examples {examples,libraries}/{,*/}data/*.gz)
 for main in examples/*/src/main.rs; do programs+=("$(dirname "$main")"); done
 pack examples "${programs[@]}"
 printf '\n[[example]]\nname = "releases"\npath = "tests/releases/%s/write.rs"\n' "$release" >>Cargo.toml
-if [[ -d examples/tune ]]; then
+if [[ -d examples/tune || -d libraries/tune ]]; then
     printf '[dev-dependencies.actinic-%s]\nworkspace = true\n' data rl tune >>Cargo.toml
     set -- "$@" --features actinic/postgres
 fi

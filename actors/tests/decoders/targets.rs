@@ -1,6 +1,6 @@
 //! The fuzz targets: one for each decoder of data from the network or from a file.
 //!
-//! The tests in this folder and the fuzzers in `fuzz/` use the same targets.
+//! The tests in this folder and the fuzzers in `tests/fuzz/` use the same targets.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::random::Random;
 
-/// The handwritten digits of UCI as gzipped CSV; see `examples/train/data/README.md`.
-const DIGITS_CSV_GZ: &[u8] = include_bytes!("../../train/data/digits.csv.gz");
+/// The handwritten digits of UCI as gzipped CSV; see `libraries/train/data/README.md`.
+const DIGITS_CSV_GZ: &[u8] = include_bytes!("../../../libraries/train/data/digits.csv.gz");
 
 /// The width and height of an image in pixels.
 pub(crate) const SIDE: usize = 8;

@@ -3,7 +3,7 @@
 // Only the tests and `seeds` use the samples.
 #![allow(dead_code)]
 
-#[path = "../../actors/tests/decoders/targets.rs"]
+#[path = "../../../actors/tests/decoders/targets.rs"]
 mod targets;
 
 use std::sync::OnceLock;

@@ -1,11 +1,11 @@
-//! Writes valid samples of each kind to `fuzz/corpus/decoders`, where the fuzzer starts.
+//! Writes valid samples of each kind to `tests/fuzz/corpus/decoders`, where the fuzzer starts.
 
 // The fuzzer checks the decoded values.
 #![allow(dead_code)]
 
-#[path = "../actors/tests/decoders/corpus.rs"]
+#[path = "../../actors/tests/decoders/corpus.rs"]
 mod corpus;
-#[path = "../actors/tests/decoders/targets.rs"]
+#[path = "../../actors/tests/decoders/targets.rs"]
 mod targets;
 
 use std::{fs, io, path::Path};

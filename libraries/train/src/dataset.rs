@@ -12,7 +12,7 @@ use flate2::read::GzDecoder;
 use ndarray::ArrayView2;
 use serde::{Deserialize, Serialize};
 
-/// See `examples/train/data/README.md`.
+/// See `libraries/train/data/README.md`.
 const DIGITS_CSV_GZ: &[u8] = include_bytes!("../data/digits.csv.gz");
 
 /// Samples with their classes. In the object store, all workers of a machine read one copy.
