@@ -81,7 +81,7 @@ tool() { "$cargo" run --quiet --locked --manifest-path tests/api/Cargo.toml -- "
 
 list() {
     # Rustdoc's JSON is unstable. Only rustdoc gets the variable, since build scripts would run again with it.
-    printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --cap-lints allow "$@"\n' >"$work/rustdoc"
+    printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc -Z unstable-options --output-format json --cap-lints allow --cfg api_listing "$@"\n' >"$work/rustdoc"
     chmod +x "$work/rustdoc"
     rm -rf "$CARGO_TARGET_DIR/doc"
     RUSTDOC=$work/rustdoc "$cargo" doc --manifest-path "$work/Cargo.toml" --no-deps --lib "${published[@]/#/--package=}"

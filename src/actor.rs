@@ -4,11 +4,15 @@
 //! cluster; its handle is the same in both cases.
 
 mod create;
+#[cfg_attr(not(api_listing), doc(hidden))]
+pub mod method;
 mod place;
 mod placement;
 pub(crate) mod remote;
 pub(crate) mod replay;
+pub(crate) mod reply;
 pub(crate) mod stop;
+pub(crate) mod supervisor;
 pub(crate) mod timers;
 
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
@@ -46,14 +50,14 @@ use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
 use self::{create::typed, place::Referent, timers::LatestCall};
 use crate::{
-    arg::ArgSet,
     data::Data,
     entity::address::{EntityRef, TypedEntity},
     error::{Error, Result},
     object_ref::{ObjectCell, ObjectRef},
+    runtime::services::Services,
     runtime::Runtime,
-    services::Services,
-    task_cell::Given,
+    task::arg::ArgSet,
+    task::task_cell::Given,
 };
 
 /// An actor class. Implemented by `#[remote]`.

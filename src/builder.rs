@@ -23,8 +23,8 @@ use crate::{
     cluster,
     error::{Error, Result},
     options::Units,
+    runtime::services::Services,
     runtime::Runtime,
-    services::Services,
     storage::StorageUrl,
 };
 

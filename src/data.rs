@@ -1,5 +1,7 @@
 //! Data types for arguments and results of tasks.
 
+pub(crate) mod local;
+
 use serde::{de::DeserializeOwned, Serialize};
 
 #[cfg(feature = "arrow")]

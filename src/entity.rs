@@ -100,10 +100,10 @@ use self::{
     wire::{Action, Message},
 };
 use crate::{
+    actor::method::Method,
     actor::{remote::own_name, ActorHandle, Handle, Place},
-    arg::{Arg, ArgSet},
-    method::Method,
     object_ref::{ObjectCell, ObjectRef},
+    task::arg::{Arg, ArgSet},
 };
 
 /// The maximum size of a reminder's name.

@@ -88,41 +88,26 @@
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod accepted_work;
 pub mod actor;
-pub mod arg;
-mod as_completed;
-mod borrowed;
 mod builder;
-mod cancel_on_drop;
 #[cfg(feature = "chaos")]
 pub mod chaos;
 pub mod cluster;
 pub mod collective;
-mod control_store;
 #[cfg(feature = "dashboard")]
 pub mod dashboard;
 pub mod data;
 pub mod entity;
 pub mod error;
-pub mod function;
-mod group;
-mod local;
 pub mod message;
-pub mod method;
 pub mod metrics;
 pub mod object_ref;
-mod opaque;
 pub mod options;
-pub mod output;
-mod reply;
 mod runtime;
-mod services;
 pub mod state;
 pub mod storage;
 pub mod stream;
-mod supervisor;
-pub mod task_cell;
+mod task;
 #[cfg(feature = "opentelemetry")]
 pub mod telemetry;
 #[cfg(feature = "topics")]
@@ -138,30 +123,37 @@ extern crate self as actinic;
 
 pub use actinic_macros::{remote, remote_message};
 
+// The plumbing of macros, under its released paths. The comparison of APIs sets `api_listing`, so that it sees them.
+#[cfg_attr(not(api_listing), doc(hidden))]
 pub use self::{
-    accepted_work::AcceptedWork,
+    actor::method,
+    task::{arg, function, output, task_cell},
+};
+
+pub use self::{
+    actor::reply::Reply,
+    actor::supervisor::Supervisor,
     actor::{ActorHandle, Handle, WeakHandle},
-    as_completed::AsCompleted,
     builder::RuntimeBuilder,
-    cancel_on_drop::CancelOnDrop,
+    data::local::{Local, LocalOnce},
     data::{Bytes, Data, Tensor},
     entity::Entity,
     error::{Error, Result, TaskError, TaskErrorKind},
-    group::{PlacementGroup, PlacementStrategy},
-    local::{Local, LocalOnce},
     message::{spawn_actor, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions},
+    object_ref::as_completed::AsCompleted,
+    object_ref::cancel_on_drop::CancelOnDrop,
     object_ref::ObjectRef,
-    reply::Reply,
+    runtime::accepted_work::AcceptedWork,
+    runtime::group::{PlacementGroup, PlacementStrategy},
     runtime::{Cancel, EnterGuard, FreeResources, Get, Runtime, Waited},
     stream::ObjectRefStream,
-    supervisor::Supervisor,
 };
 pub use actinic_actors::runtime::{actor::timer::TimerHandle, counters::RuntimeStats, task_graph::TaskGraph};
 pub use actinic_gcs::{ids, resources, NodeId, ResourceSet};
 
 /// Supervision: policies, strategies and exits.
 pub mod supervision {
-    pub use crate::supervisor::{
+    pub use crate::actor::supervisor::{
         Backoff, DeadLetter, DeadLetterReason, Exit, RestartLimit, RestartPolicy, Strategy, Supervisor,
         SupervisorBuilder, SupervisorFailure,
     };
@@ -310,6 +302,7 @@ pub mod __private {
     pub use serde::{de::DeserializeOwned, Deserialize, Deserializer, Serialize, Serializer};
 
     pub use crate::{
+        actor::method::{method_id, Method, RemoteMethod},
         actor::{
             checkpoint_fns, child_watcher, create,
             remote::{
@@ -317,21 +310,20 @@ pub mod __private {
             },
             try_create, ActorClass, ActorHandle, Creation, Handle,
         },
-        arg::{Arg, ArgSet, IntoArg},
         entity::{
             class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity},
             entity_of, Sender,
         },
-        function::{function_id, Function, RemoteFunction},
         message::{
             open_responses::track as track_response,
             proxy::{MessageProbe, NotPortable as NotPortableMessage, Portable as PortableMessage, RegisteredMessage},
             Guarded, GuardedReply,
         },
-        method::{method_id, Method, RemoteMethod},
         options::retry_limit,
-        output::{Many, Output, Pair, Quadruple, Quintuple, Sextuple, Single, Triple},
         stream::{StreamSource, Streaming},
-        task_cell::{Body, Given},
+        task::arg::{Arg, ArgSet, IntoArg},
+        task::function::{function_id, Function, RemoteFunction},
+        task::output::{Many, Output, Pair, Quadruple, Quintuple, Sextuple, Single, Triple},
+        task::task_cell::{Body, Given},
     };
 }

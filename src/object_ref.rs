@@ -3,6 +3,11 @@
 //! An object exists as long as there is a reference to it: in variables, in other objects, in the state of actors, or in waiting
 //! tasks. A reference can be part of other values, and is sent with them.
 
+pub(crate) mod as_completed;
+pub(crate) mod borrowed;
+pub(crate) mod cancel_on_drop;
+pub(crate) mod opaque;
+
 use std::{
     any::Any,
     fmt,
@@ -41,8 +46,8 @@ use parking_lot::Mutex;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
-    borrowed::{self, BorrowedObject},
     data::Data,
+    object_ref::borrowed::{self, BorrowedObject},
 };
 
 /// An object of a known type.

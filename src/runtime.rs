@@ -1,5 +1,10 @@
 //! `Runtime`: starts the runtime, waits for objects, and reports its state.
 
+pub(crate) mod accepted_work;
+mod control_store;
+pub(crate) mod group;
+pub(crate) mod services;
+
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -29,11 +34,11 @@ use actinic_gcs::{resources::GPU, spec::Lifetime, NodeId, ResourceSet};
 use parking_lot::RwLock;
 
 use crate::{
-    as_completed::AsCompleted,
-    borrowed,
     builder::RuntimeBuilder,
     data::Data,
     error::{Result, TaskError},
+    object_ref::as_completed::AsCompleted,
+    object_ref::borrowed,
     object_ref::{seal, ObjectCell, ObjectRef},
 };
 

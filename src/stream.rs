@@ -41,8 +41,8 @@ use self::remote::{ConsumerEnd, DueCredit, ProducerEnd};
 use crate::{
     data::Data,
     object_ref::{seal, ObjectCell, ObjectRef},
-    output::{failed_here, Output},
-    task_cell::{Invoke, TaskCell},
+    task::output::{failed_here, Output},
+    task::task_cell::{Invoke, TaskCell},
 };
 
 /// The default number of objects that a task may be ahead of its consumer.
@@ -200,7 +200,7 @@ impl<T: Data> Streaming<T> {
         // Its destructor may write data that the consumer reads at the end of the stream.
         drop(values);
         if self.is_over() {
-            crate::group::remove_of_interrupted(node);
+            crate::runtime::group::remove_of_interrupted(node);
         }
         self.close();
         Ok(())

@@ -35,7 +35,7 @@ use opentelemetry::{
 };
 use opentelemetry_sdk::trace::SdkTracerProvider;
 
-use crate::task_cell::{Body, Given};
+use crate::task::task_cell::{Body, Given};
 
 /// Exports the remaining spans when it is dropped.
 #[derive(Debug)]

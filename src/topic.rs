@@ -44,9 +44,9 @@ use self::{
 };
 use crate::{
     entity::{self, Activation, Input},
+    object_ref::opaque::Opaque,
     object_ref::GetFuture,
-    opaque::Opaque,
-    services::Services,
+    runtime::services::Services,
     Cancel, Data, Entity, Handle, ObjectRef, TaskError, TaskErrorKind,
 };
 

@@ -36,11 +36,11 @@ use serde::{de::DeserializeOwned, Serialize};
 
 use super::{remote, ActorClass, ActorHandle, Handle};
 use crate::{
-    arg::ArgSet,
     entity::address::EntityRef,
     error::{Error, Result},
     runtime::running,
-    services::Services,
+    runtime::services::Services,
+    task::arg::ArgSet,
 };
 
 /// The options of an actor of class `A`, with the functions that save its state.

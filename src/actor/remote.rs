@@ -47,11 +47,11 @@ use super::{
     ActorClass, ActorHandle, Handle, Place,
 };
 use crate::{
-    arg::ArgSet,
+    actor::method::Method,
     entity::{class::EntityMethod, direct},
     error::{Error, Result},
-    method::Method,
     runtime::running,
+    task::arg::ArgSet,
 };
 
 /// An actor class of this program, collected at link time.

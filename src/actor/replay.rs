@@ -6,7 +6,7 @@ use actinic_actors::{core_worker::ReceivedArgs, protocol::WireArg, runtime::acto
 use actinic_gcs::FunctionId;
 
 use super::remote::RegisteredMethods;
-use crate::{arg::ArgSet, method::Method};
+use crate::{actor::method::Method, task::arg::ArgSet};
 
 /// Runs one method on a [`StateLock`] of its class, and discards the result.
 pub(crate) type Replayer = fn(&dyn Any, ReceivedArgs<'_>) -> Result<(), String>;

@@ -16,9 +16,9 @@ use actinic_actors::{
 use futures::future::{self, BoxFuture};
 
 use crate::{
-    method::{call_there, Method},
-    output::Single,
-    task_cell::{Body, Given},
+    actor::method::{call_there, Method},
+    task::output::Single,
+    task::task_cell::{Body, Given},
 };
 
 pub(crate) struct Stop;

@@ -21,7 +21,7 @@ use parking_lot::RwLock;
 use super::{Chaos, Fault, Injection};
 use crate::{
     error::Result,
-    task_cell::{Body, Given},
+    task::task_cell::{Body, Given},
 };
 
 /// The environment variable of workers with the plan of their job.

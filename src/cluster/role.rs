@@ -20,7 +20,7 @@ use actinic_actors::{
 use actinic_gcs::FunctionId;
 
 use super::launch::{NodeLaunch, ProcessRole};
-use crate::{builder::RuntimeBuilder, function::RegisteredFunction};
+use crate::{builder::RuntimeBuilder, task::function::RegisteredFunction};
 
 /// The exit code of a process that could not take its role.
 const FAILED: i32 = 3;

@@ -39,12 +39,12 @@ use super::{
     Stored,
 };
 use crate::{
+    actor::method::{call_on, inline, new_call, offer, register, Method, MethodCall},
+    actor::reply::DeferredCall,
     actor::{remote::own_name, ActorHandle, Place},
-    arg::ArgSet,
-    method::{call_on, inline, new_call, offer, register, Method, MethodCall},
-    output::Output,
-    reply::DeferredCall,
-    task_cell::{Body, Given, Invoke, TaskCell},
+    task::arg::ArgSet,
+    task::output::Output,
+    task::task_cell::{Body, Given, Invoke, TaskCell},
 };
 
 /// Larger answers are not stored in receipts.
@@ -58,7 +58,7 @@ type Refs<M> = <<M as Method>::Out as Output>::Refs;
 pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> Refs<M> {
     let entity = match handle.place() {
         Ok(Place::Entity(entity)) => entity,
-        _ => return crate::method::call::<M>(handle, args),
+        _ => return crate::actor::method::call::<M>(handle, args),
     };
     let called = context::with_thread(|thread| {
         let mut args = args;

@@ -38,15 +38,15 @@ use super::{
     Sender, Stored,
 };
 use crate::{
+    actor::method::Method,
     actor::{
         remote::{own_name, ClassMethods},
         ActorClass,
     },
-    arg::{Arg, ArgSet},
     data::Data,
     error::Error,
-    method::Method,
-    task_cell::Given,
+    task::arg::{Arg, ArgSet},
+    task::task_cell::Given,
 };
 
 /// The default `idle_timeout` of a durable entity (as in Akka).

@@ -39,7 +39,7 @@ use super::{
 use crate::{
     actor::{Handle, Place},
     object_ref::ObjectRef,
-    services::Services,
+    runtime::services::Services,
 };
 
 /// The time between two reads of the directory while requests wait.

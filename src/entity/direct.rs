@@ -34,11 +34,11 @@ use super::{
     wire::{Delivery, Outcome, Urgency},
 };
 use crate::{
-    method::Method,
-    opaque::Opaque,
-    output::Output,
-    services::Services,
-    task_cell::{Invoke, TaskCell},
+    actor::method::Method,
+    object_ref::opaque::Opaque,
+    runtime::services::Services,
+    task::output::Output,
+    task::task_cell::{Invoke, TaskCell},
 };
 
 /// The function of all direct calls. The header names class and method, since the host may run another version of the program.

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
-    services::Services,
+    runtime::services::Services,
     storage::{Role, StorageUrl},
     ObjectRef,
 };

@@ -56,7 +56,7 @@ use super::{
 use crate::{
     error::{Error, Result},
     remote,
-    services::Services,
+    runtime::services::Services,
     storage::StorageUrl,
     Reply,
 };

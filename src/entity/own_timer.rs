@@ -14,7 +14,7 @@ use actinic_actors::runtime::{
 use actinic_gcs::TaskId;
 
 use super::{activation::Activation, address::Address};
-use crate::services::Services;
+use crate::runtime::services::Services;
 
 /// The id under which the callback runs, its activation and its entity.
 type BoundTimer = (TaskId, Weak<Activation>, Address);

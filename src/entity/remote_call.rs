@@ -37,12 +37,12 @@ use super::{
     wire::{Delivery, Message, Outcome, Urgency},
 };
 use crate::{
+    actor::method::{arm, Method},
     actor::remote::own_name,
-    arg::ArgSet,
-    method::{arm, Method},
     object_ref::codec_error,
-    output::Output,
-    task_cell::{AfterAnswer, Invoke, TaskCell},
+    task::arg::ArgSet,
+    task::output::Output,
+    task::task_cell::{AfterAnswer, Invoke, TaskCell},
 };
 
 /// A call in the queue of its caller.

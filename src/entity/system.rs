@@ -35,7 +35,7 @@ use crate::{
     data::Data,
     error::Result,
     object_ref::{ObjectCell, ObjectRef},
-    services::Services,
+    runtime::services::Services,
     storage::{StorageUrl, DEFAULT_FOLDER},
 };
 

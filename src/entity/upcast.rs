@@ -8,10 +8,10 @@ use futures::future::{self, BoxFuture};
 
 use super::{class::EntityClass, Stored};
 use crate::{
-    arg::Arg,
-    method::Method,
-    output::Single,
-    task_cell::{Body, Given},
+    actor::method::Method,
+    task::arg::Arg,
+    task::output::Single,
+    task::task_cell::{Body, Given},
 };
 
 /// The version, the name of the method, and its arguments.

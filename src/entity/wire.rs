@@ -16,7 +16,7 @@ use super::{
     class::{self, EntityType},
     ledger::core::{Receipt, UnixMs},
 };
-use crate::opaque::Opaque;
+use crate::object_ref::opaque::Opaque;
 
 /// The arguments of a call.
 #[derive(Clone, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ use super::{
     proxy::{Answer, MessageCodec, Unanswered},
     AskError,
 };
-use crate::{opaque::Opaque, services::Services, Reply};
+use crate::{object_ref::opaque::Opaque, runtime::services::Services, Reply};
 
 /// An encoded message with its reply.
 pub(super) struct Delivery {

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
 use super::{host::Place, reference::gone, ActorRef, AskError, Guarded};
-use crate::services::Services;
+use crate::runtime::services::Services;
 
 /// The interval of the checks for room. An answer causes one, too.
 const CHECK_EVERY: Duration = Duration::from_millis(5);

@@ -20,7 +20,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::services::Services;
+use crate::runtime::services::Services;
 
 /// Limit of the messages that one message of the proxy waits for. Their senders may never pause.
 const EARLIER_MAX: usize = 65_536;

@@ -33,7 +33,7 @@ use super::{
     own_mailbox::OwnMailboxes,
     Guarded,
 };
-use crate::{opaque::Opaque, remote, services::Services, Handle, Local, Reply};
+use crate::{object_ref::opaque::Opaque, remote, runtime::services::Services, Handle, Local, Reply};
 
 /// The longest wait for the hooks `stopping` and `stopped` of a plain actor, when its proxy ends.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);

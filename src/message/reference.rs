@@ -24,7 +24,9 @@ use super::{
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
     AskError, Guarded,
 };
-use crate::{actor::Place as ActorPlace, services::Services, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
+use crate::{
+    actor::Place as ActorPlace, runtime::services::Services, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind,
+};
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {

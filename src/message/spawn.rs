@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     actor::{try_create, Creation, Place as ActorPlace},
-    arg::Arg,
     error::{Error, Result},
-    opaque::Opaque,
-    services::Services,
+    object_ref::opaque::Opaque,
+    runtime::services::Services,
+    task::arg::Arg,
     Runtime,
 };
 

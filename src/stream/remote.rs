@@ -16,8 +16,8 @@ use futures::future::poll_fn;
 
 use super::{wake, Inner, Streaming};
 use crate::{
-    borrowed::came,
     data::Data,
+    object_ref::borrowed::came,
     object_ref::{ObjectCell, ObjectRef},
 };
 

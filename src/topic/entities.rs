@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::core::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
 use crate::{
     entity::{rows::Change, Activation, Input},
-    opaque::Opaque,
+    object_ref::opaque::Opaque,
     remote, Reply, TaskError, TaskErrorKind,
 };
 

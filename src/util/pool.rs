@@ -8,9 +8,9 @@ use std::{
 
 use crate::{
     actor::{remote::wait_for_status, Handle},
-    as_completed::Completions,
     data::Data,
     error::{TaskError, TaskErrorKind},
+    object_ref::as_completed::Completions,
     object_ref::ObjectRef,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{as_completed::Completions, data::Data, object_ref::ObjectRef, runtime::Cancel};
+use crate::{data::Data, object_ref::as_completed::Completions, object_ref::ObjectRef, runtime::Cancel};
 
 /// The results of calls, each with a value of the caller: in the order of the calls, or in the order in which they become ready.
 pub(super) enum UnderWay<R, W> {

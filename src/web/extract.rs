@@ -18,8 +18,8 @@ use serde::Deserialize;
 use super::Error;
 use crate::{
     actor::Place,
-    arg::Arg,
     entity::{class::EntityClass, entity_of},
+    task::arg::Arg,
     Handle, Runtime,
 };
 

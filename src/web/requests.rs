@@ -28,7 +28,7 @@ use actix_web::{
 use tokio::time::{sleep, Instant, Sleep};
 
 use super::Error;
-use crate::{services::Services, Runtime, TaskErrorKind};
+use crate::{runtime::services::Services, Runtime, TaskErrorKind};
 
 /// The header with which a client shortens the timeout, in seconds.
 static TIMEOUT_HEADER: HeaderName = HeaderName::from_static("request-timeout");

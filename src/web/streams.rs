@@ -22,7 +22,7 @@ use futures::{
 use serde::Serialize;
 
 use super::Error;
-use crate::{services::Services, Data, ObjectRefStream, TaskError};
+use crate::{runtime::services::Services, Data, ObjectRefStream, TaskError};
 
 /// The longest silence towards a client. A write shows whether it has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);

@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 use crate::{
     error::{Result, TaskError, TaskErrorKind},
     object_ref::{ObjectCell, ObjectRef},
+    runtime::services::Services,
     runtime::Runtime,
-    services::Services,
 };
 
 /// A placement group. It exists until [`Runtime::remove_placement_group`]; dropping this value does not remove it.

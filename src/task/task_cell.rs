@@ -46,13 +46,13 @@ use parking_lot::Mutex;
 
 pub use self::invoke::{AfterAnswer, Invoke};
 use crate::{
-    arg::{ArgSet, SharedArgs},
+    actor::reply::{Deferred, DeferredCall},
     data::Data,
     error::Error,
-    group,
     object_ref::{encoded, remote, ObjectRef, TypedObject},
-    output::{Output, Single},
-    reply::{Deferred, DeferredCall},
+    runtime::group,
+    task::arg::{ArgSet, SharedArgs},
+    task::output::{Output, Single},
     util::QueueError,
 };
 

@@ -28,12 +28,12 @@ use slab::Slab;
 use tokio::sync::watch;
 
 use crate::{
-    accepted_work::AcceptedCounts,
     actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
-    group::GroupsOfTasks,
     message::{delivery::Backlogs, forwarder::Forwarders, lives::LocalActors, own_mailbox::OwnMailboxes},
     object_ref::ObjectRef,
+    runtime::accepted_work::AcceptedCounts,
+    runtime::group::GroupsOfTasks,
 };
 
 /// Stops an actor, and returns its watch. `None` if it has no handle left, so that it ends by itself.

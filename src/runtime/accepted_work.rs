@@ -8,7 +8,7 @@ use std::sync::{
 use actinic_actors::runtime::{context, services::refused_by_drain};
 use parking_lot::Mutex;
 
-use crate::{services::Services, Runtime, TaskError};
+use crate::{runtime::services::Services, Runtime, TaskError};
 
 /// The accepted work of one runtime.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::task_cell::Given;
+use crate::task::task_cell::Given;
 
 /// The answer to one call, to be sent later and from anywhere in this process.
 ///

@@ -16,7 +16,7 @@ use actinic_actors::{
 use actinic_gcs::{ActorId, FunctionId, TaskId};
 
 use super::TaskCell;
-use crate::{arg::ArgSet, output::Output};
+use crate::{task::arg::ArgSet, task::output::Output};
 
 /// What follows the outcomes that another process has sent.
 pub enum AfterAnswer {
@@ -46,7 +46,7 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     const IS_ASYNC: bool = false;
     /// See [`Task::is_exclusive`].
     const IS_EXCLUSIVE: bool = false;
-    /// See [`Method::IS_INLINE`](crate::method::Method::IS_INLINE).
+    /// See [`Method::IS_INLINE`](crate::actor::method::Method::IS_INLINE).
     const IS_INLINE: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
     fn function() -> Option<FunctionId> {

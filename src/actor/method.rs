@@ -31,11 +31,11 @@ use futures::future::BoxFuture;
 
 use crate::{
     actor::{remote::RegisteredMethod, replay::replay_call, stop, ActorHandle, Place},
-    arg::ArgSet,
     entity::{self, class::EntityMethod, Sender},
     object_ref::ObjectRef,
-    output::Output,
-    task_cell::{Body, Given, Invoke, TaskCell},
+    task::arg::ArgSet,
+    task::output::Output,
+    task::task_cell::{Body, Given, Invoke, TaskCell},
 };
 
 /// A method of an actor. Implemented by `#[remote]`.

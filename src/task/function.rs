@@ -18,9 +18,9 @@ use actinic_actors::{
 use actinic_gcs::FunctionId;
 
 use crate::{
-    arg::ArgSet,
-    output::Output,
-    task_cell::{Body, Invoke, TaskCell},
+    task::arg::ArgSet,
+    task::output::Output,
+    task::task_cell::{Body, Invoke, TaskCell},
 };
 
 /// A remote function. Implemented by `#[remote]`.

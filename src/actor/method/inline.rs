@@ -26,9 +26,9 @@ use actinic_actors::{
 
 use super::{Method, MethodCall};
 use crate::{
-    arg::ArgSet,
-    output::Output,
-    task_cell::{Body, TaskCell},
+    task::arg::ArgSet,
+    task::output::Output,
+    task::task_cell::{Body, TaskCell},
 };
 
 type Refs<M> = <<M as Method>::Out as Output>::Refs;

@@ -18,11 +18,11 @@ use actinic_gcs::{ObjectId, TaskId};
 use futures::future::{self, BoxFuture, FutureExt};
 
 use crate::{
-    borrowed::came,
     data::Data,
+    object_ref::borrowed::came,
+    object_ref::opaque::Opaque,
     object_ref::{seal, ObjectCell, ObjectRef, TypedObject},
-    opaque::Opaque,
-    task_cell::{Invoke, TaskCell},
+    task::task_cell::{Invoke, TaskCell},
 };
 
 /// See [`Output::SEAL`].

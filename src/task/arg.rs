@@ -31,8 +31,8 @@ use actinic_gcs::ObjectId;
 use serde::{de::DeserializeOwned, Serialize};
 
 use crate::{
-    borrowed::RemoteArg,
     data::Data,
+    object_ref::borrowed::RemoteArg,
     object_ref::{codec_error, decode, encode, seal_if_large, ObjectRef, TypedObject},
 };
 
