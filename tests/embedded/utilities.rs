@@ -1,5 +1,4 @@
 //! Tests of `ActorPool`, `Queue`, `map`, and the key-values of the control store.
-#![allow(clippy::unwrap_used)]
 
 use actinic::{
     prelude::*,
@@ -7,9 +6,7 @@ use actinic::{
 };
 use futures::future::{self, Future};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{test, Gate};
+use crate::kit::{test, Gate};
 
 #[remote]
 fn square(n: u64) -> u64 {

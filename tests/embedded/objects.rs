@@ -1,15 +1,12 @@
 //! Tests of objects: where they are stored, how they are read, when they are freed, and the behaviour with little
 //! memory.
-#![allow(clippy::unwrap_used)]
 
 use std::fs;
 
 use actinic::{prelude::*, RuntimeBuilder, TaskErrorKind};
 use serde::{Deserialize, Serialize};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{eventually, failure, test, Gate, PATIENCE};
+use crate::kit::{eventually, failure, test, Gate, PATIENCE};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

@@ -1,35 +1,21 @@
 //! Tests of remote functions: arguments, results, errors, retries, streams, waiting and cancelling.
-#![allow(clippy::unwrap_used)]
 
 use actinic::{prelude::*, TaskErrorKind};
 
-#[path = "support/cancels.rs"]
+#[path = "../support/cancels.rs"]
 mod cancels;
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{eventually as wait_until, Gate};
+use crate::kit::{self, eventually as wait_until, Gate};
 
-#[path = "tasks/arguments.rs"]
 mod arguments;
-#[path = "tasks/cancelling.rs"]
 mod cancelling;
-#[path = "tasks/depth.rs"]
 mod depth;
-#[path = "tasks/errors.rs"]
 mod errors;
-#[path = "tasks/failures.rs"]
 mod failures;
-#[path = "tasks/graph.rs"]
 mod graph;
-#[path = "tasks/guards.rs"]
 mod guards;
-#[path = "tasks/nesting.rs"]
 mod nesting;
-#[path = "tasks/options.rs"]
 mod options;
-#[path = "tasks/streams.rs"]
 mod streams;
-#[path = "tasks/waiting.rs"]
 mod waiting;
 
 pub(crate) fn runtime(cpus: u32) -> Runtime {

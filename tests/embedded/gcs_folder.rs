@@ -1,7 +1,6 @@
 //! Tests of embedded runtimes with a control store on disk: the data after a normal end and after `kill -9`, and
 //! folders that are refused. Programs to kill are this executable, started again. They end when their standard input is
 //! closed, so also with their parent.
-#![allow(clippy::unwrap_used)]
 #![cfg(feature = "rocksdb")]
 
 use std::{
@@ -17,9 +16,7 @@ use actinic_gcs::{
     store::{Durability, RocksOptions, RocksStore, StoreIdentity},
 };
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::test;
+use crate::kit::test;
 
 #[remote]
 struct Counter {
@@ -232,7 +229,7 @@ struct Victim {
 impl Victim {
     fn start(role: &str, folder: &Path) -> Self {
         let mut process = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", "a_child_process_runs_until_it_is_killed"])
+            .args(["--exact", "--nocapture", "gcs_folder::a_child_process_runs_until_it_is_killed"])
             .env(ROLE, role)
             .env(FOLDER, folder)
             .env("TMPDIR", folder)

@@ -1,18 +1,12 @@
 //! Tests of supervision: crashes, restarts and their limits, checkpoints, groups, links and watches.
-#![allow(clippy::unwrap_used)]
 
 use actinic::{prelude::*, supervision::Backoff, TaskErrorKind};
 use serde::{Deserialize, Serialize};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{failure, Gate, PATIENCE};
+use crate::kit::{self, failure, Gate, PATIENCE};
 
-#[path = "supervision/groups.rs"]
 mod groups;
-#[path = "supervision/restarts.rs"]
 mod restarts;
-#[path = "supervision/ties.rs"]
 mod ties;
 
 pub(crate) fn runtime() -> Runtime {

@@ -1,15 +1,12 @@
 //! Tests of resources: CPUs, GPUs, memory, custom resources, placement groups and infeasible demands.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actinic::{prelude::*, Error, PlacementGroup, TaskErrorKind};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{eventually, failure, test, wait_for_start, Gate, PATIENCE};
+use crate::kit::{self, eventually, failure, test, wait_for_start, Gate, PATIENCE};
 
-#[path = "support/lending.rs"]
+#[path = "../support/lending.rs"]
 mod lending;
 
 fn cpus(units: f64) -> ResourceSet {

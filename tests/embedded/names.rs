@@ -1,12 +1,10 @@
 //! Checks that remote functions and arguments may have any name, including those of variables in generated code.
-#![allow(clippy::unwrap_used, non_camel_case_types)]
+#![allow(non_camel_case_types)]
 
 use actinic::prelude::*;
 use futures::{stream, Stream};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::test;
+use crate::kit::test;
 
 macro_rules! remote_functions {
     ($($name:ident)*) => {

@@ -1,17 +1,12 @@
 //! Tests of message-style actors: plain Actix actors with their own messages.
-#![allow(clippy::unwrap_used)]
 
 use actinic::{message::AskError, prelude::*, spawn_actor, spawn_actor_with, SpawnOptions};
 use actix::prelude::*;
 use serde::{Deserialize, Serialize};
 
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{eventually, Gate};
+use crate::kit::{self, eventually, Gate};
 
-#[path = "messages/crashes.rs"]
 mod crashes;
-#[path = "messages/threads.rs"]
 mod threads;
 
 #[derive(Message, Serialize, Deserialize)]

@@ -1,34 +1,23 @@
 //! Tests of actors: order, handles, concurrency, mailboxes, names, timers and deaths.
-#![allow(clippy::unwrap_used)]
 
 use actinic::{prelude::*, TaskErrorKind};
 
-#[path = "support/handles.rs"]
+#[path = "../support/handles.rs"]
 mod handles;
-#[path = "support/kit.rs"]
-mod kit;
-use kit::{eventually as wait_until, failure, Gate};
+use crate::kit::{self, eventually as wait_until, failure, Gate};
 
-#[path = "support/leftovers.rs"]
+#[path = "../support/leftovers.rs"]
 mod leftovers;
-#[path = "support/mailboxes.rs"]
+#[path = "../support/mailboxes.rs"]
 mod shared_mailboxes;
 
-#[path = "actors/concurrency.rs"]
 mod concurrency;
-#[path = "actors/endings.rs"]
 mod endings;
-#[path = "actors/failures.rs"]
 mod failures;
-#[path = "actors/lives.rs"]
 mod lives;
-#[path = "actors/mailboxes.rs"]
 mod mailboxes;
-#[path = "actors/names.rs"]
 mod names;
-#[path = "actors/order.rs"]
 mod order;
-#[path = "actors/timers.rs"]
 mod timers;
 
 pub(crate) fn runtime(cpus: u32) -> Runtime {

@@ -167,27 +167,27 @@ fn many_tasks_are_cancelled_at_once() {
 
 #[test]
 fn a_cancel_right_after_the_submission_ends_the_task() {
-    test(|| crate::cancels::a_cancel_right_after_the_submission_ends_the_task(&runtime(2)));
+    test(|| super::cancels::a_cancel_right_after_the_submission_ends_the_task(&runtime(2)));
 }
 
 #[test]
 fn a_cancelled_task_that_waits_for_children_ends_with_them() {
-    test(|| crate::cancels::a_cancelled_task_that_waits_for_children_ends_with_them(&runtime(2)));
+    test(|| super::cancels::a_cancelled_task_that_waits_for_children_ends_with_them(&runtime(2)));
 }
 
 #[test]
 fn a_task_that_a_cancelled_one_submits_is_cancelled() {
-    test(|| crate::cancels::a_task_that_a_cancelled_one_submits_is_cancelled(&runtime(2)));
+    test(|| super::cancels::a_task_that_a_cancelled_one_submits_is_cancelled(&runtime(2)));
 }
 
 #[test]
 fn the_calls_of_a_cancelled_task_run() {
-    test(|| crate::cancels::the_calls_of_a_cancelled_task_run(&runtime(2)));
+    test(|| super::cancels::the_calls_of_a_cancelled_task_run(&runtime(2)));
 }
 
 #[test]
 fn a_cancelled_task_does_not_wait_for_a_call() {
-    test(|| crate::cancels::a_cancelled_task_does_not_wait_for_a_call(&runtime(2)));
+    test(|| super::cancels::a_cancelled_task_does_not_wait_for_a_call(&runtime(2)));
 }
 
 #[remote]
