@@ -40,6 +40,7 @@ mod dispatch;
 mod drainer;
 mod entry;
 pub mod error;
+mod executable_cache;
 pub mod executables;
 mod fence;
 pub(crate) mod gcs_membership;
@@ -359,6 +360,7 @@ fn assemble(
         Some(kept) => ExecutableStore::open_durable(&kept.path().join(restart::EXECUTABLES))?,
         None => ExecutableStore::open(&folder.path().join("exe"))?,
     };
+    let exes = exes.with_cache(executable_cache::ExecutableCache::from_environment()?);
     // Other machines reach an advertised address that is not the node's own only at the node's port, not at its workers.
     let host = card.address.rsplit_once(':').filter(|_| settings.advertise.is_none());
     let host = host.map(|(host, _)| address::bare(host).to_owned());

@@ -18,6 +18,7 @@ use blake3::Hasher;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::executable_cache::ExecutableCache;
 use crate::protocol::ExecutableHash;
 
 /// Bytes per chunk.
@@ -36,6 +37,7 @@ pub struct ExecutableStore {
     folder: PathBuf,
     /// Whether the files must survive a crash of the machine.
     is_durable: bool,
+    cache: Option<ExecutableCache>,
     known: Mutex<BTreeMap<FileState, ExecutableHash>>,
     /// Held while an executable is copied.
     adopting: Mutex<()>,
@@ -58,7 +60,7 @@ fn hash_of(hasher: &Hasher) -> ExecutableHash {
 }
 
 /// The hash in the name of a complete file.
-fn hash_named(name: &str) -> Option<ExecutableHash> {
+pub(super) fn hash_named(name: &str) -> Option<ExecutableHash> {
     let bytes: Option<Vec<u8>> = (0..32).map(|at| u8::from_str_radix(name.get(2 * at..2 * at + 2)?, 16).ok()).collect();
     Some(ExecutableHash(bytes?.try_into().ok()?)).filter(|exe| exe.to_string() == name)
 }
@@ -73,6 +75,7 @@ impl ExecutableStore {
         Ok(Self {
             folder: folder.to_owned(),
             is_durable: false,
+            cache: None,
             known: Mutex::default(),
             adopting: Mutex::default(),
             unused: Mutex::default(),
@@ -94,6 +97,15 @@ impl ExecutableStore {
             }
         }
         Ok(store)
+    }
+
+    pub(super) fn with_cache(self, cache: Option<ExecutableCache>) -> Self {
+        Self { cache, ..self }
+    }
+
+    fn link_from_cache(&self, exe: ExecutableHash) -> bool {
+        let is_linked = self.cache.as_ref().is_some_and(|cache| cache.link(exe, &self.path(exe)).is_ok());
+        is_linked && File::open(&self.folder).and_then(|folder| self.sync(&folder)).is_ok()
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
@@ -126,7 +138,7 @@ impl ExecutableStore {
     pub fn take_up(&self, exe: ExecutableHash) -> bool {
         let mut unused = self.unused.lock();
         unused.retain(|other| *other != exe);
-        self.has(exe)
+        self.has(exe) || self.link_from_cache(exe)
     }
 
     /// Marks an executable as unneeded. The last [`UNUSED_MAX`] of these remain, because programs are often started again.
@@ -152,7 +164,7 @@ impl ExecutableStore {
         let state = (meta.dev(), meta.ino(), meta.size(), meta.mtime(), meta.mtime_nsec());
         // Several drivers of one program may connect at the same time. One copy serves all of them.
         let _alone = self.adopting.lock();
-        let known = self.known.lock().get(&state).copied();
+        let known = self.known.lock().get(&state).copied().or_else(|| self.cache.as_ref()?.hash_of(&meta));
         if let Some(exe) = known.filter(|exe| self.take_up(*exe)) {
             return Ok((exe, meta.size()));
         }
@@ -162,6 +174,7 @@ impl ExecutableStore {
         let draft = self.folder.join(format!("draft-{}-{}", std::process::id(), meta.ino()));
         let exe = self.take_in(&mut file, &draft)?;
         self.known.lock().insert(state, exe);
+        self.cache.iter().for_each(|cache| cache.insert(&meta, exe, &self.path(exe)));
         Ok((exe, meta.size()))
     }
 

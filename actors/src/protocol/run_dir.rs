@@ -87,7 +87,7 @@ pub struct NodeRunDir {
 /// The directory cannot be created, or other users can access it.
 pub fn run_folder() -> io::Result<PathBuf> {
     let path = run_path(variable(RUN_FOLDER), variable("XDG_RUNTIME_DIR"))?;
-    private_folder(&path)?;
+    private_folder(&path, RUN_FOLDER)?;
     Ok(path)
 }
 
@@ -101,12 +101,12 @@ fn run_path(run: Option<OsString>, runtime: Option<OsString>) -> io::Result<Path
     })
 }
 
-fn private_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn private_folder(path: &Path, setting: &str) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let meta = fs::symlink_metadata(path)?;
     if !meta.is_dir() || meta.uid() != crate::store::user_id() || meta.mode() & 0o077 != 0 {
         let why = format!(
-            "{} is not private to this user; use `chmod 700`, or set another folder in {RUN_FOLDER}",
+            "{} is not private to this user; use `chmod 700`, or set another folder in {setting}",
             path.display()
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
@@ -132,7 +132,7 @@ impl NodeRunDir {
     fn make_in(run: &Path, node: NodeId) -> io::Result<Self> {
         let draft = run.join(format!("draft-{}", std::process::id()));
         let path = run.join(format!("{NODE_PREFIX}{}", node.short()));
-        private_folder(&draft)?;
+        private_folder(&draft, RUN_FOLDER)?;
         let lock = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(draft.join("lock"))?;
         if let Err(error) = lock.lock().and_then(|()| fs::rename(&draft, &path)) {
             let _ = fs::remove_dir_all(&draft);
