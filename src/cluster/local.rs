@@ -13,8 +13,8 @@ use std::{
 
 use actinic_actors::{
     node::{
-        self, log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeSettings,
-        NodeTls, WorkerLimits, STOP_MAX,
+        self, log_file::path_of, restart::has_saved_node, settings::IDLE_WORKER_TIMEOUT, NodeError, NodeOptions,
+        NodeSettings, NodeTls, WorkerLimits, STOP_MAX,
     },
     protocol::run_dir::NodeCard,
 };
@@ -22,8 +22,8 @@ use rustix::process::{kill_process, Pid, Signal};
 
 use super::{ask, drain_node, launch::NodeLaunch, node_of, Caller, DrainError};
 
-/// After this time, a new cluster is returned although it lacks replicas. Its nodes log the reason.
-const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// After this time, a new cluster is returned although it lacks nodes or replicas. Its nodes log the reason.
+const COMPLETE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The default memory threshold, as in Ray.
 pub const MEMORY_THRESHOLD: f64 = 0.95;
@@ -147,6 +147,7 @@ pub struct ClusterBuilder {
     memory_threshold: f64,
     idle_worker_timeout: Duration,
     tls: NodeTls,
+    options: NodeOptions,
 }
 
 impl ClusterBuilder {
@@ -203,6 +204,17 @@ impl ClusterBuilder {
         self
     }
 
+    /// How long a paused or unreachable node counts as alive: 13 seconds by default, and at least 4.
+    #[must_use]
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.options.lease = lease;
+        self
+    }
+
+    fn spawn(&self, settings: NodeSettings) -> Result<LocalNode, ClusterError> {
+        spawn_launch(NodeLaunch { settings, log: None, options: self.options.clone(), is_successor: false })
+    }
+
     /// Starts the head and further nodes, each with the given resources. Resources that are not given are detected. There is always
     /// a head. With three replicas or more, this waits until they vote, so that the loss of a node is survived.
     ///
@@ -216,14 +228,14 @@ impl ClusterBuilder {
         let saved = settings.take_while(|settings| settings.gcs_folder.as_deref().is_some_and(has_saved_node));
         // All at once, since each waits for a majority.
         let restarted: Vec<_> = std::thread::scope(|scope| {
-            let starts: Vec<_> = saved.map(|settings| scope.spawn(|| spawn_node(settings, None))).collect();
+            let starts: Vec<_> = saved.map(|settings| scope.spawn(|| cluster.settings.spawn(settings))).collect();
             starts.into_iter().filter_map(|start| start.join().ok()).collect()
         });
         cluster.nodes = restarted.into_iter().collect::<Result<_, _>>()?;
         for resources in &nodes[cluster.nodes.len()..] {
             cluster.add_node(resources)?;
         }
-        cluster.wait_for_replicas();
+        cluster.wait_until_complete();
         Ok(cluster)
     }
 }
@@ -239,6 +251,7 @@ impl Cluster {
             memory_threshold: MEMORY_THRESHOLD,
             idle_worker_timeout: IDLE_WORKER_TIMEOUT,
             tls: NodeTls::default(),
+            options: NodeOptions::default(),
         }
     }
 
@@ -297,7 +310,7 @@ impl Cluster {
             return Err(ClusterError::Node(format!("there is no node {index} with a folder; see `gcs_folder`")));
         };
         node.stop();
-        *node = spawn_node((*node.settings).clone(), None)?;
+        *node = self.settings.spawn((*node.settings).clone())?;
         Ok(node)
     }
 
@@ -309,19 +322,23 @@ impl Cluster {
         let last = self.nodes.len();
         let mut settings = self.settings_of(last, resources);
         adjust(&mut settings);
-        self.nodes.push(spawn_node(settings, None)?);
+        self.nodes.push(self.settings.spawn(settings)?);
         Ok(&mut self.nodes[last])
     }
 
-    fn wait_for_replicas(&self) {
+    /// Waits until the head lists all nodes and all voters.
+    fn wait_until_complete(&self) {
         let most = self.nodes.len().min(self.settings.cluster.gcs_replicas as usize);
         let wanted = most - usize::from(most.is_multiple_of(2) && most > 0);
-        let has_voters = || {
+        let is_complete = || {
             let status = node_of(self.address()).and_then(|found| ask(&found, Caller::Status));
-            status.is_ok_and(|status| status.gcs.shards.iter().any(|voters| voters.len() >= wanted))
+            status.is_ok_and(|status| {
+                status.nodes.len() >= self.nodes.len()
+                    && (wanted <= 1 || status.gcs.shards.iter().any(|voters| voters.len() >= wanted))
+            })
         };
-        let until = Instant::now() + REPLICAS_WAIT_MAX;
-        while wanted > 1 && !has_voters() && Instant::now() < until {
+        let until = Instant::now() + COMPLETE_WAIT_MAX;
+        while !is_complete() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
