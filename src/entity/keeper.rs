@@ -53,6 +53,8 @@ struct Started {
     at: Instant,
     /// The minimum time until the next start on this node.
     backoff: Duration,
+    /// Whether it may wait for other hosts before it takes partitions.
+    has_peers: bool,
 }
 
 pub(super) struct Keeper {
@@ -148,6 +150,15 @@ impl Keeper {
         let (draining, staying): (Vec<_>, Vec<_>) =
             core.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
+        let is_lost = |(id, started): (&NodeId, &Started)| {
+            started.host.is_dead() || staying.iter().all(|node| node.spec.id != *id)
+        };
+        if hosts.iter().any(is_lost) {
+            let waiting = hosts
+                .values_mut()
+                .filter_map(|started| std::mem::take(&mut started.has_peers).then(|| started.host.clone()));
+            Self::call_hosts(node, waiting.filter(|host| !host.is_dead()).collect(), EntityHostHandle::expect_no_peers);
+        }
         if self.is_closed.load(Ordering::Acquire) || node.actors.port.is_ending() {
             return Ok(());
         }
@@ -160,7 +171,15 @@ impl Keeper {
                 Some(started) if started.at.elapsed() < 2 * BACKOFF_MAX => (2 * started.backoff).min(BACKOFF_MAX),
                 _ => TICK,
             };
-            hosts.insert(id, Started { host: Self::start_host(node, url, id, peers), at: Instant::now(), backoff });
+            hosts.insert(
+                id,
+                Started {
+                    host: Self::start_host(node, url, id, peers),
+                    at: Instant::now(),
+                    backoff,
+                    has_peers: peers > 1,
+                },
+            );
         }
         node.config.cluster.iter().for_each(|cluster| cluster.flush());
         if !draining.is_empty() && !staying.is_empty() {
@@ -197,7 +216,7 @@ impl Keeper {
         }
         self.hand_over(node);
         // A drain reaches only the processes that have got a call, and a host may have had nothing but reminders.
-        self.call_hosts(node, EntityHostHandle::ping);
+        Self::call_hosts(node, self.hosts(), EntityHostHandle::ping);
     }
 
     /// Another job of the namespace with a host that stays.
@@ -223,14 +242,16 @@ impl Keeper {
         if updated.is_ok_and(|directory| directory.dependents.contains(&job)) {
             self.is_closed.store(true, Ordering::Release);
         } else if has_closed {
-            self.call_hosts(node, EntityHostHandle::close_to_clients);
+            Self::call_hosts(node, self.hosts(), EntityHostHandle::close_to_clients);
         }
     }
 
     /// A drain refuses the calls of this thread, but not those of a callback.
-    fn call_hosts(&self, node: &Arc<Engine>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
-        let hosts = self.hosts();
-        node.call_back("the drain of entities", move |node| {
+    fn call_hosts(node: &Arc<Engine>, hosts: Vec<EntityHostHandle>, call: fn(&EntityHostHandle) -> ObjectRef<()>) {
+        if hosts.is_empty() {
+            return;
+        }
+        node.call_back("the keeper of entities", move |node| {
             hosts.iter().for_each(|host| drop(call(host)));
             node.config.cluster.iter().for_each(|cluster| cluster.flush());
         });

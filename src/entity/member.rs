@@ -14,7 +14,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
-    sync::{atomic::Ordering, Arc, Weak},
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        Arc, Weak,
+    },
     time::{Duration, Instant},
 };
 
@@ -68,8 +71,6 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 const TICK: Duration = Duration::from_millis(100);
 /// The time between two steps while partitions move.
 const MOVE_TICK: Duration = Duration::from_millis(5);
-/// The longest wait of a new host for the others that start with it. Without it, the first one would take all partitions.
-const PEERS_WAIT: Duration = Duration::from_secs(5);
 
 /// A message for the owner of a partition.
 #[derive(Clone, Serialize, Deserialize)]
@@ -118,6 +119,9 @@ pub(super) struct Member {
     ended: Mutex<EndedCalls>,
     /// The directory as last read.
     latest: Mutex<Directory>,
+    /// The number of hosts of its job that must have joined before this one takes partitions. Otherwise the first host would take
+    /// all, and their entities would lose their state in a move right after their first calls.
+    peers: AtomicUsize,
 }
 
 #[remote]
@@ -153,6 +157,7 @@ impl EntityHost {
             open: (0..PARTITIONS).map(|_| Mutex::default()).collect(),
             ended: Mutex::default(),
             latest: Mutex::default(),
+            peers: AtomicUsize::new(peers),
         });
         // Its drop closes the host if the start fails.
         let state = Self { member: member.clone() };
@@ -163,7 +168,7 @@ impl EntityHost {
         Services::of(&node).entities.first_member.get_or_init(|| member.clone());
         let mover = member.clone();
         spawn(&node, "lease", move |node| member.keep_lease(node))?;
-        spawn(&node, "mover", move |node| mover.move_partitions(node, peers))?;
+        spawn(&node, "mover", move |node| mover.move_partitions(node))?;
         Ok(state)
     }
 
@@ -182,6 +187,11 @@ impl EntityHost {
 
     /// Makes this process known to its caller.
     fn ping(&mut self) {}
+
+    /// One of the hosts that were started with this one has ended, or its node leaves.
+    fn expect_no_peers(&mut self) {
+        self.member.peers.store(0, Ordering::Relaxed);
+    }
 
     /// Rejects further calls of clients. It also passivates the topics, which ends the requests of their subscribers.
     fn close_to_clients(&mut self) {
@@ -381,7 +391,7 @@ impl Member {
     }
 
     /// The loop of the thread that takes and releases partitions.
-    fn move_partitions(&self, node: &Arc<Engine>, peers: usize) {
+    fn move_partitions(&self, node: &Arc<Engine>) {
         let (began, mut removed_at, mut moves) = (Instant::now(), BTreeMap::new(), BTreeMap::new());
         let mut has_peers = false;
         while !self.host.is_closed() && !node.is_down() {
@@ -394,8 +404,8 @@ impl Member {
                 .filter(|(_, at)| now - **at > LEASE + LEASE_MARGIN)
                 .map(|(actor, _)| *actor)
                 .collect();
-            has_peers |= began.elapsed() > PEERS_WAIT
-                || directory.members.iter().filter(|member| member.job == node.config.job).count() >= peers;
+            has_peers |= directory.members.iter().filter(|member| member.job == node.config.job).count()
+                >= self.peers.load(Ordering::Relaxed);
             let released = self.step_moves(&directory, &mut moves, now - began);
             let mut taken =
                 if has_peers && self.host.has_lease() { directory.free_for(self.actor, &expired) } else { Vec::new() };

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use actinic::{
+    cluster::Cluster,
     prelude::*,
     state::{EntityRow, StateQuery, TaskRow},
     TaskErrorKind,
@@ -10,7 +11,7 @@ use actinic::{
 
 use crate::{
     append, both, lines,
-    processes::{here, hold, let_go},
+    processes::{here, hold, let_go, signal},
     wait_until, Notes, NotesHandle,
 };
 
@@ -465,4 +466,30 @@ both! {
         rt.get(both.each_ref().map(|partner| partner.stop())).unwrap();
         rt.get(both.each_ref().map(|partner| partner.ping())).unwrap();
     }
+}
+
+#[test]
+fn entities_keep_their_state_if_a_host_starts_late() {
+    let cluster = Cluster::builder().lease(crate::processes::PATIENCE).start(&[&[], &[]]).unwrap();
+    signal("-STOP", cluster.pids()[1]);
+    let rt = crate::on_cluster(&cluster);
+    let add = |reading: u64| (0..32).map(|id| Device::of(id).add(reading)).collect::<Vec<_>>();
+    let first = add(1);
+    rt.wait(&first, first.len(), Duration::from_secs(7)).unwrap();
+    signal("-CONT", cluster.pids()[1]);
+    let mut expected = vec![1];
+    wait_until("both nodes have entities", || {
+        expected.push(2);
+        assert_eq!(rt.get(add(2)).unwrap(), vec![expected.clone(); 32]);
+        let rows = rt.state().list::<EntityRow>(&StateQuery::new()).unwrap().rows;
+        rows.iter().any(|row| row.node != rows[0].node)
+    });
+}
+
+#[test]
+fn entities_start_although_a_node_never_starts_its_host() {
+    let cluster = Cluster::builder().lease(Duration::from_secs(6)).start(&[&[], &[]]).unwrap();
+    signal("-STOP", cluster.pids()[1]);
+    let rt = crate::on_cluster(&cluster);
+    assert_eq!(rt.get((0..32).map(|id| Device::of(id).add(1)).collect::<Vec<_>>()).unwrap(), vec![vec![1]; 32]);
 }
