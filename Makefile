@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check test bench profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -22,7 +22,11 @@ setup:
 check: ## The fast loop: clippy on the libraries, and the tests of all cores, without RocksDB.
 	@CARGO="$(CARGO)" scripts/check.sh
 
+gate: setup ## Format, clippy, ruff, mypy, rustdoc, and the library without its default features.
+	@CARGO="$(CARGO)" scripts/gate.sh
+
 test: setup ## Every test, every example once, every bench once in its short form.
+	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	@scripts/setup.sh network
 	@scripts/setup.sh browser
 	@scripts/setup.sh services
@@ -54,8 +58,7 @@ guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 	mdbook build docs/guide
 
 compatible: setup ## The examples and the public API of earlier releases against this checkout; a part of `make test`.
-	@CARGO="$(CARGO)" scripts/compatible.sh examples
-	@CARGO="$(CARGO)" scripts/compatible.sh api
+	@CARGO="$(CARGO)" scripts/compatible.sh examples api
 
 publishable: setup ## The checks before a release: packages, oldest Rust, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh
@@ -122,7 +125,7 @@ hosts: setup ## Clusters across network namespaces: cuts, lost packets, narrow a
 fuzz: setup ## Every decoder under any bytes for a minute; FOR=seconds for another time, DECODER=name for one of them.
 	@CARGO="$(CARGO)" $(if $(DECODER),DECODER="$(DECODER)") scripts/fuzz.sh $(or $(FOR),60)
 
-verify: setup ## All that a change must pass; changes nothing.
+verify: gate test ## What CI runs, and the fuzzers' types and the licences; changes nothing.
 	@CARGO="$(CARGO)" scripts/verify.sh
 
 fix: setup ## Format, and let clippy mend what it can.

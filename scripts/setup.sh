@@ -37,6 +37,12 @@ install() {
     fi
 }
 
+# `setup.sh nextest`: the runner of the tests. Optimising it would take minutes, and gain nothing.
+if [[ ${1:-} == nextest ]]; then
+    "${CARGO:-cargo}" nextest show-config version >/dev/null 2>&1 || "${CARGO:-cargo}" install --locked --debug --force cargo-nextest
+    exit 0
+fi
+
 # `setup.sh redis`: the peer of the control store's rows, which stand without it where it cannot be had.
 if [[ ${1:-} == redis ]]; then
     command -v redis-server >/dev/null && exit 0

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Every test, every example once, every bench once in its short form; `make test` calls it.
+# With arguments, it runs only the tests that `cargo nextest run` selects by them.
 # It goes on after a failure, counts what cargo reports, and ends with the sum.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-cargo=${CARGO:-cargo}
+source scripts/suite.sh
+
 log=$(mktemp)
 results=$(mktemp -d)
 trap 'rm -rf "$log" "$results"' EXIT
@@ -39,21 +41,23 @@ skip() {
     ignored=$((ignored + 1))
 }
 
-# Runs cargo test and adds up its result lines. A run that fails without a failed test (it did not compile) counts as one.
+# Runs nextest or cargo test, and adds up its result lines. A run that fails without a failed test (it did not compile) counts as one.
 tests() {
     local name=$1 status=0 counts
     shift
     echo
     echo "== $name, after $SECONDS s: $*"
     "$@" 2>&1 | tee "$log" || status=$?
-    counts=$(awk '/^test result:/ { p += $4; f += $6; i += $8 } END { print p + 0, f + 0, i + 0 }' "$log")
+    counts=$(awk '/^test result:/ { p += $4; f += $6; i += $8 }
+        /^ *Summary / { for (at = 2; at <= NF; at++) { p += $at ~ /^passed/ ? $(at - 1) : 0; f += $at ~ /^(failed|timed)/ ? $(at - 1) : 0 } }
+        END { print p + 0, f + 0, i + 0 }' "$log")
     read -r p f i <<<"$counts"
     if ((status != 0 && f == 0)); then f=1; fi
     passed=$((passed + p))
     failed=$((failed + f))
     ignored=$((ignored + i))
     if ((f > 0)); then failures+=("$name"); fi
-    sed -n '/^failures:$/,/^test result:/p' "$log" >>"$results/failures"
+    sed -n -e '/^failures:$/,/^test result:/p' -e '/^ *Summary /,$p' "$log" >>"$results/failures"
 }
 
 # What the caller's shell says to programs of a cluster does not concern the tests.
@@ -62,29 +66,23 @@ unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACT
 PATH=$PATH:$(scripts/tools.sh)
 
 # Many tests wait for leases and timeouts, so one thread per core would leave cores idle.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1))}
+export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(getconf _NPROCESSORS_ONLN)))}
+
+# Otherwise each node of each test would copy and hash an executable of 200 MB.
+export ACTINIC_EXECUTABLE_CACHE=$results/executables
 
 # Tests that this machine does not permit say so here by their names, since what a test prints that passes is not shown.
 export ACTINIC_PASSED_OVER=$results/passed-over
 
-# A test that hangs must not use up the time of the run. Its name is in the output, as "has been running for over 60 seconds".
-limit=()
-if command -v timeout >/dev/null; then
-    limit=(--config 'target."cfg(unix)".runner = ["timeout", "--foreground", "--verbose", "--kill-after=10", "1200"]')
+if (($#)); then
+    "$cargo" nextest run --cargo-profile "${suite[@]:1}" "$@"
+    exit
 fi
 
-# The engine's own tests need neither RocksDB nor an optimised build, and compile three times as fast without.
-tests "tests of the engine" "$cargo" test -p actinic-actors --features arrow "${limit[@]}" --no-fail-fast
-
-target=$("$cargo" metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
-if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksdb"); then
-    export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
-fi
-
-# One build serves all tests, examples and short benchmarks.
-build=(--profile suite --workspace --exclude actinic-actors
-    --features actinic/arrow,actinic/chaos,actinic/opentelemetry,actinic/postgres,actinic/web,actinic-gcs/suite)
-tests "tests and doctests of the workspace" "$cargo" test "${build[@]}" "${limit[@]}" --no-fail-fast
+# The times of its steps are in cargo-timings/ of the target folder.
+"$cargo" build "${suite[@]}" --bins --examples --tests --timings
+tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
+tests "doctests" bounded 900 "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
@@ -93,8 +91,6 @@ if [[ -e $ACTINIC_PASSED_OVER ]]; then
     done <"$ACTINIC_PASSED_OVER"
 fi
 
-# Tests are there; what is run below is linked from the same pieces.
-step "examples and programs" "$cargo" build "${build[@]}" --bins --examples
 for file in examples/*.rs libraries/*/examples/*.rs; do
     example=$(basename "$file" .rs)
     step "example $example" bounded 120 "$target/suite/examples/$example"
@@ -119,9 +115,8 @@ step "the benches of serving and data, short" bounded 300 "$target/suite/actinic
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 
-step "the examples of the releases" scripts/compatible.sh examples
+step "the examples and the API of the releases" scripts/compatible.sh examples api
 tests "tests of the comparison of APIs" scripts/compatible.sh test
-step "the API of the releases" scripts/compatible.sh api
 
 # Ray's side, as far as that goes without Ray.
 if command -v python3 >/dev/null; then
@@ -134,5 +129,6 @@ fi
 echo
 tail -n 200 "$results/failures"
 for name in ${failures[@]+"${failures[@]}"}; do echo "failed: $name"; done
+echo "the tests have ended, after $SECONDS s"
 echo "$passed passed, $failed failed, $ignored skipped"
 ((failed == 0))

@@ -142,7 +142,9 @@ impl SupervisionCore {
             if let Some((parent, order)) = branch.parent {
                 self.tree.branches.remove(&supervisor);
                 let child = self.tree.branch_mut(parent).children.remove(&order);
-                debug_assert_eq!(child, Some(Child::Supervisor(supervisor)));
+                if cfg!(any(test, debug_assertions)) {
+                    assert_eq!(child, Some(Child::Supervisor(supervisor)));
+                }
                 next = Some(parent);
             }
         }
