@@ -104,6 +104,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     ///
     /// On a cluster, passing this handle to another process can take a request to the actor's creator. A handle from a method keeps
     /// the actor alive only once it has left. So if it may be the last one, wait for the call that takes it.
+    ///
+    /// After a kill, a handle that leaves its process has no id: its calls, `watch` and `link` give errors.
     #[must_use]
     fn current() -> Option<Self> {
         ActorHandle::current().map(Self::from_raw)
@@ -118,6 +120,9 @@ pub trait Handle: Clone + Send + Sync + 'static {
     }
 
     /// Calls `tick` once after `delay`, if a handle exists then. See [`ActorHandle::timer`].
+    ///
+    /// If the constructor starts a chain in which a method sets its own next timer, each restart adds a chain. Use
+    /// `every` in the constructor instead, or in `started` if the actor has checkpoints.
     fn after(&self, delay: Duration, tick: impl Fn(&Self) + Send + Sync + 'static) -> TimerHandle {
         self.raw().timer(delay, false, move |raw| {
             tick(&Self::from_raw(raw.clone()));
@@ -128,6 +133,8 @@ pub trait Handle: Clone + Send + Sync + 'static {
     /// Calls a method once after `delay`. A timer of the actor with the same name is cancelled, so this also sets a timer anew.
     ///
     /// The names belong to the process that sets the timers. A timer does not survive the loss of that process.
+    ///
+    /// Setting a timer again withdraws its waiting call, but not a `stop` that it has requested.
     ///
     /// ```
     /// use actinic::prelude::*;
@@ -347,6 +354,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
     ///
     /// The earlier calls of this caller are accepted. An entity refuses no call: it is passivated as soon as none waits or runs.
+    ///
+    /// A stop waits for the start of the actor, and so for its resources; use `kill` if it may never start. A failure
+    /// of the constructor or of `started` is then final. If the last accepted call panics, siblings may or may not
+    /// restart. On a cluster, another caller's call that still waits for an argument is refused.
     pub fn stop(&self) -> ObjectRef<Exit> {
         match self.place() {
             Ok(Place::Here(cell)) => {
@@ -400,6 +411,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ///
     /// Embedded, a running synchronous call is not interrupted. On a cluster, an actor with a demand for resources has a process
     /// of its own, which can end in the middle of that call (as in Ray).
+    ///
+    /// Embedded, that call keeps the actor's resources until it returns, and its caller gets the result. On a cluster,
+    /// the caller gets an error at once, so a method should end its own actor with `stop`.
+    ///
+    /// A kill ends a `get` in a method, but no `wait`, no sleep and no task that runs on the method's thread. It does
+    /// not interrupt `stopping` or `Drop`; `watch` then gives `Normal` embedded, and `Killed` on a cluster. During a
+    /// move, it discards the saved state without `stopping`.
     pub fn kill(&self) {
         self.end("it was killed");
         if let Ok(Place::There(remote)) = self.place() {
@@ -409,6 +427,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Restarts the actor, as after a crash: it ends if `max_restarts` allows no restart, which is the default. The hook `stopping`
     /// of a class does not run. No effect while the actor is down or starting.
+    ///
+    /// The start includes the constructor and `started`, so wait for the answer of a call first. On a cluster, the drop
+    /// of the last handle can overtake the restart.
     pub fn restart(&self) {
         remote::wait_for_status([self]);
         match self.place() {
@@ -492,6 +513,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     ///
     /// On a cluster, this waits for the nodes that manage the two actors. The link does not depend on this process.
     ///
+    /// On a cluster, two actors that fail within the time of one message can each restart twice. A link between an
+    /// in-process actor and one in a worker is an error; use `watch`.
+    ///
     /// # Errors
     /// If one of the two could not be created, or the cluster does not answer.
     pub fn link<B: Send + Sync + 'static>(&self, other: &ActorHandle<B>) -> Result<()> {
@@ -537,6 +561,13 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// other caller. A timer continues after restarts of the actor, and its ticks stay on multiples of the period. A tick is
     /// skipped while the callback of an earlier one runs, or a call that it made to the actor still waits. A panic of the callback
     /// counts as a crash of the actor.
+    ///
+    /// A running callback has a handle, so two timers with callbacks that always overlap keep the actor alive.
+    ///
+    /// On a cluster, a timer ends with the process that has set it. Without a handle in that process, each tick sends a
+    /// request to the actor's owner, which a single timer repeats until it is answered. An unanswered call counts as a
+    /// handle for other processes, so busy timers of two processes keep the actor alive; cancel them. Outside of the
+    /// actor's process, each unanswered call counts as waiting, unless it is `async` on `&self`.
     pub fn timer(
         &self,
         period: Duration,

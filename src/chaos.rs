@@ -27,6 +27,8 @@
 //!
 //! A name may start with modules (`shapes::square`), and may end in `*` (`Account.*`). `*` alone matches every call.
 //!
+//! Messages of the runtime itself cannot be dropped or delayed one by one: a session delivers all in order, or ends.
+//!
 //! # Numbers
 //!
 //! Each rule numbers its calls from 1, across all processes of the job. A retry has a new number. The numbers are in the control

@@ -121,6 +121,9 @@ const NAME_BYTES_MAX: usize = 255;
 /// is logged. If it panics, the message is sent again, for about ten minutes and after each restart. While the entity or the storage is
 /// not available, its messages wait. Messages from one entity to another keep their order, if their methods take `&mut self`.
 /// Later ones overtake one that panics.
+///
+/// Each such panic restarts the entity and interrupts its `async` methods, so a thousand of them delay the next message
+/// by many seconds. If `started` causes the message that panics, the chain never ends, and a drain times out.
 pub trait Entity: Handle<Actor: EntityClass> {
     /// The key of the entity.
     ///

@@ -12,6 +12,17 @@
 //!
 //! Handlers run on an arbiter, which several message-style actors share, as in Actix. A handler that blocks its thread delays the
 //! others on this arbiter. [`SpawnOptions::own_thread`] gives an actor its own arbiter.
+//!
+//! # Porting Actix code
+//!
+//! - These actors have their own Actix system. `System::current().stop()` ends all of them in its process, and nothing
+//!   else.
+//! - In the handler of a message from the mailbox, `ctx.handle()` names the future that reads this mailbox. Unlike in
+//!   Actix, its cancel can end the actor.
+//! - Actix runs a chain of `ctx.notify` without a pause, so no kill, restart or stop interrupts it. For a loop, use
+//!   `ctx.address().do_send`.
+//! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
+//! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
 
 pub(crate) mod delivery;
 pub(crate) mod forwarder;

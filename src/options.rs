@@ -57,6 +57,8 @@ macro_rules! __task_options {
                 self
             }
             /// The number of GPUs that the task needs while it runs: a fraction of one, or a whole number. See `actinic::gpu_ids`.
+            ///
+            /// Within a placement group, the ids are still those of the node.
             pub fn num_gpus(mut self, units_: impl $crate::options::Units) -> Self {
                 self.options.set_resource("GPU", units_.units());
                 self
@@ -78,6 +80,10 @@ macro_rules! __task_options {
             }
             /// How often the task may run again. The default is 3, and -1 means no limit. It runs again after the loss of its
             /// worker. After an error of the function it does so only with `retry_exceptions`.
+            ///
+            /// Each recovery of a lost result has this many retries of its own, and a `get` after `ObjectLost` tries
+            /// again. But for the objects that the task creates, all losses of their owner count together. That worker
+            /// also runs other tasks. If these crash often, return values instead of references, or set -1.
             pub fn max_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.options.max_retries = Some($crate::__private::retry_limit(times_));
                 self
@@ -131,6 +137,8 @@ macro_rules! __actor_options {
         impl $($generics)* $name $($bounds)* {
             /// Keeps the actor in this process, also on a cluster, so that its calls can take and return `Local` values. Its handle
             /// and its name are then valid only in this process.
+            ///
+            /// An actor of another process can have the same name.
             pub fn in_process(mut self, stays_: bool) -> Self {
                 self.creation.is_in_process = stays_;
                 self
@@ -156,6 +164,12 @@ macro_rules! __actor_options {
                 self
             }
             /// The name by which the actor can be found.
+            ///
+            /// The creation blocks until the control store has registered the name. On a cluster, `NameTaken` comes
+            /// after about a second, since another process may be ending the actor with that name.
+            ///
+            /// To reuse a name, wait for the result of `stop`. Otherwise the new actor waits up to ten seconds for the
+            /// calls of the stopped one. Then it gets `NameTaken` embedded, and can get the name on a cluster.
             pub fn name(mut self, name_: impl Into<String>) -> Self {
                 self.creation.options.name = Some(name_.into());
                 self
@@ -166,16 +180,25 @@ macro_rules! __actor_options {
                 self
             }
             /// Returns the existing actor if there is one with this name.
+            ///
+            /// A parent that restarts needs this for its named children, since the former ones may still run calls.
             pub fn get_if_exists(mut self, share_: bool) -> Self {
                 self.creation.options.get_if_exists = share_;
                 self
             }
             /// How long the actor lives.
+            ///
+            /// On a cluster, the constructor of a detached actor takes values only, since references end with their
+            /// owner. Its checkpoint keeps no object or actor alive while its worker is lost.
             pub fn lifetime(mut self, lifetime_: $crate::options::Lifetime) -> Self {
                 self.creation.options.lifetime = lifetime_;
                 self
             }
             /// The maximum number of restarts after a crash. The default is 0. -1 means no limit.
+            ///
+            /// After a restart, `on_child_death` can report a child of the former life, so compare the ids. After the
+            /// loss of the worker, it reports none of those: replace or watch them in `started`. It never reports a
+            /// child that could not be created, as after `NameTaken`.
             pub fn max_restarts(mut self, times_: impl Into<i64>) -> Self {
                 self.creation.options.restarts.max = $crate::__private::restart_limit(times_.into());
                 self
@@ -198,6 +221,9 @@ macro_rules! __actor_options {
             /// How often a call that crashed the actor is retried. The default is 0. -1 means no limit.
             ///
             /// On a cluster, the limit also applies to calls that are lost with the actor's worker.
+            ///
+            /// A retried call waits for the restart, and so for the actor's resources. A call with a kept `Reply` is
+            /// retried after the loss of its worker, but not after another restart.
             pub fn max_task_retries(mut self, times_: impl Into<i64>) -> Self {
                 self.creation.options.max_task_retries = $crate::__private::retry_limit(times_);
                 self
@@ -219,6 +245,9 @@ macro_rules! __actor_options {
                 self
             }
             /// What happens to a call if the mailbox is full: `OverflowPolicy::Fail` (the default), `DropOldest`, or `Block(longest_wait)`.
+            ///
+            /// With `Block`, a method that fills its own actor's mailbox gets `Deadlock` if no call can start before it
+            /// ends.
             pub fn overflow(mut self, policy_: $crate::options::OverflowPolicy) -> Self {
                 self.creation.options.overflow = policy_;
                 self
@@ -252,6 +281,18 @@ macro_rules! __actor_options {
             }
             /// Saves the state after every `calls_` calls. A restart continues from the last saved state. The state can contain
             /// references and handles.
+            ///
+            /// If the state cannot be encoded, the runtime reports that on the error output and still answers calls. A
+            /// restart then loses their effects. Changes by `stopping` are never saved.
+            ///
+            /// On a cluster, a saved or logged call is answered when the managing node has that record, or the control
+            /// store for a detached actor. A checkpoint that exceeds 28 MiB with the constructor's arguments is
+            /// reported, and does not survive the worker. Neither do the timers of the constructor; set them in
+            /// `started`.
+            ///
+            /// The objects that the actor has created are lost with its worker. A checkpoint restores those that were
+            /// ready, have at most 100 KiB and contain no references, for the actor and the arguments of its tasks.
+            /// Others give `OwnerDied`.
             pub fn checkpoint_every(mut self, calls_: u64) -> Self
             where
                 for<'any> $class: $crate::__private::Serialize + $crate::__private::DeserializeOwned,
@@ -263,6 +304,10 @@ macro_rules! __actor_options {
             ///
             /// Methods must be deterministic. Their effects outside of the state are repeated, unless they check
             /// `actinic::is_replaying`.
+            ///
+            /// A panic during the replay ends the actor. The hook `started` runs after the replay, so a checkpoint
+            /// follows the first call of each life. If the class also has fields that serde skips, one follows each
+            /// call. While checkpoints fail, the log continues up to 1 MiB, or to a call that it cannot take.
             pub fn replay_calls(mut self, replays_: bool) -> Self {
                 self.creation.options.replay_calls = replays_;
                 self

@@ -351,6 +351,10 @@ impl Runtime {
 
     /// Waits for one or several values. The caller runs tasks that have not started.
     ///
+    /// In `async` code, await the reference instead. Within the `block_on` of a tokio runtime, `get` can run another
+    /// task, which fails if it starts such a runtime itself. A panic of the value's `Clone` or `Deserialize` unwinds
+    /// into the caller.
+    ///
     /// ```
     /// use actinic::prelude::*;
     ///
@@ -474,6 +478,14 @@ impl Runtime {
     /// [`is_cancelled`](crate::is_cancelled), and an `async` one ends at its next `await`. If a task returns a value nevertheless, that
     /// is its result.
     ///
+    /// For a task that has ended, the result is `false` even if its children are cancelled. A task that is submitted
+    /// from `tokio::spawn` or another thread is not a child; cancel it through its own reference. If a cancelled task
+    /// waits for a synchronous call that already runs, it gets that result. A cancelled task or call keeps under 1 KiB
+    /// until the argument or call that it waits for has ended.
+    ///
+    /// After the loss of an owner, no cancel reaches a recovery that has begun, or its children. The cancel of a child
+    /// by another process is forgotten with that owner.
+    ///
     /// ```
     /// use actinic::prelude::*;
     ///
@@ -578,6 +590,8 @@ impl Runtime {
     }
 
     /// The latest calls that could not be delivered, and the total number.
+    ///
+    /// On a cluster, a call that fails in another process is not among the dead letters of its caller.
     #[must_use]
     pub fn dead_letters(&self) -> (Vec<DeadLetter>, u64) {
         self.node.supervisor.dead_letters()
@@ -613,6 +627,8 @@ impl Runtime {
     /// never run; their error is `NoRuntime` or `ActorDied`. [`TaskError::is_safe_to_retry`] distinguishes the two.
     ///
     /// On a cluster, it does not wait for `stopping` hooks. Use [`Runtime::drain`] if they must complete.
+    ///
+    /// On a cluster, values over 100 KiB end with the job. Read them before the shutdown.
     pub fn shutdown(self) {
         if let Some(running) = running(&self.node) {
             running.shut_down();
@@ -637,6 +653,8 @@ impl Runtime {
     /// run any more.
     ///
     /// On a cluster, values over 100 KiB end with the job. Read them before the drain.
+    ///
+    /// On a cluster, a drain does not stop detached actors, and it reaches workers a moment after it begins.
     pub fn drain(self, timeout: Duration) -> bool {
         running(&self.node).is_none_or(|running| running.drain(timeout))
     }

@@ -340,6 +340,9 @@ impl<T: Data> Output for Streaming<T> {
 ///
 /// While `futures::StreamExt` is imported, the compiler cannot tell which `next` or `map` is meant. Write
 /// `StreamExt::next(&mut stream).await` or `Iterator::next(&mut stream)`.
+///
+/// The task runs ahead of its consumer. So if it reads a `Queue`, a drop loses the unread items. The drop ends a wait
+/// for that queue, but interrupts no other blocked `next`.
 pub struct ObjectRefStream<T> {
     inner: Arc<Mutex<Inner<T>>>,
     task: Option<Arc<dyn Task>>,

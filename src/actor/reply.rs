@@ -74,6 +74,9 @@ impl<T> Reply<T> {
     }
 
     /// Answers with a value.
+    ///
+    /// If the method of this call panics afterwards, the caller gets the panic. An answer that another thread sends
+    /// after a kill arrives only in an embedded runtime.
     pub fn send(self, value: T) {
         self.give(Some(Ok(value)));
     }
@@ -84,6 +87,8 @@ impl<T> Reply<T> {
     }
 
     /// Whether the call was cancelled. An answer has no effect then.
+    ///
+    /// The end of the caller's process does not cancel its accepted calls to an entity.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         matches!(&*self.0.lock(), Slot::Bound(call) if call.is_cancelled())

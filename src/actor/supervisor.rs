@@ -62,6 +62,9 @@ impl Supervisor {
 
 impl SupervisorBuilder {
     /// Which actors restart when one fails.
+    ///
+    /// The restarts are requested in start order, but the constructors can overlap. On a cluster, two actors that fail
+    /// within the time of one message can each restart twice.
     pub fn strategy(mut self, strategy: Strategy) -> Self {
         self.spec.strategy = strategy;
         self

@@ -241,6 +241,10 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     ///
     /// An actor from a value waits at most ten seconds for the futures that its handlers have returned. So does any actor for the
     /// `ResponseFuture` or `ResponseActFuture` of a message from an `Addr` or a `Recipient`. It does not wait for their other asynchronous responses.
+    ///
+    /// With `Running::Continue`, the actor can delay a stop by three seconds, and a kill or a restart not at all. If it
+    /// is in `ctx.wait` then, `stopped` does not run. Neither a stop nor a drain waits for the response future of a
+    /// `ctx.notify`, which may be an endless loop.
     pub fn stop(&self) -> ObjectRef<Exit> {
         if let Some(hosted) = &self.hosted {
             return close(&hosted.hosting.lives, &self.proxy);

@@ -191,6 +191,14 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
 /// Its reference can be passed to tasks and actors, and found by its name in any process. It ends with its last reference, like a class
 /// actor, and so do the timers, streams and spawned futures of its context. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`], but the hook `restarting` is not called.
 ///
+/// `ctx.address()` belongs to the actor's process. Its messages are lost with that process, and by a panic during a
+/// stop. `ctx.set_mailbox_capacity` bounds only that address; use `max_pending_calls`.
+///
+/// The actor wakes for each message, and Actix then polls all futures of its context. So thousands of pending
+/// `ResponseActFuture`s make each message slow; use `ResponseFuture` for long waits.
+///
+/// The actor cannot move from a drained node. Stop it, or end the node so that it restarts elsewhere.
+///
 /// ```
 /// use actinic::{prelude::*, spawn_remote_actor, SpawnOptions};
 /// use actix::{Actor, Context, Handler, Message, Supervised};

@@ -75,6 +75,8 @@ impl PlacementGroup {
     }
 
     /// The strategy that places a task or actor in this group. `None` means any bundle.
+    ///
+    /// It is valid in this cluster only. In another cluster, the task waits for ever.
     #[must_use]
     pub fn strategy(&self, bundle: Option<u32>) -> SchedulingStrategy {
         SchedulingStrategy::PlacementGroup { group: self.id, bundle }
@@ -99,6 +101,12 @@ impl Drop for Placed {
 
 impl Runtime {
     /// Reserves `bundles` together, as `strategy` requires. They may have to wait for resources: see [`PlacementGroup::ready`].
+    ///
+    /// A later group can be placed before an earlier one, so use groups as they become ready. Bundles are placed
+    /// greedily, the largest first, so uneven ones that fit only tightly may never be placed.
+    ///
+    /// The processes of one node can have 4,096 groups; the `ready` of a further one gives `Infeasible`. While
+    /// thousands wait, each placement takes about a millisecond of that node's time.
     ///
     /// # Errors
     /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.

@@ -76,6 +76,12 @@ impl<H: Handle> ActorPool<H> {
     /// at a time. If all actors have died, the remaining results are errors. `next` waits for an input while an actor is idle.
     ///
     /// On a cluster, an actor that another process has just killed or stopped, or that stops itself, can get one more input, which fails.
+    ///
+    /// If the iterator is dropped early, its actors count as idle while their calls still run. In a cancelled task, it
+    /// continues with the remaining inputs: stop at the first error, or check `is_cancelled`.
+    ///
+    /// A call with `max_task_retries` waits for the restart of its actor, and goes to no other one. On a cluster, only
+    /// the process that has created an actor skips it while it lacks resources. Elsewhere, one input waits for it.
     pub fn map<I, R, F>(&mut self, inputs: I, call: F) -> Results<'_, H, I::IntoIter, R, F>
     where
         I: IntoIterator,

@@ -386,6 +386,8 @@ impl<T: Data> Queue<T> {
 
     /// Adds an item. Waits for room.
     ///
+    /// On a cluster, an item that contains references or exceeds 100 KiB is lost with the process that has put it.
+    ///
     /// # Errors
     /// If the actor of the queue has ended.
     pub fn put(&self, item: T) -> Result<(), QueueError> {
@@ -510,6 +512,8 @@ impl<T: Data> Queue<T> {
     }
 
     /// Whether the queue is empty.
+    ///
+    /// A task that sleeps between such calls keeps its CPU. Make it `async`, or sleep within `block_in_place`.
     ///
     /// # Errors
     /// If the actor of the queue has ended.
