@@ -1,4 +1,6 @@
 //! `#[remote]` on the type of an actor's state: its handle and its options, with the visibility of the type.
+//!
+//! The `impl` needs the attribute, too: the handle also has its methods, and an attribute receives only one item.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};

@@ -14,6 +14,9 @@
 //!   ([`waiting`](super::task_submitter::core::waiting)).
 //!
 //! Each change is reported once, and only for the latest lease.
+//!
+//! A retired worker keeps its resources, except CPUs, until its user code has ended: a killed model still fills the
+//! memory of its GPU.
 
 use std::{
     sync::{atomic::Ordering, Arc},

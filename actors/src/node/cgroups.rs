@@ -4,6 +4,9 @@
 //!
 //! - A resource that the lease does not name is not limited.
 //! - The memory limit is the demand plus what the worker uses when the lease begins, since an idle worker keeps its earlier pages.
+//!
+//! Limits are off by default: a writable cgroup is not thereby delegated, and a limit slows tasks that have threads of
+//! their own.
 
 use std::{
     fs, io,

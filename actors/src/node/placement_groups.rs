@@ -11,6 +11,9 @@
 //! If tasks occupy the resources of a group, their nodes are requested to make room for it, and notified that it waits ([`notices`]).
 //! Jobs of one priority take turns by their weights.
 //!
+//! A group ends with the process or the failed task attempt that created it. No value is left to remove it, and a retry
+//! would wait for its resources.
+//!
 //! Invariants:
 //! - A bundle is on at most one node.
 //! - The bundles of a failed attempt are released on all nodes.

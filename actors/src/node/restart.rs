@@ -14,6 +14,8 @@
 //! the cluster continues once a majority of the replicas runs again. The node then declares its predecessor dead, and the usual
 //! [takeover](super::takeover) restarts the detached actors.
 //!
+//! A successor has a new id, so that no process must distinguish two lives of one node. It cannot change its address.
+//!
 //! Invariants:
 //!
 //! - A replica id is used again only together with its log and its votes.

@@ -7,6 +7,9 @@
 //! 3. Handles still name the former managing node. The [`Takeover`] actor finds the present one for their requests.
 //!
 //! If the managing node lives, it restarts the actor elsewhere. The record then names no orphan any more, and this node ends it.
+//!
+//! The node that hosts an actor takes it over, since its lease and its worker are there. For that, each checkpoint of a
+//! detached actor is a replicated write.
 
 pub mod core;
 

@@ -2,6 +2,9 @@
 //!
 //! It starts the threads that are not workers: the Actix system, an arbiter for each system actor, arbiters for users' actors, and
 //! the I/O runtime. If one fails to start, the others end and the error is returned.
+//!
+//! The control store is in memory unless a folder is named, since opening RocksDB takes longer than the rest of a
+//! start.
 
 #[cfg(feature = "rocksdb")]
 mod disk;

@@ -1,4 +1,7 @@
 //! Runs a plan: each input passes through a chain of tasks. The reader of the blocks starts the chains, so a slow reader slows the source.
+//!
+//! The number of chains thus bounds the memory of all steps, and block numbers make a write resumable. A slow block
+//! delays later ones.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -12,6 +12,8 @@
 //!
 //! A request follows the way of the reference backwards. Each process on that way still has its reference, since it has lent it.
 //!
+//! A task does not run again after a cancel of it or of a child, since a new run submits all children again.
+//!
 //! Invariants:
 //!
 //! - An origin keeps the recipe of its task, and exists as long as this process needs or has lent one of its references.

@@ -3,6 +3,9 @@
 //! After its handshake, the caller sends one byte with the descriptor of the rings, and can write at once. If that byte has no
 //! descriptor, the socket carries the data itself. Otherwise each further byte is a wake-up, and the end of the socket is that of the
 //! other process.
+//!
+//! A ring carries the same byte stream as a socket, so frames, order and the loss of a process are handled once. A
+//! library such as iceoryx2 would add its own discovery and named files.
 
 use std::{
     fs::File,

@@ -4,6 +4,9 @@
 //! waiting calls, and tracks the phases of the actor's life and its holders. The shell locks it, asks for the next step, and
 //! carries it out.
 //!
+//! A full mailbox accepts *essential* calls, such as those of single timers, since no caller would notice their
+//! refusal. Actix does the same for `do_send`.
+//!
 //! Invariants:
 //! - An exclusive call (`&mut self`) runs alone.
 //! - A call never overtakes an earlier one of the same caller in the same group, even if its arguments are ready first.

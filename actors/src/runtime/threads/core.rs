@@ -8,6 +8,9 @@
 //! If more workers compute than there are CPUs, a further one adds no throughput. Then the core waits for [`CPU_BOUND_TICKS`] without
 //! progress. Otherwise a thousand actors with methods of a millisecond would get a thread each.
 //!
+//! The monitor ticks less often while a web server starts its own calls, since the ticks take processor time from its
+//! requests.
+//!
 //! Invariant: the ticks continue while a turn waits, or a task waits and a permit is free. After a bounded number of ticks without
 //! progress a worker is woken or, if none sleeps or is about to run, added, up to the limit. The same holds if no thread polls the
 //! connections to other processes.

@@ -8,6 +8,9 @@
 //!
 //! The column of the replica's log is excluded: its rows are in RocksDB's log, and most are deleted before that log is truncated,
 //! so few of them are written twice.
+//!
+//! Rows need no log of their own, since the Raft log has them. That speeds up writes, and a replica applies up to 24
+//! MiB of entries again when it opens.
 
 use std::{thread, time::Duration};
 

@@ -4,6 +4,8 @@
 //! replicas are *spare*. If no node has room for a claim, each deployment computes the same [plan]. One after the other, they end their
 //! spare replicas in it. No new spare ones start meanwhile.
 //!
+//! A priority in the scheduler would not help: a lost replica frees its GPU before its successor exists.
+//!
 //! Invariants:
 //! - No replica ends for a claim that the spare replicas of no node could serve.
 //! - A deployment gives way to a claim [`ATTEMPTS_MAX`] times. If the claim still waits, further attempts follow ever more rarely.

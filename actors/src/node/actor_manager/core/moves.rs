@@ -9,6 +9,9 @@
 //! A call may wait for one that is held back. So a round has a time limit. After it the callers continue, and the next round gets twice
 //! the time.
 //!
+//! Callers pause first, so no call is sent back or repeated. The hook `stopping` does not run: the state continues, so
+//! its work would be done twice.
+//!
 //! Invariant: an actor leaves its host only if no call has reached it since its state was saved.
 
 use std::collections::BTreeSet;

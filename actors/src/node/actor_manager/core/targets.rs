@@ -1,5 +1,7 @@
 //! Reserves the next host of an actor before its move begins. So the actor keeps running while no other node has room for it.
 //!
+//! A load report is not enough: its free resources can be gone when the state is saved.
+//!
 //! Invariant: each reserved lease becomes the lease of its actor, or is returned.
 
 use std::collections::BTreeMap;

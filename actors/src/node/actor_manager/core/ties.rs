@@ -3,6 +3,9 @@
 //! - Both managers of two linked actors know the link. A [`Failure`] spreads from manager to manager, and stops each actor that runs.
 //! - A supervised actor never restarts by itself. Its owner gets a notice of each exit, and sends a command.
 //!
+//! A supervisor decides in the process that created it, so one core serves embedded runtimes and clusters. Managers
+//! keep the links, so a link needs no process to stay.
+//!
 //! Invariants:
 //!
 //! - A failure stops an actor at most once, and a stop for a link or a supervisor is no new failure.

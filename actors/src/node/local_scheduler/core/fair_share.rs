@@ -16,6 +16,9 @@
 //! - If a blocked lease holds what a higher priority lacks, its job *inherits* that priority. So its children can run. On each node,
 //!   this applies to one task at a time, and to one new actor in [`INHERITED_ACTOR_MS`]. Global schedulers pass it to other nodes with the job's demands.
 //! - A node with one job computes no shares.
+//!
+//! Without yielding, one recursion could keep its leases for hours. An inherited priority is not broadcast, since that
+//! would connect all nodes of a large cluster.
 
 use std::{
     cell::LazyCell,

@@ -1,4 +1,7 @@
 //! Which leases lend their CPUs, wait to get them back, or can be recalled.
+//!
+//! Lent CPUs go to the tasks of their lender first. A breadth-first recursion would hold a process for each blocked
+//! task.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,8 @@
 //!
 //! The *past use* of a job is its weighted dominant share, integrated over time. A new job begins with the
 //! past use of a running one (Goyal et al., *Start-time Fair Queueing*, SIGCOMM 1996). So an idle job saves up nothing.
+//!
+//! Present shares alone would starve short, wide work. Past use alone would recall leases all the time.
 
 use std::collections::BTreeMap;
 
