@@ -279,11 +279,6 @@ pub fn wait<'a, T: Data>(
     Runtime::current()?.wait(refs, count, timeout)
 }
 
-/// The blocks of the guide, as tests.
-#[cfg(all(doctest, feature = "sqlite", feature = "topics"))]
-#[doc = include_str!("../docs/SERVICES.md")]
-struct ServicesGuide;
-
 /// For generated code only.
 #[doc(hidden)]
 pub mod __private {

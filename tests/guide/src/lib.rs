@@ -1,5 +1,14 @@
-//! Each Rust block of the guide is a doctest of this crate. It has only the dependencies that a reader of the guide has.
+//! Each Rust block of the manual is a doctest of this crate. It has only the dependencies that a reader of the manual has.
+//!
+//! The blocks share one executable. A block with an entity class needs the fence `rust,standalone_crate`, since each runtime of its
+//! executable hosts that class.
 #![cfg(doctest)]
+
+#[doc = include_str!("../../../README.md")]
+mod readme {}
+
+#[doc = include_str!("../../../README.zh-CN.md")]
+mod readme_in_chinese {}
 
 #[doc = include_str!("../../../docs/guide/start.md")]
 mod start {}
@@ -22,6 +31,24 @@ mod clusters {}
 #[doc = include_str!("../../../docs/guide/faults.md")]
 mod faults {}
 
+#[doc = include_str!("../../../docs/guide/operating.md")]
+mod operating {}
+
+#[doc = include_str!("../../../docs/guide/patterns.md")]
+mod patterns {}
+
+#[doc = include_str!("../../../docs/guide/services.md")]
+mod services {}
+
+#[doc = include_str!("../../../docs/guide/durable-state.md")]
+mod durable_state {}
+
+#[doc = include_str!("../../../docs/guide/messages.md")]
+mod messages {}
+
+#[doc = include_str!("../../../docs/guide/topics.md")]
+mod topics {}
+
 #[doc = include_str!("../../../docs/guide/learning.md")]
 mod learning {}
 
@@ -34,8 +61,29 @@ mod serving {}
 #[doc = include_str!("../../../docs/guide/data.md")]
 mod data {}
 
-#[doc = include_str!("../../../docs/guide/operating.md")]
-mod operating {}
+#[doc = include_str!("../../../docs/guide/from-ray.md")]
+mod from_ray {}
 
-#[doc = include_str!("../../../docs/guide/patterns.md")]
-mod patterns {}
+#[doc = include_str!("../../../docs/how-to/hooks-and-timers.md")]
+mod hooks_and_timers {}
+
+#[doc = include_str!("../../../docs/how-to/share-a-cluster.md")]
+mod share_a_cluster {}
+
+#[doc = include_str!("../../../docs/how-to/traces.md")]
+mod traces {}
+
+#[doc = include_str!("../../../docs/reference/tasks.md")]
+mod rules_of_tasks {}
+
+#[doc = include_str!("../../../docs/reference/actors.md")]
+mod rules_of_actors {}
+
+#[doc = include_str!("../../../docs/reference/objects.md")]
+mod rules_of_objects {}
+
+#[doc = include_str!("../../../docs/reference/faults.md")]
+mod rules_of_faults {}
+
+#[doc = include_str!("../../../docs/how-to/traces.md")]
+mod traces {}
