@@ -2,11 +2,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::{
-    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
 
+#[path = "tidy/documents.rs"]
+mod documents;
 #[path = "tidy/fields.rs"]
 mod fields;
 #[path = "tidy/layers.rs"]
@@ -219,148 +220,4 @@ fn no_file_contains_a_path_of_one_machine() {
         }
     }
     report("paths of one machine do not exist on others", &found);
-}
-
-/// The parts of `text` in backquotes.
-fn quoted(text: &str) -> impl Iterator<Item = &str> {
-    text.split('`').skip(1).step_by(2)
-}
-
-/// The names of all test functions.
-fn test_names() -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for file in rust_files() {
-        let lines: Vec<&str> = file.text.lines().map(str::trim).collect();
-        for (at, line) in lines.iter().enumerate() {
-            let function = line.trim_start_matches("pub ").trim_start_matches("async ").strip_prefix("fn ");
-            let attributes =
-                lines[..at].iter().rev().take_while(|line| line.starts_with("#[") || line.starts_with("//"));
-            // The macro `both!` makes tests of the functions with this parameter.
-            let is_in_both = file.text.contains("both! {") && line.ends_with("rt: Runtime) {");
-            if is_in_both || attributes.into_iter().any(|line| line.starts_with("#[") && says(line, "test")) {
-                names.extend(function.and_then(|rest| rest.split(['(', '<']).next()).map(str::to_owned));
-            }
-        }
-    }
-    names
-}
-
-#[test]
-fn every_test_named_in_the_semantics_exists() {
-    let tests = test_names();
-    let mut missing = Vec::new();
-    let mut rows = 0;
-    let text = document("docs/SEMANTICS.md");
-    let tables = text.split("| guarantee | tests |\n|---|---|\n").skip(1);
-    for line in tables.flat_map(|table| table.lines().take_while(|line| line.starts_with("| "))) {
-        rows += 1;
-        let tests_named = line.trim_end_matches(" |").rsplit(" | ").next().unwrap();
-        if tests_named != "no test yet" && quoted(tests_named).next().is_none() {
-            missing.push(format!("neither a test nor \"no test yet\": {line}"));
-        }
-        missing
-            .extend(quoted(tests_named).filter(|name| !tests.contains(*name)).map(|name| format!("no test `{name}`")));
-    }
-    assert!(rows > 20, "the tables of guarantees were not found");
-    report("each guarantee needs the name of an existing test", &missing);
-}
-
-#[test]
-fn every_path_named_in_the_documents_exists() {
-    let mut missing = Vec::new();
-    for name in [
-        "README.md",
-        "docs/ARCHITECTURE.md",
-        "docs/CLUSTER.md",
-        "docs/LEARNING.md",
-        "docs/OBSERVABILITY.md",
-        "docs/SEMANTICS.md",
-        "docs/SERVICES.md",
-    ] {
-        let text = document(name);
-        for path in quoted(&text).filter(|path| path.contains('/') && !path.contains([' ', '\n', '*', '<', '{', ':'])) {
-            let ours = SOURCES
-                .iter()
-                .chain(&["docs", "scripts", "deploy", ".ci"])
-                .any(|top| path.starts_with(&format!("{top}/")));
-            if ours && !root().join(path).exists() {
-                missing.push(format!("{name}: `{path}`"));
-            }
-        }
-    }
-    report("documents must name existing files", &missing);
-}
-
-#[test]
-fn every_module_is_in_the_code_map() {
-    let map = document("docs/ARCHITECTURE.md");
-    let named: BTreeSet<&str> = quoted(&map).collect();
-    let mut missing = Vec::new();
-    for file in rust_files() {
-        let Some((folder, name)) = file.path.rsplit_once('/') else { continue };
-        let top = matches!(folder, "src" | "actors/src" | "gcs/src" | "macros/src" | "benches/src");
-        if top && !matches!(name, "lib.rs" | "main.rs") && !named.contains(file.path.as_str()) {
-            missing.push(file.path);
-        }
-    }
-    report("the code map in docs/ARCHITECTURE.md has a line for each module", &missing);
-}
-
-#[test]
-fn the_readme_shows_the_first_example_as_it_is() {
-    let readme = document("README.md");
-    let example = document("examples/quickstart.rs");
-    let code: Vec<&str> = example.lines().skip_while(|line| line.is_empty() || line.starts_with("//!")).collect();
-    let shown = readme.contains(&format!("```rust\n{}\n```", code.join("\n")));
-    assert!(shown, "the README's first example differs from examples/quickstart.rs; copy it over, without its header");
-}
-
-/// The contents of the code blocks of this language.
-fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
-    let start = format!("```{language}\n");
-    text.split(start.as_str()).skip(1).filter_map(|block| block.split("\n```").next()).collect()
-}
-
-#[test]
-fn the_readme_lists_the_crates_of_its_first_example() {
-    let readme = document("README.md");
-    let (example, dependencies) = (blocks(&readme, "rust")[0], blocks(&readme, "toml")[0]);
-    let crates = example.match_indices("::").filter_map(|(at, _)| {
-        let start = example[..at].rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |before| before + 1);
-        let name = &example[start..at];
-        (name.starts_with(char::is_lowercase) && !example[..start].ends_with("::")).then_some(name)
-    });
-    let crates: BTreeSet<&str> = crates.filter(|name| !matches!(*name, "std" | "crate" | "self" | "super")).collect();
-    assert!(crates.contains("actinic"), "the crates were not found: {crates:?}");
-    let listed = |name: &str| dependencies.lines().any(|line| line.starts_with(&format!("{name} =")));
-    let missing: Vec<String> = crates.into_iter().filter(|name| !listed(name)).map(str::to_owned).collect();
-    report("the README's dependencies lack crates of its first example", &missing);
-}
-
-#[test]
-fn documented_builds_work_without_libclang() {
-    let mut found = Vec::new();
-    for name in ["README.md", "CONTRIBUTING.md", "docs/CLUSTER.md", "docs/BENCHMARKS.md"] {
-        let text = document(name);
-        for block in blocks(&text, "sh").into_iter().filter(|block| !block.contains("make setup")) {
-            let builds = block.lines().filter(|line| line.contains("cargo build") || line.contains("cargo run"));
-            let unprepared = builds.filter(|line| !line.contains("--no-default-features"));
-            found.extend(unprepared.map(|line| format!("{name}: {line}")));
-        }
-    }
-    report("a build with RocksDB needs `make setup` before it; others need `--no-default-features`", &found);
-}
-
-#[test]
-fn the_readme_lists_each_example() {
-    let readme = document("README.md");
-    let table = readme.split("\n## ").find(|part| part.starts_with("Examples")).expect("the section Examples");
-    let listed: BTreeSet<&str> = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-    let mut files = Vec::new();
-    collect(&root().join("examples"), &[".rs"], &mut files);
-    let names = files.iter().filter_map(|file| file.path.strip_prefix("examples/")?.strip_suffix(".rs"));
-    let names = names.map(|name| name.strip_suffix("/src/main").unwrap_or(name));
-    let present: BTreeSet<&str> = names.filter(|name| !name.contains('/')).collect();
-    let differ: Vec<String> = listed.symmetric_difference(&present).map(|name| (*name).to_owned()).collect();
-    report("the README's table of examples and the folder differ in", &differ);
 }
