@@ -1,4 +1,4 @@
-//! Tasks, objects and an actor: the first example of the README.
+//! Tasks, objects and an actor: the example of `docs/guide/from-ray.md`.
 //!
 //! `cargo run --release --no-default-features --example quickstart`
 

@@ -50,7 +50,7 @@
 //! its arguments, and runs again when the entity is loaded. So it must be deterministic, and suits a large state. The runtime replaces the
 //! events by a snapshot when they have become larger than the last one.
 //!
-//! `docs/SERVICES.md` is the guide, and `docs/SEMANTICS.md` lists the guarantees.
+//! `docs/guide/services.md` is the guide, and `docs/reference/entities.md` has the rules.
 
 mod activation;
 mod actor_cache;

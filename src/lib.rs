@@ -44,8 +44,8 @@
 //! | `fn f() -> impl Iterator<Item = T>` or `impl Stream<..>` | `f.remote()` returns an [`ObjectRefStream<T>`](ObjectRefStream) |
 //! | `struct S`, with `#[remote] impl S` | `S::remote(..)`, `S::options()`, and `SHandle` with a method for each method of `S` |
 //!
-//! `#[remote(entity)]` and `#[remote(durable)]` on a type make a class of [entities](entity). `docs/SERVICES.md` describes hooks, traits,
-//! generics and [`Reply`].
+//! `#[remote(entity)]` and `#[remote(durable)]` on a type make a class of [entities](entity).
+//! `docs/how-to/hooks-and-timers.md` describes hooks, traits, generics and [`Reply`].
 //!
 //! Put other attributes that rewrite a function, such as `#[tracing::instrument]`, above `#[remote]`.
 //!
@@ -84,7 +84,7 @@
 //! The name of a remote function is a constant. So no variable or parameter in its scope can have the same name, parameters of
 //! methods included: `let add = add.remote(1, 2)` does not compile. For a direct call write `add.call(1, 2)`.
 //!
-//! `docs/SEMANTICS.md` specifies the guarantees of the runtime, `docs/ARCHITECTURE.md` its structure.
+//! `docs/reference/` has the rules and limits of the runtime, `docs/ARCHITECTURE.md` its structure.
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -1,4 +1,4 @@
-//! Metrics in the text format of Prometheus, version 0.0.4. `docs/OBSERVABILITY.md` lists them.
+//! Metrics in the text format of Prometheus, version 0.0.4. `docs/reference/metrics.md` lists them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -40,7 +40,7 @@ fn alerts_and_grafana_queries_are_valid() {
     ];
     validate("alerts_and_grafana_queries_are_valid", "promtool check config prometheus.yml", &files);
     let (used, documented) =
-        (grafana + &deployed("alerts.yml"), fs::read_to_string(project_file("docs/OBSERVABILITY.md")).unwrap());
+        (grafana + &deployed("alerts.yml"), fs::read_to_string(project_file("docs/reference/metrics.md")).unwrap());
     for name in used.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("actinic_")) {
         assert!(documented.contains(&format!("`{name}`")), "there is no metric {name}");
     }

@@ -67,7 +67,7 @@ fn each_kind_is_served_as_its_openapi_description_says() {
 #[test]
 fn metrics_are_documented_and_pass_promtool() {
     let has_promtool = has_tool("metrics_are_documented_and_pass_promtool", "promtool");
-    let documented = std::fs::read_to_string(project_file("docs/OBSERVABILITY.md")).unwrap();
+    let documented = std::fs::read_to_string(project_file("docs/reference/metrics.md")).unwrap();
     on_both(Runtime::builder().dashboard("127.0.0.1:0"), |rt| {
         let (_known, dashboard) = (known(rt), rt.dashboard().unwrap());
         let (_, text) = call(dashboard.address(), "GET /metrics", &dashboard.token(Permission::Read));
