@@ -10,7 +10,6 @@ mod place;
 mod placement;
 pub(crate) mod remote;
 pub(crate) mod replay;
-pub(crate) mod reply;
 pub(crate) mod stop;
 pub(crate) mod supervisor;
 pub(crate) mod timers;

@@ -131,7 +131,6 @@ pub use self::{
 };
 
 pub use self::{
-    actor::reply::Reply,
     actor::supervisor::Supervisor,
     actor::{ActorHandle, Handle, WeakHandle},
     builder::RuntimeBuilder,
@@ -141,12 +140,13 @@ pub use self::{
     error::{Error, Result, TaskError, TaskErrorKind},
     message::{spawn_actor, spawn_actor_with, spawn_remote_actor, ActorRef, AskError, SpawnOptions},
     object_ref::as_completed::AsCompleted,
-    object_ref::cancel_on_drop::CancelOnDrop,
     object_ref::ObjectRef,
     runtime::accepted_work::AcceptedWork,
+    runtime::cancel_on_drop::CancelOnDrop,
     runtime::group::{PlacementGroup, PlacementStrategy},
     runtime::{Cancel, EnterGuard, FreeResources, Get, Runtime, Waited},
     stream::ObjectRefStream,
+    task::reply::Reply,
 };
 pub use actinic_actors::runtime::{actor::timer::TimerHandle, counters::RuntimeStats, task_graph::TaskGraph};
 pub use actinic_gcs::{ids, resources, NodeId, ResourceSet};

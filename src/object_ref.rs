@@ -5,7 +5,6 @@
 
 pub(crate) mod as_completed;
 pub(crate) mod borrowed;
-pub(crate) mod cancel_on_drop;
 pub(crate) mod opaque;
 
 use std::{
@@ -45,10 +44,7 @@ use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{
-    data::Data,
-    object_ref::borrowed::{self, BorrowedObject},
-};
+use crate::{data::Data, object_ref::borrowed::BorrowedObject};
 
 /// An object of a known type.
 pub trait TypedObject<T>: Object {

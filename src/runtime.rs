@@ -1,6 +1,7 @@
 //! `Runtime`: starts the runtime, waits for objects, and reports its state.
 
 pub(crate) mod accepted_work;
+pub(crate) mod cancel_on_drop;
 mod control_store;
 pub(crate) mod group;
 pub(crate) mod services;

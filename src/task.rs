@@ -6,5 +6,6 @@ pub mod arg;
 pub mod function;
 #[cfg_attr(not(api_listing), doc(hidden))]
 pub mod output;
+pub(crate) mod reply;
 #[cfg_attr(not(api_listing), doc(hidden))]
 pub mod task_cell;

@@ -67,8 +67,8 @@ pub use self::{
     streams::{events, values, websocket},
 };
 use crate::{
-    object_ref::cancel_on_drop::CancelOnDrop, runtime::services::Services, AskError, Data, ObjectRef, Runtime,
-    TaskError, TaskErrorKind,
+    runtime::cancel_on_drop::CancelOnDrop, runtime::services::Services, AskError, Data, ObjectRef, Runtime, TaskError,
+    TaskErrorKind,
 };
 
 /// The time that a server has at least to close its connections after a drain. Actix-web checks them once a second.

@@ -40,10 +40,10 @@ use super::{
 };
 use crate::{
     actor::method::{call_on, inline, new_call, offer, register, Method, MethodCall},
-    actor::reply::DeferredCall,
     actor::{remote::own_name, ActorHandle, Place},
     task::arg::ArgSet,
     task::output::Output,
+    task::reply::DeferredCall,
     task::task_cell::{Body, Given, Invoke, TaskCell},
 };
 

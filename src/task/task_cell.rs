@@ -46,13 +46,13 @@ use parking_lot::Mutex;
 
 pub use self::invoke::{AfterAnswer, Invoke};
 use crate::{
-    actor::reply::{Deferred, DeferredCall},
     data::Data,
     error::Error,
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     runtime::group,
     task::arg::{ArgSet, SharedArgs},
     task::output::{Output, Single},
+    task::reply::{Deferred, DeferredCall},
     util::QueueError,
 };
 

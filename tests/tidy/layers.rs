@@ -1,11 +1,11 @@
-//! Checks the layers of `actors/src`: a folder imports only from folders below it.
+//! Checks the layers of `src` and `actors/src`: a folder imports only from folders below it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{code_of, first_word, report, rust_files, File};
 
 /// The folders and files of `actors/src`, the highest first. Those in one line do not import each other.
-const LAYERS: [&[&str]; 13] = [
+const ENGINE: [&[&str]; 13] = [
     &["fuzzing", "interleavings"],
     &["node", "core_worker"],
     &["runtime"],
@@ -21,13 +21,60 @@ const LAYERS: [&[&str]; 13] = [
     &["before_main", "format", "sync", "text"],
 ];
 
-/// Known imports against the order: the importing file, and the imported folder. This list may only shrink.
-const EXCEPTIONS: [(&str, &str); 0] = [];
+/// The same for `src`.
+const API: [&[&str]; 14] = [
+    &["bin", "web", "collective", "metrics"],
+    &["builder"],
+    &["dashboard"],
+    &["cluster", "topic"],
+    &["state", "entity", "message"],
+    &["storage"],
+    &["util", "options"],
+    &["actor", "stream"],
+    &["chaos", "telemetry"],
+    &["task"],
+    &["runtime"],
+    &["object_ref"],
+    &["data"],
+    &["error"],
+];
 
-/// The module of `actors/src` to which a file belongs.
-fn module(path: &str) -> Option<&str> {
-    let name = path.strip_prefix("actors/src/")?.split('/').next()?.trim_end_matches(".rs");
+/// Imports of `src` against the order: the importing file, and the imported folders. This list may only shrink.
+const API_EXCEPTIONS: &[(&str, &[&str])] = &[
+    // A handle can stand for an entity.
+    ("src/actor.rs", &["entity"]),
+    ("src/actor/create.rs", &["entity"]),
+    ("src/actor/method.rs", &["entity"]),
+    ("src/actor/place.rs", &["entity"]),
+    ("src/actor/remote.rs", &["entity"]),
+    // A runtime or a node starts and owns these parts.
+    ("src/cluster/local.rs", &["dashboard"]),
+    ("src/cluster/role.rs", &["builder"]),
+    ("src/runtime.rs", &["builder", "dashboard"]),
+    ("src/runtime/services.rs", &["actor", "entity", "message"]),
+    // `Error` has a variant for each of their errors.
+    ("src/error.rs", &["cluster", "collective", "message", "state", "storage", "topic", "util"]),
+    // Wrappers of a body, and errors that contain a `TaskError`.
+    ("src/task/task_cell.rs", &["chaos", "telemetry", "topic", "util"]),
+];
+
+/// The module of the crate in `folder` to which a file belongs.
+fn module<'a>(folder: &str, path: &'a str) -> Option<&'a str> {
+    let name = path.strip_prefix(folder)?.split('/').next()?.trim_end_matches(".rs");
     (name != "lib").then_some(name)
+}
+
+/// The modules of the items that the root of a crate exports, so that `crate::Runtime` counts as an import of `runtime`.
+fn exports(root: &File) -> BTreeMap<String, String> {
+    let mut modules = BTreeMap::new();
+    for group in root.text.split("pub use self::{\n").skip(1) {
+        for line in group.lines().take_while(|line| *line != "};") {
+            let Some((module, items)) = line.trim().split_once("::") else { continue };
+            let items = items.split(',').filter_map(|item| first_word(item.rsplit([':', '{', ' ']).next()?));
+            modules.extend(items.map(|item| (item, module.to_owned())));
+        }
+    }
+    modules
 }
 
 /// The modules of this crate that a file imports or names by a path from the crate root.
@@ -60,30 +107,38 @@ fn imports(file: &File) -> BTreeSet<String> {
     found
 }
 
-#[test]
-fn folders_import_only_from_lower_layers() {
+fn check(folder: &str, layers: &[&[&str]], exceptions: &[(&str, &[&str])]) {
     let height: BTreeMap<&str, usize> =
-        LAYERS.iter().rev().enumerate().flat_map(|(at, layer)| layer.iter().map(move |name| (*name, at))).collect();
+        layers.iter().rev().enumerate().flat_map(|(at, layer)| layer.iter().map(move |name| (*name, at))).collect();
     let mut faults = Vec::new();
-    let mut exceptions: BTreeSet<(&str, &str)> = EXCEPTIONS.into_iter().collect();
     let files = rust_files();
+    let exports = exports(files.iter().find(|file| file.path == format!("{folder}lib.rs")).unwrap());
+    let mut exceptions: BTreeSet<(&str, &str)> =
+        exceptions.iter().flat_map(|(path, names)| names.iter().map(move |name| (*path, *name))).collect();
     for file in files.iter().filter(|file| !file.is_test()) {
-        let Some(from) = module(&file.path) else { continue };
+        let Some(from) = module(folder, &file.path) else { continue };
         let Some(own) = height.get(from) else {
             faults.push(format!("{}: `{from}` is not in the table of layers", file.path));
             continue;
         };
-        for to in imports(file).iter().filter(|to| *to != from) {
-            let Some(other) = height.get(to.as_str()) else { continue };
-            let known = EXCEPTIONS.iter().find(|(path, name)| *path == file.path && name == to);
-            match known {
-                Some(exception) if other >= own => drop(exceptions.remove(exception)),
-                None if other >= own => faults.push(format!("{}: `{from}` imports `{to}`", file.path)),
-                _ => {}
+        let layer_of = |name: String| height.get_key_value(exports.get(&name).unwrap_or(&name).as_str());
+        for (to, other) in imports(file).into_iter().filter_map(layer_of).collect::<BTreeSet<_>>() {
+            if *to != from && other >= own && !exceptions.remove(&(&file.path, to)) {
+                faults.push(format!("{}: `{from}` imports `{to}`", file.path));
             }
         }
     }
     faults
         .extend(exceptions.iter().map(|(path, name)| format!("{path}: `{name}` is no exception any more; delete it")));
-    report("a folder of actors/src imports only from lower layers (see LAYERS)", &faults);
+    report(&format!("a folder of {folder} imports only from lower layers"), &faults);
+}
+
+#[test]
+fn folders_of_the_engine_import_only_from_lower_layers() {
+    check("actors/src/", &ENGINE, &[]);
+}
+
+#[test]
+fn folders_of_the_api_import_only_from_lower_layers() {
+    check("src/", &API, API_EXCEPTIONS);
 }

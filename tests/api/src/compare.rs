@@ -48,8 +48,22 @@ fn reachable(listing: &str) -> BTreeSet<&str> {
     }
 }
 
+/// Shortens `actinic::a::b::Type` to `actinic::Type` if that module is private. No program notices the move of such a type.
+fn without_private_modules(listing: &str) -> String {
+    let public: BTreeSet<&str> = facts(listing).filter_map(|(_, fact)| fact.strip_prefix("pub mod ")).collect();
+    let shortened = |word: &str| match word.find(char::is_uppercase).map(|at| word.split_at(at)) {
+        Some((module, name)) if module.starts_with("actinic::") && !public.contains(module.trim_end_matches(':')) => {
+            format!("actinic::{name}")
+        }
+        _ => word.to_owned(),
+    };
+    listing.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').map(shortened).collect()
+}
+
 /// `accepted` has the path of an item in each line. A `#` begins a comment.
 pub(crate) fn faults(released: &str, current: &str, accepted: &str) -> Vec<String> {
+    let released = &without_private_modules(released);
+    let current = &without_private_modules(current);
     let current: BTreeSet<&str> = facts(current).map(|(_, fact)| fact).collect();
     let lost: BTreeSet<(&str, &str)> = facts(released).filter(|(_, fact)| !current.contains(fact)).collect();
     let accepted: BTreeSet<&str> =
