@@ -1,27 +1,11 @@
 //! The command-line options.
 
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::str::FromStr;
 
+use clap::{error::ErrorKind, ArgAction, CommandFactory, Parser};
+
 use crate::flushing::{Kind, Series};
-
-pub(crate) const USAGE: &str = "\
-actinic-bench: each row beside its floor or peer, measured in turns in the same run
-
-  --only PATTERN   rows with PATTERN in their names, or that match it if it has a * (also: ONLY=PATTERN)
-  --runs N         runs of each row and of each of its references (default 5)
-  --quick          each row once with tiny sizes, no goals judged
-  --floors         the floors and peers alone
-  --micro          the rows that bear the names of Ray's microbenchmark
-  --cluster        the rows of clusters of real processes alone
-  --json           the results as JSON on standard output, instead of the table and the file
-  --list           the names, goals and references, nothing measured
-  --failover       what a client waits while a replica of the control store is killed, paused or cut off; writes failover.svg
-  --recovery       what the loss of nodes costs chains of tasks and actors; writes recovery.svg
-  --task-events    what the recording of task events costs
-  --flushing       memory and disk under endless load on the control store; writes flushing.svg
-    --tasks N      so many tasks (default 50000000)
-    --replicas N   so many replicas (default 1)
-  --help           this text";
 
 /// The default number of tasks for `--flushing`, as in the paper.
 const TASKS: u64 = 50_000_000;
@@ -32,8 +16,6 @@ const RUNS: usize = 5;
 /// What the command does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Print the usage.
-    Help,
     List,
     /// Measure the rows.
     Run,
@@ -67,43 +49,86 @@ pub(crate) enum Mode {
     Cut(String, std::path::PathBuf),
 }
 
-/// The parsed options.
-#[derive(Debug)]
+/// Measures each row beside its floor or peer, in turns in the same run.
+#[derive(Debug, Parser)]
+#[command(args_override_self = true, override_usage = "actinic-bench [--only PATTERN] [OPTIONS]")]
 pub(crate) struct Args {
-    /// What the command does.
-    pub(crate) mode: Mode,
-    /// Whether to use tiny sizes and one run, without checking goals.
-    pub(crate) quick: bool,
-    /// Whether to run the rows of Ray's microbenchmark instead of the goals.
-    pub(crate) micro: bool,
-    /// Whether to run only the rows of clusters.
-    pub(crate) cluster: bool,
-    /// Whether to run the floors and peers instead of the goals.
-    pub(crate) floors: bool,
-    pub(crate) json: bool,
-    /// The number of runs for each row.
-    pub(crate) runs: usize,
+    /// Rows with PATTERN in their names, or that match it if it has a * (also: ONLY=PATTERN).
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
     only: Option<String>,
+    /// The row with exactly this name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) row: Option<String>,
+    /// Runs of each row and of each of its references.
+    #[arg(long, value_name = "N", default_value_t = RUNS, default_value_if("quick", "true", "1"))]
+    #[arg(value_parser = |word: &str| word.parse().map(NonZeroUsize::get))]
+    pub(crate) runs: usize,
+    /// Each row once with tiny sizes, no goals judged.
+    #[arg(long)]
+    pub(crate) quick: bool,
+    /// The floors and peers alone.
+    #[arg(long)]
+    pub(crate) floors: bool,
+    /// The rows that bear the names of Ray's microbenchmark.
+    #[arg(long)]
+    pub(crate) micro: bool,
+    /// The rows of clusters of real processes alone.
+    #[arg(long)]
+    pub(crate) cluster: bool,
+    /// The results as JSON on standard output, instead of the table and the file.
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    mode_flags: ModeFlags,
+    /// The number of tasks for --flushing.
+    #[arg(long, value_name = "N", default_value_t = TASKS, allow_negative_numbers = true)]
+    #[arg(value_parser = |word: &str| word.parse().map(NonZeroU64::get))]
+    tasks: u64,
+    /// The number of replicas for --flushing.
+    #[arg(long, value_name = "N", default_value = "1")]
+    replicas: NonZeroUsize,
+    /// `cargo bench` and `cargo test` pass these to every binary.
+    #[arg(long = "bench", alias = "test", hide = true)]
+    _from_cargo: bool,
+    #[arg(skip = Mode::Run)]
+    pub(crate) mode: Mode,
 }
 
-/// An invalid option.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ArgsError {
-    /// The option does not exist.
-    #[error("unknown option `{0}`")]
-    Unknown(String),
-    /// The option needs a value.
-    #[error("`{0}` needs a value")]
-    NoValue(&'static str),
-    /// The id of a replica must be a number.
-    #[error("`{0}` is not the id of a replica")]
-    Replica(String),
-    /// `--runs`, `--tasks` and `--replicas` need a positive number.
-    #[error("`{1}` is not a valid number of {0}")]
-    Number(&'static str, String),
-    /// The series does not exist.
-    #[error("there is no series `{0}`")]
-    Series(String),
+/// The options that select a [`Mode`]. The hidden ones start child processes.
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+struct ModeFlags {
+    /// The names, goals and references, nothing measured.
+    #[arg(long)]
+    list: bool,
+    /// What a client waits while a replica of the control store is killed, paused or cut off; writes failover.svg.
+    #[arg(long)]
+    failover: bool,
+    /// What the loss of nodes costs chains of tasks and actors; writes recovery.svg.
+    #[arg(long)]
+    recovery: bool,
+    /// What the recording of task events costs.
+    #[arg(long)]
+    task_events: bool,
+    /// Memory and disk under endless load on the control store; writes flushing.svg.
+    #[arg(long)]
+    flushing: bool,
+    #[arg(long, hide = true)]
+    alive: bool,
+    #[arg(long, hide = true)]
+    one: Option<String>,
+    #[arg(long, hide = true)]
+    failover_keeper: Option<Option<String>>,
+    #[arg(long, hide = true, action = ArgAction::Set, num_args = 2)]
+    failover_cut: Vec<String>,
+    #[arg(long, hide = true, action = ArgAction::Set, num_args = 2)]
+    profile: Vec<String>,
+    #[arg(long, hide = true, action = ArgAction::Set, num_args = 2)]
+    driver: Vec<String>,
+    #[arg(long, hide = true, action = ArgAction::Set, num_args = 3)]
+    gcs_replica: Vec<String>,
+    #[arg(long, hide = true, action = ArgAction::Set, num_args = 5)]
+    flushing_series: Vec<String>,
 }
 
 impl Args {
@@ -111,71 +136,47 @@ impl Args {
     /// it.
     ///
     /// # Errors
-    /// For an unknown option, or one without its value.
-    pub(crate) fn parse(mut words: impl Iterator<Item = String>, only: Option<String>) -> Result<Self, ArgsError> {
-        let mut args = Self {
-            mode: Mode::Run,
-            quick: false,
-            micro: false,
-            cluster: false,
-            floors: false,
-            json: false,
-            runs: RUNS,
-            only: only.filter(|only| !only.is_empty()),
-        };
-        let (mut runs, mut tasks, mut replicas) = (None, None, None);
-        while let Some(word) = words.next() {
-            match word.as_str() {
-                "--quick" => args.quick = true,
-                "--micro" => args.micro = true,
-                "--cluster" => args.cluster = true,
-                "--floors" => args.floors = true,
-                "--json" => args.json = true,
-                "--list" => args.mode = Mode::List,
-                "--help" | "-h" => args.mode = Mode::Help,
-                "--flushing" => args.mode = Mode::Flushing { tasks: TASKS, replicas: 1 },
-                "--tasks" => tasks = Some(number("tasks", words.next().ok_or(ArgsError::NoValue("--tasks"))?)?),
-                "--replicas" => {
-                    replicas = Some(number("replicas", words.next().ok_or(ArgsError::NoValue("--replicas"))?)?);
-                }
-                "--flushing-series" => args.mode = Mode::Series(series(&mut words)?),
-                "--failover" => args.mode = Mode::Failover,
-                "--recovery" => args.mode = Mode::Recovery,
-                "--task-events" => args.mode = Mode::TaskEvents,
-                "--gcs-replica" => {
-                    let mut next = || words.next().ok_or(ArgsError::NoValue("--gcs-replica"));
-                    let id = next()?;
-                    let id = id.parse().map_err(|_| ArgsError::Replica(id))?;
-                    args.mode = Mode::Replica(id, next()?, next()?.into());
-                }
-                "--driver" => {
-                    let mut next = || words.next().ok_or(ArgsError::NoValue("--driver"));
-                    args.mode = Mode::Driver(next()?, number("tasks", next()?)?);
-                }
-                "--alive" => args.mode = Mode::Alive,
-                "--failover-keeper" => args.mode = Mode::Keeper(words.next()),
-                "--failover-cut" => {
-                    let mut next = || words.next().ok_or(ArgsError::NoValue("--failover-cut"));
-                    args.mode = Mode::Cut(next()?, next()?.into());
-                }
-                "--only" => args.only = Some(words.next().ok_or(ArgsError::NoValue("--only"))?),
-                "--one" => args.mode = Mode::One(words.next().ok_or(ArgsError::NoValue("--one"))?),
-                "--profile" => {
-                    let (row, folder) = words.next().zip(words.next()).ok_or(ArgsError::NoValue("--profile"))?;
-                    args.mode = Mode::Profile(row, folder.into());
-                }
-                "--runs" => runs = Some(number("runs", words.next().ok_or(ArgsError::NoValue("--runs"))?)?),
-                // `cargo bench` and `cargo test` pass these to every binary.
-                "--bench" | "--test" => {}
-                _ => return Err(ArgsError::Unknown(word)),
-            }
-        }
-        args.runs = runs.unwrap_or(if args.quick { 1 } else { RUNS });
-        if let Mode::Flushing { tasks: of_tasks, replicas: of_replicas } = &mut args.mode {
-            *of_tasks = tasks.unwrap_or(*of_tasks);
-            *of_replicas = replicas.unwrap_or(*of_replicas);
-        }
+    /// For an unknown option, a missing or invalid value, and `--help`.
+    pub(crate) fn parse(words: impl Iterator<Item = String>, only: Option<String>) -> Result<Self, clap::Error> {
+        let mut args = Self::try_parse_from(std::iter::once("actinic-bench".to_owned()).chain(words))?;
+        args.only = args.only.or(only);
+        args.mode = args.selected_mode()?;
         Ok(args)
+    }
+
+    fn selected_mode(&self) -> Result<Mode, clap::Error> {
+        let flags = &self.mode_flags;
+        Ok(if let Some(row) = &flags.one {
+            Mode::One(row.clone())
+        } else if let Some(network) = &flags.failover_keeper {
+            Mode::Keeper(network.clone())
+        } else if let [network, folder] = &flags.failover_cut[..] {
+            Mode::Cut(network.clone(), folder.into())
+        } else if let [row, folder] = &flags.profile[..] {
+            Mode::Profile(row.clone(), folder.into())
+        } else if let [address, tasks] = &flags.driver[..] {
+            Mode::Driver(address.clone(), number::<NonZeroUsize>(tasks)?.get())
+        } else if let [id, addresses, folder] = &flags.gcs_replica[..] {
+            Mode::Replica(number(id)?, addresses.clone(), folder.into())
+        } else if let [kind, tasks, replicas, bytes, folder] = &flags.flushing_series[..] {
+            Mode::Series(Series {
+                kind: Kind::named(kind).ok_or_else(|| invalid("series", kind))?,
+                tasks: number::<NonZeroU64>(tasks)?.get(),
+                replicas: number::<NonZeroUsize>(replicas)?.get(),
+                memory_bytes_max: number::<NonZeroU64>(bytes)?.get(),
+                folder: folder.into(),
+            })
+        } else {
+            match flags {
+                ModeFlags { list: true, .. } => Mode::List,
+                ModeFlags { failover: true, .. } => Mode::Failover,
+                ModeFlags { recovery: true, .. } => Mode::Recovery,
+                ModeFlags { task_events: true, .. } => Mode::TaskEvents,
+                ModeFlags { flushing: true, .. } => Mode::Flushing { tasks: self.tasks, replicas: self.replicas.get() },
+                ModeFlags { alive: true, .. } => Mode::Alive,
+                _ => Mode::Run,
+            }
+        })
     }
 
     /// Whether the row with this name is selected.
@@ -184,22 +185,12 @@ impl Args {
     }
 }
 
-/// Parses a positive number.
-fn number<N: FromStr + Default + PartialOrd>(of: &'static str, word: String) -> Result<N, ArgsError> {
-    word.parse().ok().filter(|number| *number > N::default()).ok_or(ArgsError::Number(of, word))
+fn number<N: FromStr>(word: &str) -> Result<N, clap::Error> {
+    word.parse().map_err(|_| invalid("number", word))
 }
 
-/// Parses the arguments of a series, from the process that starts it.
-fn series(words: &mut impl Iterator<Item = String>) -> Result<Series, ArgsError> {
-    let mut next = || words.next().ok_or(ArgsError::NoValue("--flushing-series"));
-    let kind = next()?;
-    Ok(Series {
-        kind: Kind::named(&kind).ok_or(ArgsError::Series(kind))?,
-        tasks: number("tasks", next()?)?,
-        replicas: number("replicas", next()?)?,
-        memory_bytes_max: number("bytes", next()?)?,
-        folder: next()?.into(),
-    })
+fn invalid(expected: &str, word: &str) -> clap::Error {
+    Args::command().error(ErrorKind::ValueValidation, format!("'{word}' is not a valid {expected}"))
 }
 
 /// Without `*` the pattern must be part of the name. With `*` it must match the whole name, ignoring case.
@@ -222,8 +213,30 @@ fn matches(pattern: &str, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parse(words: &[&str], only: Option<&str>) -> Result<Args, ArgsError> {
+    fn parse(words: &[&str], only: Option<&str>) -> Result<Args, clap::Error> {
         Args::parse(words.iter().map(ToString::to_string), only.map(String::from))
+    }
+
+    fn assert_refused(words: &[&str], kind: ErrorKind, named: &str) {
+        let error = parse(words, None).expect_err("the options are wrong");
+        assert_eq!(error.kind(), kind);
+        assert!(error.to_string().lines().next().is_some_and(|line| line.contains(named)), "{error}");
+    }
+
+    #[test]
+    fn child_processes_get_their_modes() {
+        let mode = |words: &[&str]| parse(words, None).expect("the options are right").mode;
+        assert_eq!(mode(&["--bench", "--test"]), Mode::Run);
+        assert_eq!(mode(&["--alive"]), Mode::Alive);
+        assert_eq!(mode(&["--one", "a, b", "--quick"]), Mode::One("a, b".into()));
+        assert_eq!(mode(&["--failover-keeper"]), Mode::Keeper(None));
+        assert_eq!(mode(&["--failover-keeper", "net"]), Mode::Keeper(Some("net".into())));
+        assert_eq!(mode(&["--failover-cut", "net", "data", "--quick"]), Mode::Cut("net".into(), "data".into()));
+        assert_eq!(mode(&["--profile", "row", "data"]), Mode::Profile("row".into(), "data".into()));
+        assert_eq!(mode(&["--driver", "a:1", "7"]), Mode::Driver("a:1".into(), 7));
+        assert_eq!(mode(&["--gcs-replica", "2", "a,b", "data"]), Mode::Replica(2, "a,b".into(), "data".into()));
+        let series = Series { kind: Kind::Kept, tasks: 1, replicas: 2, memory_bytes_max: 3, folder: "data".into() };
+        assert_eq!(mode(&["--flushing-series", "kept", "1", "2", "3", "data"]), Mode::Series(series));
     }
 
     #[test]
@@ -260,14 +273,14 @@ mod tests {
         let mode = |words: &[&str]| parse(words, None).expect("the options are right").mode;
         assert_eq!(mode(&["--flushing"]), Mode::Flushing { tasks: TASKS, replicas: 1 });
         assert_eq!(mode(&["--tasks", "7", "--flushing", "--replicas", "3"]), Mode::Flushing { tasks: 7, replicas: 3 });
-        assert!(matches!(parse(&["--tasks", "-1"], None), Err(ArgsError::Number("tasks", _))));
-        assert!(matches!(parse(&["--flushing-series", "lost"], None), Err(ArgsError::Series(_))));
+        assert_refused(&["--tasks", "-1"], ErrorKind::ValueValidation, "--tasks");
+        assert_refused(&["--flushing-series", "lost", "1", "1", "1", "data"], ErrorKind::ValueValidation, "lost");
     }
 
     #[test]
     fn the_error_names_a_wrong_option() {
-        assert!(matches!(parse(&["--fast"], None), Err(ArgsError::Unknown(word)) if word == "--fast"));
-        assert!(matches!(parse(&["--runs", "0"], None), Err(ArgsError::Number("runs", _))));
-        assert!(matches!(parse(&["--only"], None), Err(ArgsError::NoValue("--only"))));
+        assert_refused(&["--fast"], ErrorKind::UnknownArgument, "--fast");
+        assert_refused(&["--runs", "0"], ErrorKind::ValueValidation, "--runs");
+        assert_refused(&["--only"], ErrorKind::InvalidValue, "--only");
     }
 }

@@ -37,13 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const RESULTS: &str = "bench-results.json";
 
 fn main() -> ExitCode {
-    let args = match Args::parse(std::env::args().skip(1), std::env::var("ONLY").ok()) {
-        Ok(args) => args,
-        Err(error) => {
-            eprintln!("actinic-bench: {error}\n\n{}", args::USAGE);
-            return ExitCode::from(2);
-        }
-    };
+    let args = Args::parse(std::env::args().skip(1), std::env::var("ONLY").ok()).unwrap_or_else(|error| error.exit());
     match start(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -54,10 +48,12 @@ fn main() -> ExitCode {
 }
 
 fn start(args: &Args) -> Outcome<()> {
-    let rows = selected(args);
     let named = |name: &str| every_row().find(|row| row.name == name).ok_or_else(|| NoRow(name.to_owned()));
+    let rows = match &args.row {
+        Some(name) => vec![named(name)?],
+        None => selected(args),
+    };
     match &args.mode {
-        Mode::Help => println!("{}", args::USAGE),
         Mode::List => print!("{}", table::list(&rows)),
         Mode::Run => {
             for warning in machine::warnings() {

@@ -154,19 +154,9 @@ fn sizes(quick: bool, bytes: usize) -> (usize, usize) {
 
 /// For each task the node of its object, and the node for blind placement: random, but the same in each run.
 fn places(tasks: usize) -> Vec<(&'static str, &'static str)> {
-    const SEED: u64 = 8;
-    let mut state = SEED;
-    // SplitMix64 (Steele et al., OOPSLA 2014).
-    let mut either = || {
-        state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        if (mixed ^ (mixed >> 31)) & 1 == 0 {
-            HERE
-        } else {
-            THERE
-        }
-    };
+    const SEED: u64 = 10;
+    let mut random = fastrand::Rng::with_seed(SEED);
+    let mut either = || if random.bool() { HERE } else { THERE };
     (0..tasks).map(|_| (either(), either())).collect()
 }
 
