@@ -5,7 +5,7 @@ use std::{path::Path, time::Instant};
 use actinic::prelude::*;
 use actinic_data::{col, Aggregate, Dataset, JoinKind};
 
-use crate::{script, Options, Outcome};
+use crate::{figures::record, script, Options, Outcome};
 
 const PIPELINES: [&str; 3] = ["CSV: filter, group", "Parquet: filter, add a column, write", "Parquet: join, group"];
 
@@ -65,10 +65,11 @@ pub(crate) fn run(options: &Options) -> Outcome {
         let mut runs = (0..3).map(timed).collect::<Outcome<Vec<_>>>()?;
         runs.sort();
         println!("{name:<38} {:<11} {:>6.2} s", "Actinic", runs[1].0.as_secs_f64());
+        record(name, runs[1].0.as_secs_f64(), "s")?;
         ours.push(runs[1]);
     }
     drop(rt);
-    for tool in ["Polars", "DataFusion", "Ray Data"] {
+    for tool in ["Polars", "DataFusion"].into_iter().chain((!options.is_without_ray).then_some("Ray Data")) {
         let Some(peers) = &options.peers else { break };
         let output = script(peers, "tables.py").arg(tool).arg(&folder).output()?;
         let text = String::from_utf8(output.stdout)?;
@@ -81,6 +82,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
                 .then_some(())
                 .ok_or(format!("{name}: {tool} gives {result}, and Actinic {expected}"))?;
             let seconds: f64 = seconds.parse()?;
+            record(&format!("{name} / {tool}"), seconds, "s")?;
             println!(
                 "{name:<38} {tool:<11} {seconds:>6.2} s   Actinic has {:.2} × its speed",
                 seconds / time.as_secs_f64()

@@ -1,13 +1,16 @@
 //! Benchmarks of `actinic-serve` and `actinic-data`.
 //!
 //! Arguments: `--quick` for tiny sizes, `serve` or `data` for one section, and `--peers FOLDER` with the result of `peers/install.sh`. Without
-//! peers, the data are synthetic.
+//! peers, the data are synthetic. `--without-ray` omits the slowest peer, and `--rounds N` sets the rounds over HTTP.
 
 mod arrivals;
 mod data;
+#[path = "../../figures.rs"]
+mod figures;
 mod serve;
 
 use std::{
+    num::NonZeroUsize,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -18,6 +21,8 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 struct Options {
     is_quick: bool,
     peers: Option<PathBuf>,
+    is_without_ray: bool,
+    rounds: Option<NonZeroUsize>,
 }
 
 /// The command for a script in `peers/`.
@@ -33,8 +38,16 @@ fn main() -> Outcome {
         match &*argument {
             "--quick" => options.is_quick = true,
             "--peers" => options.peers = arguments.next().map(PathBuf::from),
+            "--without-ray" => options.is_without_ray = true,
+            "--rounds" => {
+                let rounds = arguments.next().and_then(|rounds| rounds.parse().ok());
+                options.rounds = Some(rounds.ok_or("--rounds needs a positive number")?);
+            }
             "serve" | "data" => only = Some(argument),
-            _ => return Err(format!("unknown argument {argument}; use --quick, --peers FOLDER, serve or data").into()),
+            _ => {
+                let known = "--quick, --peers FOLDER, --without-ray, --rounds N, serve or data";
+                return Err(format!("unknown argument {argument}; use {known}").into());
+            }
         }
     }
     if only.as_deref() != Some("data") {

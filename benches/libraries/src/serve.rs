@@ -15,7 +15,7 @@ use actix_web::{
 };
 use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
 
-use crate::{arrivals, script, Options, Outcome};
+use crate::{arrivals, figures::record, script, Options, Outcome};
 
 const CONNECTIONS: u32 = 64;
 /// On a shared machine, one run of `wrk` can differ from the next by a third.
@@ -84,12 +84,19 @@ fn rate_and_latencies(url: &str, seconds: u32) -> Outcome<[f64; 3]> {
     Ok([full, random_ms, wrk(url, connections.clamp(1.0, 500.0) as u32, delay_ms, seconds)?.1])
 }
 
+fn record_route(row: &str, rate: f64, p99_ms: f64) -> Outcome {
+    record(row, rate, "1/s")?;
+    record(&format!("{row}, p99"), p99_ms / 1e3, "s")
+}
+
 /// Measures the URLs of the rows in turn, and prints the medians. Each run takes `seconds`.
 fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options: &Options) -> Outcome {
     if options.is_quick {
         for (row, url) in rows {
-            arrivals::p99_ms(url, 200.0, 4, Duration::from_millis(200))?;
-            println!("{row:<44} {:>9.0}/s", wrk(url, CONNECTIONS, 0, 1)?.0);
+            let p99_ms = arrivals::p99_ms(url, 200.0, 4, Duration::from_millis(200))?;
+            let rate = wrk(url, CONNECTIONS, 0, 1)?.0;
+            println!("{row:<44} {rate:>9.0}/s");
+            record_route(row, rate, p99_ms)?;
         }
         return Ok(());
     }
@@ -101,6 +108,7 @@ fn over_http(rows: &[(String, String)], (rounds, seconds): (usize, u32), options
         let worst_ms = rounds.iter().map(|round| round[at][1]).fold(0.0, f64::max);
         let latency = format!("p99 {random_ms:.2} ms ({worst_ms:.2} in the worst round), {bursts_ms:.2} ms in bursts");
         println!("{row:<44} {full:>9.0}/s   at half: {latency}");
+        record_route(row, full, random_ms)?;
     }
     Ok(())
 }
@@ -123,8 +131,9 @@ fn through_handle(row: &str, deployment: &Deployment<u64, u64>, options: &Option
     let answers = stream::iter(0..count).map(|number| deployment.call(number)).buffer_unordered(CONNECTIONS as usize);
     let sum = block_on(answers.try_fold(0, |sum, answer| async move { Ok(sum + answer) }))?;
     (sum == count * (count - 1)).then_some(()).ok_or("the answers are wrong")?;
-    println!("{row:<44} {:>9.0}/s", count as f64 / began.elapsed().as_secs_f64());
-    Ok(())
+    let rate = count as f64 / began.elapsed().as_secs_f64();
+    println!("{row:<44} {rate:>9.0}/s");
+    record(row, rate, "1/s")
 }
 
 fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
@@ -148,7 +157,7 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         [serve!(App::new().route("/double", post().to(double)))?, with_api(&single_calls)?, with_api(&batches)?];
     let rows = ["Actix-web alone".to_owned(), format!("{place}, HTTP"), format!("{place}, HTTP, in batches")];
     let rows: Vec<_> = rows.into_iter().zip(servers.iter().map(|(url, _)| url.clone())).collect();
-    over_http(&rows[usize::from(place != "embedded")..], (ROUNDS, 1), options)?;
+    over_http(&rows[usize::from(place != "embedded")..], (options.rounds.map_or(ROUNDS, usize::from), 1), options)?;
     std::thread::scope(|scope| {
         let load = scope.spawn(|| wrk(&servers[2].0, CONNECTIONS, 0, 1).map_err(|error| error.to_string()));
         let mut updates = 0;
@@ -159,7 +168,7 @@ fn measure(place: &str, rt: &Runtime, options: &Options) -> Outcome {
         }
         let (rate, _) = load.join().map_err(|_| "the load has panicked")??;
         println!("{:<44} {rate:>9.0}/s   none has failed", format!("  during {updates} updates and scalings"));
-        Outcome::Ok(())
+        record(&format!("{place}, HTTP, during updates"), rate, "1/s")
     })?;
     servers.iter().for_each(|(_, server)| block_on(server.stop(false)));
     Ok(())
@@ -170,7 +179,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let cluster = Cluster::local(1)?;
     measure("cluster", &Runtime::builder().address(cluster.address()).init()?, options)?;
     drop(cluster);
-    let Some(peers) = &options.peers else { return Ok(()) };
+    let Some(peers) = options.peers.as_ref().filter(|_| !options.is_without_ray) else { return Ok(()) };
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let mut ray = script(peers, "ray_serve.py")
         .arg(address.port().to_string())

@@ -10,7 +10,7 @@ use actinic::prelude::*;
 use futures::{executor::block_on, stream, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
-use crate::{compare, percentiles, resident_bytes, Outcome, Scale};
+use crate::{compare, percentiles, record, record_rates, resident_bytes, Outcome, Scale};
 
 const ACCOUNTS: u64 = 10_000;
 
@@ -78,11 +78,15 @@ pub(crate) fn calls(scale: Scale) -> Outcome {
         for clients in [1, 128, 256, 1_024] {
             let floor = synced_appends(folder.path(), clients, scale.of(400))?;
             let (rate, latencies) = load(scale.of(400 * clients as u64), clients, |_| Account::of(any()).deposit(1))?;
-            compare(&format!("durable calls, {name}, {clients} at a time"), rate, "synced appends", floor);
-            println!("  {}", percentiles(latencies));
+            let row = format!("durable calls, {name}, {clients} at a time");
+            compare(&row, rate, "synced appends", floor);
+            record_rates(&row, rate, floor)?;
+            println!("  {}", percentiles(&row, latencies)?);
         }
         let (rate, latencies) = load(scale.of(50_000), 256, |_| Account::of(any()).transfer(any()))?;
-        println!("{:<52} {rate:>10.0}/s   {}", format!("transfers, {name}, 256 at a time"), percentiles(latencies));
+        let row = format!("transfers, {name}, 256 at a time");
+        record(&row, rate, "1/s")?;
+        println!("{row:<52} {rate:>10.0}/s   {}", percentiles(&row, latencies)?);
     }
     Ok(())
 }
@@ -95,20 +99,23 @@ pub(crate) fn reminders(scale: Scale) -> Outcome {
         load(count, 4_096, |number| Account::of(number).remind("yearly", Duration::from_secs(31_536_000)).deposit(1))?;
     let bytes = resident_bytes().saturating_sub(before) / count;
     println!("{:<52} {rate:>10.0}/s   {bytes} bytes each", format!("set {count} reminders"));
+    record("set reminders", rate, "1/s")?;
+    record("memory of a reminder", bytes as f64, "B")?;
     drop(rt);
     let began = Instant::now();
     let _rt = builder.init()?;
+    record("start with reminders", began.elapsed().as_secs_f64(), "s")?;
     println!("start with these reminders: {:.2?}", began.elapsed());
     let count = scale.of(2_000);
     let (_, latencies) = load(count, 1, |number| {
         let due = SystemTime::now() + Duration::from_millis(fastrand::u64(100..1_000));
         Account::of(number).remind_at("soon", due).ring(due)
     })?;
-    println!("set one more reminder: {}", percentiles(latencies));
+    println!("set one more reminder: {}", percentiles("set a reminder", latencies)?);
     let fired = || LATENESS.lock().map(|all| all.clone()).unwrap_or_default();
     while (fired().len() as u64) < count && began.elapsed() < Duration::from_secs(100) {
         std::thread::sleep(Duration::from_millis(100));
     }
-    println!("{} of {count} have fired, late by: {}", fired().len(), percentiles(fired()));
+    println!("{} of {count} have fired, late by: {}", fired().len(), percentiles("delay of a reminder", fired())?);
     Ok(())
 }

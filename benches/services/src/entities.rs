@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::RwLock, time::Instant};
 
 use actinic::{cluster::Cluster, prelude::*, RuntimeBuilder};
 
-use crate::{compare, resident_bytes, Outcome, Scale};
+use crate::{compare, record, record_rates, resident_bytes, Outcome, Scale};
 
 const RECEIVERS: u64 = 4;
 
@@ -73,7 +73,8 @@ pub(crate) fn activations(scale: Scale) -> Outcome {
         actors[actors.len() - 1].add()
     })?;
     compare(&format!("activate {count} entities, {bytes} bytes each"), entities, "create and call actors", floor);
-    Ok(())
+    record_rates("activate entities", entities, floor)?;
+    record("memory of an entity", bytes as f64, "B")
 }
 
 /// Calls to random ones of many receivers, most of which are not in the processor's cache.

@@ -2,13 +2,17 @@
 //!
 //! It is a program of its own, since a durable class makes each runtime of its executable open a storage. Arguments: `--quick` for tiny
 //! sizes, and the names of sections. The variable `POSTGRES_URL` adds that database to the stores.
-//! The variable `ROW` selects the paired rows that contain its text, for a profiler.
+//! The variable `ROW` selects the paired rows that contain its text, for a profiler. `BLOCKS` sets their number of blocks.
 
 mod durable;
 mod entities;
+#[path = "../../figures.rs"]
+mod figures;
 mod web;
 
-use std::time::Duration;
+use std::{num::NonZeroU64, time::Duration};
+
+use figures::record;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
@@ -53,12 +57,15 @@ impl Scale {
         if std::env::var("ROW").is_ok_and(|part| !row.contains(&part)) {
             return Ok(());
         }
-        let blocks: Vec<Block> = (0..self.of(BLOCKS)).map(|_| block()).collect::<Outcome<_>>()?;
+        let count = std::env::var("BLOCKS").map_or(Ok(BLOCKS), |count| count.parse().map(NonZeroU64::get));
+        let count = count.map_err(|error| format!("BLOCKS must be a positive number: {error}"))?;
+        let blocks: Vec<Block> = (0..self.of(count)).map(|_| block()).collect::<Outcome<_>>()?;
         let of = |figure: fn(&Block) -> f64| median(blocks.iter().map(figure).collect());
         let [low, ratio, high] = of(|block| block.ratio);
         let (rate, floor_rate) = (of(|block| block.rate)[1], of(|block| block.floor_rate)[1]);
         println!("{row:<52} {rate:>10.0}/s   {ratio:.3} × {floor} ({floor_rate:.0}/s); 95 %: {low:.3} to {high:.3}");
-        Ok(())
+        record_rates(row, rate, floor_rate)?;
+        record(&format!("{row} / ratio"), ratio, "")
     }
 }
 
@@ -81,11 +88,17 @@ fn compare(row: &str, rate: f64, floor: &str, floor_rate: f64) {
     println!("{row:<52} {rate:>10.0}/s   {:.2} × {floor} ({floor_rate:.0}/s)", rate / floor_rate);
 }
 
-/// The median and the 99th percentile.
-fn percentiles(mut times: Vec<Duration>) -> String {
+fn record_rates(row: &str, rate: f64, floor_rate: f64) -> Outcome {
+    record(row, rate, "1/s")?;
+    record(&format!("{row} / floor"), floor_rate, "1/s")
+}
+
+/// The median and the 99th percentile. Records the latter.
+fn percentiles(row: &str, mut times: Vec<Duration>) -> Outcome<String> {
     times.sort_unstable();
     let at = |part: usize| times.get(times.len() * part / 100).copied().unwrap_or_default();
-    format!("p50 {:.2?}, p99 {:.2?}", at(50), at(99))
+    record(&format!("{row}, p99"), at(99).as_secs_f64(), "s")?;
+    Ok(format!("p50 {:.2?}, p99 {:.2?}", at(50), at(99)))
 }
 
 /// The resident memory of this process. Zero where `/proc` is missing.
