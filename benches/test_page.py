@@ -1,0 +1,80 @@
+"""Tests of the page generator, with shell scripts in place of the benchmarks."""
+
+import contextlib
+import io
+import json
+import tempfile
+import unittest
+from pathlib import Path
+
+import page
+from page_tables import CORE, RAY, SERVICES, Reference, Row, Step, Table, beside_ray, core, service
+
+RUN = page.Run("2026-01-01", "abc", "a machine", {}, quick=False, without=[])
+CALL = [{"name": "call", "value": 2e-6, "unit": "s", "references": [{"name": "floor", "value": 1e-6}]}]
+
+
+class PageTest(unittest.TestCase):
+    def setUp(self) -> None:
+        stack = contextlib.ExitStack()
+        self.addCleanup(stack.close)
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+        stack.enter_context(contextlib.redirect_stderr(io.StringIO()))
+        self.store(Step(CORE, "call"), CALL)
+
+    def store(self, step: Step, *lines: object) -> None:
+        page.result_file(self.folder, step).write_text("\n".join(map(json.dumps, lines)))
+
+    def cells(self, row: Row) -> list[str]:
+        return page.cells(self.folder, RUN, Table("", "", [row]), row)[1:]
+
+    def measure(self, script: str, *steps: Step) -> None:
+        program = self.folder / steps[0].program
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+        page.measure_all(list(steps), page.parse_options([str(self.folder)]), self.folder)
+
+    def test_figures_have_three_digits(self) -> None:
+        for value, unit, text in [(999_700, "1/s", "1.00 M/s"), (1e-7, "s", "100 ns"), (0, "B", "0 B")]:
+            self.assertEqual(str(page.Figure(value, unit)), text)
+
+    def test_a_longer_time_has_a_ratio_below_one(self) -> None:
+        row = core("", "call", Reference("bare", "floor"))
+        self.assertEqual(self.cells(row), ["2.00 µs", "bare", "1.00 µs", "0.500"])
+
+    def test_a_rate_of_ray_becomes_a_time(self) -> None:
+        self.store(Step(RAY, "call"), {"rows": [{"name": "call", "value": 1000, "unit": "1/s"}]})
+        self.assertEqual(self.cells(beside_ray("", "call", "call")), ["2.00 µs", "Ray", "1.00 ms", "500"])
+
+    def test_a_paired_ratio_replaces_the_quotient(self) -> None:
+        step = Step(SERVICES, "calls")
+        figures = [("a", 1, "1/s"), ("a / floor", 2, "1/s"), ("a / ratio", 0.6, "")]
+        self.store(step, *({"name": name, "value": value, "unit": unit} for name, value, unit in figures))
+        self.assertEqual(self.cells(service("", step, "a", "floor"))[-1], "0.600")
+
+    def test_a_missing_row_or_reference_is_named(self) -> None:
+        for row in [core("", "lost"), core("", "call", Reference("", "lost"))]:
+            with self.assertRaisesRegex(page.PageError, "`lost` is missing"):
+                self.cells(row)
+
+    def test_a_failed_row_fails_despite_exit_status_zero(self) -> None:
+        with self.assertRaisesRegex(page.PageError, "no disk"):
+            self.measure("""echo '[{"name": "put", "value": null, "error": "no disk"}]'""", Step(CORE, "put"))
+
+    def test_only_a_timed_out_step_is_repeated(self) -> None:
+        steps = [Step(SERVICES, "slow", timeout_s=0), Step(SERVICES, "fast")]
+        script = """[ "$1" = slow ] && exec sleep 60; echo '{"name": "a", "value": 1, "unit": "s"}' >"$FIGURES" """
+        with self.assertRaisesRegex(page.PageError, "slow: .*timed out"):
+            self.measure(script, *steps)
+        self.measure("true", Step(SERVICES, "slow"), steps[1])
+        self.assertTrue(page.result_file(self.folder, steps[0]).exists())
+        self.assertEqual(page.find_figure(self.folder, steps[1], "a"), page.Figure(1, "s"))
+
+    def test_a_quick_run_needs_its_own_file(self) -> None:
+        with self.assertRaises(SystemExit):
+            page.parse_options([str(self.folder), "--quick"])
+
+
+if __name__ == "__main__":
+    unittest.main()
