@@ -10,6 +10,8 @@
 
 use std::{fs, path::Path};
 
+use crc32c::crc32c;
+
 use super::super::Unusable;
 
 const BLOCK: usize = 32 << 10;
@@ -111,28 +113,6 @@ fn holds_record(log: &[u8], at: usize) -> bool {
 /// RocksDB's `crc32c::Mask`.
 fn masked(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
-}
-
-/// CRC-32C (Castagnoli; RFC 3720, appendix B.4), byte by byte. Used only for logs with an unusual end.
-fn crc32c(bytes: &[u8]) -> u32 {
-    const TABLE: [u32; 256] = crc32c_table();
-    !bytes.iter().fold(!0, |crc: u32, byte| TABLE[usize::from(crc as u8 ^ byte)] ^ (crc >> 8))
-}
-
-const fn crc32c_table() -> [u32; 256] {
-    let mut table = [0; 256];
-    let mut at = 0;
-    while at < 256 {
-        let mut crc = at as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 1 == 1 { (crc >> 1) ^ 0x82f6_3b78 } else { crc >> 1 };
-            bit += 1;
-        }
-        table[at] = crc;
-        at += 1;
-    }
-    table
 }
 
 #[cfg(test)]
