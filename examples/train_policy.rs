@@ -8,6 +8,10 @@
 //! `cargo run --release --no-default-features --example train_policy`
 
 use actinic::prelude::*;
+use rand_xoshiro::{
+    rand_core::{Rng as _, SeedableRng},
+    SplitMix64,
+};
 use serde::{Deserialize, Serialize};
 
 type Policy = [f64; 4];
@@ -27,10 +31,9 @@ struct Rollout {
 
 /// A number from -1 to 1 that depends only on the seed (SplitMix64).
 fn random(seed: u64) -> f64 {
-    let mixed = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    ((mixed ^ (mixed >> 31)) >> 11) as f64 / (1_u64 << 52) as f64 - 1.0
+    // Skips to the output with the number `seed`: each step adds this constant to the state.
+    let state = seed.wrapping_sub(1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    (SplitMix64::seed_from_u64(state).next_u64() >> 11) as f64 / (1_u64 << 52) as f64 - 1.0
 }
 
 /// The initial policy.

@@ -42,6 +42,10 @@ use std::{
     time::Duration,
 };
 
+use rand_xoshiro::{
+    rand_core::{Rng as _, SeedableRng},
+    SplitMix64,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -193,10 +197,7 @@ impl Chaos {
 
 /// One step of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014).
 fn mix(state: u64) -> u64 {
-    let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    state ^ (state >> 31)
+    SplitMix64::seed_from_u64(state).next_u64()
 }
 
 #[cfg(test)]

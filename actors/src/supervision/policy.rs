@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use rand_xoshiro::{
+    rand_core::{Rng as _, SeedableRng},
+    SplitMix64,
+};
 use serde::{Deserialize, Serialize};
 
 /// How an actor ended.
@@ -131,7 +135,7 @@ impl Backoff {
         let jitter = f64::from(if self.jitter > 0.0 { self.jitter.min(1.0) } else { 0.0 });
         let folded = seed ^ (salt as u64) ^ ((salt >> 64) as u64).rotate_left(32) ^ u64::from(attempt).rotate_left(17);
         // The upper 53 bits give a uniform `f64` in [0, 1).
-        let chance = (splitmix64(folded) >> 11) as f64 / (1_u64 << 53) as f64;
+        let chance = (SplitMix64::seed_from_u64(folded).next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         Duration::try_from_secs_f64(wait.min(max) * (1.0 - jitter * chance)).unwrap_or(self.max).min(self.max)
     }
 }
@@ -141,14 +145,6 @@ impl Default for Backoff {
     fn default() -> Self {
         Self { first: Duration::from_millis(1), factor: 2.0, max: Duration::from_secs(30), jitter: 0.1 }
     }
-}
-
-/// One output of splitmix64 (Steele, Lea and Flood, *Fast splittable pseudorandom number generators*, 2014, Figure 17).
-fn splitmix64(state: u64) -> u64 {
-    let mut mixed = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 /// Which children of a supervisor restart when one fails (OTP, *Supervisor behaviour*, restart strategy).

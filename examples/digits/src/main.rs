@@ -129,7 +129,7 @@ impl Register {
 fn shift(register: RegisterHandle, all: Digits, shard: usize) -> Result<Digits, TaskError> {
     register.makes(shard, Runtime::current()?.node_id().to_string()).get()?;
     let rows = (0..all.len()).filter(|row| row % SHARDS == shard);
-    Ok(all.select(rows).shifted(&mut Random(SEED + shard as u64)))
+    Ok(all.select(rows).shifted(&mut Random::new(SEED + shard as u64)))
 }
 
 /// The result of a step.
@@ -177,7 +177,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let rt = builder.init()?;
 
-    let random = &mut Random(SEED);
+    let random = &mut Random::new(SEED);
     let (train, test) = Digits::load()?.split(HELD_OUT, random);
     let first = Model::random(random);
     println!("{}", report::paint("Learning to read handwritten digits", Style::new().bold()));

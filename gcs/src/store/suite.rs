@@ -10,6 +10,10 @@ mod views;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use rand_xoshiro::{
+    rand_core::{Rng as _, SeedableRng},
+    SplitMix64,
+};
 
 use super::{Batch, Column, Row, Store};
 
@@ -157,30 +161,21 @@ fn rows_survive_reopening<F: Fixture>(fixture: &mut F) {
     assert_eq!(keys(&store, Column::Actors, b"", b"", 10), [b"a", b"b", b"c"]);
 }
 
-/// Vigna's `splitmix64`: the same numbers on every machine.
-fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
-}
-
 fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
     let mut store = fixture.open();
     let mut model: BTreeMap<(Column, Vec<u8>), Vec<u8>> = BTreeMap::new();
-    let mut state = 7;
+    let mut state = SplitMix64::seed_from_u64(7);
     let columns = [Column::Tasks, Column::Objects];
-    let draw_key = |state: &mut u64| -> Vec<u8> {
-        let len = next_random(state) % 4;
-        (0..len).map(|_| [0, 1, 0xfe, 0xff][(next_random(state) % 4) as usize]).collect()
+    let draw_key = |state: &mut SplitMix64| -> Vec<u8> {
+        let len = state.next_u64() % 4;
+        (0..len).map(|_| [0, 1, 0xfe, 0xff][(state.next_u64() % 4) as usize]).collect()
     };
     for round in 0..200_u64 {
         let mut batch = Batch::new();
-        for _ in 0..next_random(&mut state) % 8 {
-            let column = columns[(next_random(&mut state) % 2) as usize];
+        for _ in 0..state.next_u64() % 8 {
+            let column = columns[(state.next_u64() % 2) as usize];
             let key = draw_key(&mut state);
-            if next_random(&mut state).is_multiple_of(3) {
+            if state.next_u64().is_multiple_of(3) {
                 batch.delete(column, key.clone());
                 model.remove(&(column, key));
             } else {
@@ -192,9 +187,9 @@ fn a_store_behaves_as_ordered_maps_do<F: Fixture>(fixture: &mut F) {
         if round % 50 == 49 {
             store = fixture.reopen(store);
         }
-        let column = columns[(next_random(&mut state) % 2) as usize];
+        let column = columns[(state.next_u64() % 2) as usize];
         let (prefix, from) = (draw_key(&mut state), draw_key(&mut state));
-        let limit = (next_random(&mut state) % 10) as usize;
+        let limit = (state.next_u64() % 10) as usize;
         let expected: Vec<Row> = model
             .iter()
             .filter(|((c, key), _)| *c == column && key.starts_with(&prefix) && *key >= from)

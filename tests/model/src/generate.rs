@@ -15,7 +15,7 @@ const DEPTH_MAX: u32 = 3;
 
 /// Generates the program of `seed`.
 pub(crate) fn generate(seed: u64) -> Vec<Step> {
-    let mut rng = Rng(seed);
+    let mut rng = Rng::new(seed);
     let steps = 3 + rng.below(10);
     let mut generator = Generator { rng, next: 0, has_group: false };
     let mut scope = Scope { is_main: true, is_outside: true, may_wait: true, ..Scope::default() };

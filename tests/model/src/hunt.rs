@@ -59,7 +59,7 @@ impl Hunt {
     /// Runs programs until the time is over or enough faults are found. Returns the faults and the number of programs.
     pub(crate) fn run(&self) -> (Vec<Found>, usize) {
         let until = Instant::now() + self.time;
-        let (mut found, mut count, mut seeds) = (Vec::<Found>::new(), 0, Rng(self.seed));
+        let (mut found, mut count, mut seeds) = (Vec::<Found>::new(), 0, Rng::new(self.seed));
         for machine in self.machines.iter().copied().cycle() {
             if Instant::now() > until || found.len() >= self.faults_max || count >= self.programs_max {
                 break;

@@ -6,8 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use rand_xoshiro::{
+    rand_core::{Rng as _, SeedableRng},
+    SplitMix64,
+};
 
-use super::{get, next_random, scan, Fixture};
+use super::{get, scan, Fixture};
 use crate::store::{Batch, Column, Store};
 
 /// The key with the number of the last batch, in the first column of a history.
@@ -19,13 +23,19 @@ const COLUMNS: &[Column] = &[Column::Meta, Column::Tasks, Column::Log, Column::R
 type Rows = BTreeMap<(Column, Bytes), Bytes>;
 
 /// The batches in the order of their application. Each changes several columns, so a partial batch is noticed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct History {
     /// The content of the store after each number of batches.
     states: Vec<Rows>,
     synced: usize,
-    random: u64,
+    random: SplitMix64,
     columns: &'static [Column],
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self { states: Vec::new(), synced: 0, random: SplitMix64::seed_from_u64(0), columns: &[] }
+    }
 }
 
 impl History {
@@ -37,7 +47,7 @@ impl History {
 
     /// The history of columns that no other history changes.
     fn of(columns: &'static [Column]) -> Self {
-        Self { states: vec![Rows::new()], synced: 0, random: 1, columns }
+        Self { states: vec![Rows::new()], synced: 0, random: SplitMix64::seed_from_u64(1), columns }
     }
 
     /// The number of applied batches.
@@ -61,7 +71,7 @@ impl History {
         let mut rows = self.states.last().cloned().expect("invariant: a history begins with an empty state");
         let mut batch = Batch::new();
         for column in self.columns.iter().copied() {
-            let (added, removed) = (next_random(&mut self.random) % 8, next_random(&mut self.random) % 8);
+            let (added, removed) = (self.random.next_u64() % 8, self.random.next_u64() % 8);
             let (added, removed) = (Bytes::from(vec![added as u8]), Bytes::from(vec![removed as u8]));
             batch.delete(column, removed.clone());
             batch.put(column, added.clone(), number.clone());
@@ -224,10 +234,10 @@ fn rebuildable_rows_are_read_like_others<F: Fixture>(fixture: &mut F) {
 fn a_crash_loses_rebuildable_batches_from_the_newest_backwards<F: Fixture>(fixture: &mut F) {
     let mut store = fixture.open();
     let mut history = BothKinds::new();
-    let mut random = 3;
+    let mut random = SplitMix64::seed_from_u64(3);
     for round in 0..40 {
-        for _ in 0..next_random(&mut random) % 12 {
-            match next_random(&mut random) % 8 {
+        for _ in 0..random.next_u64() % 12 {
+            match random.next_u64() % 8 {
                 0..=2 => history.log(&mut store),
                 3..=5 => history.rebuild(&mut store),
                 6 => history.sync(&mut store),
