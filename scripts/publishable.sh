@@ -16,6 +16,63 @@ packages() {
     "$cargo" publish --workspace --dry-run --no-default-features
 }
 
+# Prints the README's first block of code in the language $1.
+readme_block() {
+    awk -v fence='```'"$1" 'inside && /^```/ { exit } inside; $0 == fence { inside = 1 }' README.md
+}
+
+# Creates the README's first example as a package in the new folder $1. $2 replaces the source of its dependency on Actinic.
+create_example() {
+    local dependencies source='path = "../actinic"'
+    dependencies=$(readme_block toml)
+    if [[ $dependencies != *"$source"* ]]; then
+        echo "the first toml block of README.md lacks $source" >&2
+        return 1
+    fi
+    mkdir -p "$1/src"
+    readme_block rust >"$1/src/main.rs"
+    cat >"$1/Cargo.toml" <<END
+[package]
+name = "first-example"
+edition = "2024"
+
+${dependencies%%"$source"*}$2${dependencies#*"$source"}
+END
+}
+
+# Runs the package in the folder $1, embedded. It has no lock file, so it gets the versions that a new user gets.
+run_example() (
+    mkdir -p "$target/first-example"
+    shared_target=$(cd "$target/first-example" && pwd)
+    cd "$1"
+    unset ACTINIC_ADDRESS
+    CARGO_TARGET_DIR=$shared_target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 "$cargo" run
+)
+
+# The first example against the last commit.
+example_from_git() (
+    folder=$(mktemp -d)
+    trap 'rm -rf "$folder"' EXIT
+    create_example "$folder/example" "git = \"file://$PWD\""
+    run_example "$folder/example"
+)
+
+# The first example against the unpacked packages, which take the place of those in a registry.
+example_from_packages() (
+    folder=$(mktemp -d)
+    trap 'rm -rf "$folder"' EXIT
+    crates=(actinic actinic-actors actinic-gcs actinic-macros)
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+    create_example "$folder/example" "version = \"=$version\""
+    "$cargo" package --no-verify --target-dir "$folder" "${crates[@]/#/--package=}"
+    echo '[patch.crates-io]' >>"$folder/example/Cargo.toml"
+    for crate in "${crates[@]}"; do
+        tar -xzf "$folder/package/$crate-$version.crate" -C "$folder"
+        echo "$crate = { path = \"../$crate-$version\" }" >>"$folder/example/Cargo.toml"
+    done
+    run_example "$folder/example"
+)
+
 # OLDEST_CARGO names the Cargo of that version if rustup does not manage it.
 oldest_rust() {
     local version oldest
@@ -46,7 +103,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages oldest_rust licences command_size
+(($#)) || set -- packages example_from_git example_from_packages oldest_rust licences command_size
 for check; do
     echo
     echo "== $check"
