@@ -42,7 +42,6 @@ pub mod engine;
 pub mod explain;
 pub mod log_label;
 pub mod observer;
-mod paged_slab;
 pub mod polling;
 pub mod portable;
 pub mod recursion;

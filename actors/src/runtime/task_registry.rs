@@ -23,8 +23,8 @@ use std::{
 use actinic_gcs::TaskId;
 use crossbeam::utils::CachePadded;
 use parking_lot::Mutex;
+use slab::Slab;
 
-use super::paged_slab::PagedSlab;
 use crate::{
     recent::push_pruned,
     runtime::task::{Task, TaskState},
@@ -37,6 +37,8 @@ const ROUND: usize = 8;
 const STAY: usize = 64;
 /// The dropped tasks that a shard keeps for its submitting thread.
 const SPENT_MAX: usize = 4 * STAY;
+/// The slots that an empty shard keeps.
+const IDLE_SLOTS_MAX: usize = 256;
 const NONE: u64 = u64::MAX;
 /// A [`LiveKey`] has the key within its shard in the lowest bits, then the shard, and then the low bits of the engine's number.
 const SHARD_SHIFT: u32 = 32;
@@ -50,7 +52,7 @@ struct Entry {
 
 #[derive(Default)]
 struct Shard {
-    entries: PagedSlab<Entry>,
+    entries: Slab<Entry>,
     /// The memory of dropped tasks. Each new entry frees one. `None` if there was no new entry since [`release_spent`].
     spent: Option<Vec<Weak<dyn Task>>>,
 }
@@ -190,7 +192,9 @@ pub fn enter(node: u32, live: &LiveKey, task: Weak<dyn Task>) {
 pub(crate) fn release_spent() {
     for shard in LIVE.iter() {
         let mut shard = shard.lock();
-        shard.entries.shrink();
+        if shard.entries.is_empty() && shard.entries.capacity() > IDLE_SLOTS_MAX {
+            shard.entries = Slab::new();
+        }
         shard.spent = None;
     }
 }
@@ -202,7 +206,14 @@ pub fn snapshot(node: u32) -> Vec<Arc<dyn Task>> {
     for shard in LIVE.iter() {
         // Strong references are kept until the lock is free: dropping the last one would lock this shard again.
         let shard = shard.lock();
-        all.extend(shard.entries.values().filter(|entry| entry.node == node).filter_map(|entry| entry.task.upgrade()));
+        all.extend(
+            shard
+                .entries
+                .iter()
+                .map(|(_, entry)| entry)
+                .filter(|entry| entry.node == node)
+                .filter_map(|entry| entry.task.upgrade()),
+        );
     }
     all
 }
