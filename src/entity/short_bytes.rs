@@ -1,33 +1,31 @@
 //! `ShortBytes`: immutable bytes that need no allocation if they are few.
 //!
-//! A table with such keys compares them without following a pointer. A clone never allocates, unlike that of a `SmallVec`.
+//! A table with such keys compares them without following a pointer.
 
-use std::{
-    hash::{Hash, Hasher},
-    ops::Deref,
-    sync::Arc,
-};
+use std::ops::Deref;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
-/// With the tag and the length, a value has 32 bytes.
-const INLINE_BYTES_MAX: usize = 30;
+const INLINE_BYTES_MAX: usize = 32;
 
 /// It is encoded like [`Bytes`], and hashed like a slice.
-#[derive(Clone, Eq)]
-pub(super) enum ShortBytes {
-    Inline { len: u8, bytes: [u8; INLINE_BYTES_MAX] },
-    Shared(Arc<[u8]>),
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct ShortBytes(SmallVec<[u8; INLINE_BYTES_MAX]>);
+
+impl Clone for ShortBytes {
+    // `SmallVec::clone` copies byte by byte.
+    #[inline]
+    fn clone(&self) -> Self {
+        self[..].into()
+    }
 }
 
 impl From<&[u8]> for ShortBytes {
     #[inline]
     fn from(slice: &[u8]) -> Self {
-        let mut bytes = [0; INLINE_BYTES_MAX];
-        let Some(used) = bytes.get_mut(..slice.len()) else { return Self::Shared(slice.into()) };
-        used.copy_from_slice(slice);
-        Self::Inline { len: slice.len() as u8, bytes }
+        Self(SmallVec::from_slice(slice))
     }
 }
 
@@ -36,23 +34,7 @@ impl Deref for ShortBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        match self {
-            Self::Inline { len, bytes } => &bytes[..usize::from(*len)],
-            Self::Shared(bytes) => bytes,
-        }
-    }
-}
-
-impl PartialEq for ShortBytes {
-    #[inline]
-    fn eq(&self, other: &Self) -> bool {
-        **self == **other
-    }
-}
-
-impl Hash for ShortBytes {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        (**self).hash(state);
+        &self.0
     }
 }
 
