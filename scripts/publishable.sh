@@ -89,6 +89,14 @@ oldest_rust() {
         --features actinic/chaos,actinic/cli,actinic/opentelemetry,actinic/postgres,actinic/sqlite,actinic/topics
 }
 
+# Checks the types for Apple Silicon. Nothing is linked, so `true` replaces the C tools, which would need Apple's SDK.
+apple() {
+    local triple=aarch64-apple-darwin
+    [[ -d $("${RUSTC:-rustc}" --print target-libdir --target "$triple") ]] || rustup target add "$triple"
+    CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
+        "$cargo" check --locked --target "$triple" -p actinic --no-default-features --features chaos,sqlite,topics
+}
+
 licences() {
     needs deny
     "$cargo" deny --all-features check
@@ -103,7 +111,7 @@ command_size() {
     ((bytes < COMMAND_BYTES_MAX))
 }
 
-(($#)) || set -- packages example_from_git example_from_packages oldest_rust licences command_size
+(($#)) || set -- packages example_from_git example_from_packages oldest_rust apple licences command_size
 for check; do
     echo
     echo "== $check"

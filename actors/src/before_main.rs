@@ -29,6 +29,7 @@ extern "C" {
     static __init_array_end: [usize; 0];
 }
 
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 extern "C" fn start(argc: c_int, argv: *const *const c_char, envp: *const *const c_char) {
     if std::env::var_os(ROLE).is_none() {
         return;
