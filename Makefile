@@ -38,6 +38,13 @@ bench: setup ## The bench table, then the figures of recovery; ONLY=pattern pick
 	$(if $(ONLY),,$(CARGO) run --release -p actinic-bench $(if $(filter system,$(ALLOCATOR)),--no-default-features) -- --recovery)
 	$(if $(ONLY),,@$(MAKE) --no-print-directory services libraries PEERS=no)
 
+benchmarks: setup ## Measure beside the peers for ten minutes, and write docs/BENCHMARKS.md.
+	@scripts/setup.sh redis
+	@scripts/setup.sh services
+	@benches/libraries/peers/install.sh "$(LIBRARY_PEERS)"
+	$(CARGO) build --release -p actinic-bench -p actinic-bench-services -p actinic-bench-libraries
+	benches/page.py $(or $(CARGO_TARGET_DIR),target)/release --peers "$(LIBRARY_PEERS)"
+
 profile: setup ## Where the time of one row of the bench goes, without its set-up; ROW="actor creation". Needs perf.
 	$(CARGO) build --release -p actinic-bench
 	@scripts/profile.sh $(or $(CARGO_TARGET_DIR),target)/release/actinic-bench "$(ROW)"
@@ -60,7 +67,7 @@ guide: ## The guide as a book in target/guide; installs mdBook if it is missing.
 compatible: setup ## The examples and the public API of earlier releases against this checkout; a part of `make test`.
 	@CARGO="$(CARGO)" scripts/compatible.sh examples api
 
-publishable: setup ## The checks before a release: packages, oldest Rust, licences, size of the command.
+publishable: setup ## The checks before a release: packages, the first example as a user builds it, oldest Rust, macOS, licences, size of the command.
 	@CARGO="$(CARGO)" scripts/publishable.sh
 
 failover: setup ## What a client of the control store waits while its leader is killed, paused or cut off; writes failover.svg.

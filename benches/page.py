@@ -199,6 +199,8 @@ def describe_run(options: argparse.Namespace) -> Run:
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     processor = model[1] if model else platform.machine()
     machine = f"{processor}, {os.cpu_count()} logical cores, {memory_gib:.0f} GiB, {platform.system()}"
+    if "ROCKSDB_LIB_DIR" in os.environ:
+        machine += "; a prebuilt RocksDB (`ROCKSDB_LIB_DIR`)"
     commit = output_of("git", "describe", "--always", "--dirty", "--exclude=*") or "unknown"
     return Run(time.strftime("%Y-%m-%d"), commit, machine, versions, options.quick, sorted(without))
 

@@ -102,7 +102,7 @@ licences() {
     "$cargo" deny --all-features check
 }
 
-# The build of docs/CLUSTER.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.
+# The build of docs/how-to/start-a-cluster.md. The command runs no entities, so it needs neither `sqlite` nor `topics`.
 command_size() {
     "$cargo" build --profile dist --locked --bin actinic --no-default-features --features cli,rocksdb
     local bytes

@@ -78,13 +78,6 @@ if [[ ${1:-} == services ]]; then
     exit 0
 fi
 
-# raft-proto bundles no protoc for Apple Silicon; see protoc.sh. `setup.sh protoc` installs nothing else.
-if [[ $(uname -sm) == "Darwin arm64" ]] && ! command -v protoc >/dev/null && ! brew install protobuf; then
-    echo "protoc is missing: install it (Homebrew: protobuf)" >&2
-    exit 1
-fi
-[[ ${1:-} == protoc ]] && exit 0
-
 has_libclang && exit 0
 echo "installing libclang, which the bindings of RocksDB are made with"
 if ! install || ! has_libclang; then

@@ -109,9 +109,8 @@ step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 step "the demo" bounded 60 "$target/suite/cartpole"
 step "the digits" bounded 120 "$target/suite/digits"
 
-# The rows of actinic-bench have run in its tests.
-step "the benches of services, short" bounded 300 "$target/suite/actinic-bench-services" --quick
-step "the benches of serving and data, short" bounded 300 "$target/suite/actinic-bench-libraries" --quick
+step "tests of the page of benchmarks" python3 benches/test_page.py
+step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 
@@ -119,11 +118,7 @@ step "the examples and the API of the releases" scripts/compatible.sh examples a
 tests "tests of the comparison of APIs" scripts/compatible.sh test
 
 # Ray's side, as far as that goes without Ray.
-if command -v python3 >/dev/null; then
-    step "the scripts beside Ray" bounded 60 benches/peers/check.sh
-else
-    skip "the scripts beside Ray" "there is no python3"
-fi
+step "the scripts beside Ray" bounded 60 benches/peers/check.sh
 
 # The output of failed tests once more, since it is thousands of lines above.
 echo

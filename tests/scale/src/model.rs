@@ -1,7 +1,7 @@
 //! The parameters of the simulation: the costs of everything outside of the cores.
 //!
-//! Each constant has the place where it was measured, always on machines with two virtual cores. *Table* is the table
-//! of figures in README.md, and the others come from the floors of the reference machine. The cost of the cores is
+//! Each constant has the place where it was measured, always on machines with two virtual cores. *Table* is the output
+//! of `make bench`, and the others come from the floors of the reference machine. The cost of the cores is
 //! measured while they run.
 
 /// The unit of virtual time is one nanosecond.
