@@ -123,6 +123,7 @@ pub trait Listed: Row {
 
 /// A kind of row, for tools that work with any.
 #[derive(serde::Serialize)]
+#[cfg_attr(feature = "dashboard", derive(schemars::JsonSchema))]
 pub struct RowKind {
     /// The name, in the plural.
     pub name: &'static str,

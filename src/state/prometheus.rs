@@ -1,11 +1,9 @@
 //! Metrics in the text format of Prometheus, version 0.0.4. `docs/reference/metrics.md` lists them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use actinic_actors::state::metrics::{MetricType, Sample, Series};
+use prometheus::{proto, TextEncoder};
 
 use super::{ActorState, Result, State, StateSnapshot};
 
@@ -112,7 +110,7 @@ impl Exposition {
     }
 
     fn text(&self) -> String {
-        let (mut text, mut family) = (String::new(), None);
+        let mut families = BTreeMap::new();
         let histograms: BTreeSet<&str> = self
             .0
             .iter()
@@ -124,43 +122,61 @@ impl Exposition {
                 .iter()
                 .any(|end| name.strip_suffix(end).is_some_and(|base| histograms.contains(base)))
         };
-        for (Series { name, labels }, sample) in self.0.iter().filter(|(series, _)| !is_taken(&series.name)) {
-            if family.is_none_or(|(known, _)| known != name) {
-                family = Some((name, sample.of));
-                let (help, of) = (escaped(&sample.help), format!("{:?}", sample.of).to_lowercase());
-                let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {of}");
-            }
-            let mut line = |suffix: &str, bound: Option<f64>, value: f64| {
-                let labels =
-                    labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escaped(value).replace('"', "\\\"")));
-                let labels: Vec<String> =
-                    labels.chain(bound.map(|bound| format!("le=\"{}\"", number(bound)))).collect();
-                let _ = writeln!(text, "{name}{suffix}{{{}}} {}", labels.join(","), number(value));
-            };
-            match sample.buckets.last() {
-                // Processes have given the same name to metrics of different types.
-                _ if family != Some((name, sample.of)) => {}
-                Some((_, count)) if sample.of == MetricType::Histogram => {
-                    sample.buckets.iter().for_each(|(bound, count)| line("_bucket", Some(*bound), *count));
-                    line("_sum", None, sample.value);
-                    line("_count", None, *count);
-                }
-                _ => line("", None, sample.value),
+        for (series, sample) in self.0.iter().filter(|(series, _)| !series.name.is_empty() && !is_taken(&series.name)) {
+            let (of, metric) = metric_of(series, sample);
+            let family = families.entry(&series.name).or_insert_with(|| {
+                let mut family = proto::MetricFamily::default();
+                family.set_name(series.name.clone());
+                family.set_help(sample.help.clone());
+                family.set_field_type(of);
+                family
+            });
+            // Processes can give the same name to metrics of different types.
+            if family.get_field_type() == of {
+                family.mut_metric().push(metric);
             }
         }
-        text
+        let families: Vec<_> = families.into_values().collect();
+        TextEncoder.encode_to_string(&families).expect("invariant: each family has a name and a metric")
     }
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('\n', "\\n")
-}
-
-fn number(value: f64) -> String {
-    match value {
-        f64::INFINITY => "+Inf".to_owned(),
-        f64::NEG_INFINITY => "-Inf".to_owned(),
-        _ => value.to_string(),
+fn metric_of(series: &Series, sample: &Sample) -> (proto::MetricType, proto::Metric) {
+    let labels = series.labels.iter().map(|(name, value)| {
+        let mut label = proto::LabelPair::default();
+        label.set_name(name.clone());
+        label.set_value(value.clone());
+        label
+    });
+    let mut metric = proto::Metric::from_label(labels.collect());
+    match sample.of {
+        MetricType::Counter => {
+            let mut counter = proto::Counter::default();
+            counter.set_value(sample.value);
+            metric.set_counter(counter);
+            (proto::MetricType::COUNTER, metric)
+        }
+        MetricType::Gauge => {
+            let mut gauge = proto::Gauge::default();
+            gauge.set_value(sample.value);
+            metric.set_gauge(gauge);
+            (proto::MetricType::GAUGE, metric)
+        }
+        MetricType::Histogram => {
+            // The encoder adds the last bucket as `+Inf`. It would spell a given one as `inf`.
+            let buckets = sample.buckets.iter().filter(|(bound, _)| bound.is_finite()).map(|&(bound, count)| {
+                let mut bucket = proto::Bucket::default();
+                bucket.set_upper_bound(bound);
+                bucket.set_cumulative_count(count as u64);
+                bucket
+            });
+            let mut histogram = proto::Histogram::default();
+            histogram.set_bucket(buckets.collect());
+            histogram.set_sample_sum(sample.value);
+            histogram.set_sample_count(sample.buckets.last().map_or(0, |&(_, count)| count as u64));
+            metric.set_histogram(histogram);
+            (proto::MetricType::HISTOGRAM, metric)
+        }
     }
 }
 
