@@ -1,8 +1,21 @@
-//! The description of the HTTP API in OpenAPI 3.1, made from the columns of the rows.
+//! The description of the HTTP API in OpenAPI 3.1, made from the types of its answers and the columns of the rows.
 
-use serde_json::{json, Value};
+use schemars::{generate::SchemaSettings, JsonSchema};
+use serde::Serialize;
+use serde_json::{json, Map, Value};
 
-use crate::state::{Column, ColumnType, RowKind, KINDS, LIMIT_MAX};
+use crate::state::{Column, ColumnType, RowKind, RowPage, KINDS, LIMIT_MAX};
+
+/// The answer to a request that has failed.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ErrorBody {
+    pub(super) error: String,
+}
+
+fn schema<T: JsonSchema>() -> Value {
+    let settings = SchemaSettings::draft2020_12().for_serialize().with(|settings| settings.inline_subschemas = true);
+    settings.into_generator().subschema_for::<T>().to_value()
+}
 
 fn schema_of(column: &Column) -> Value {
     let of = match column.of {
@@ -18,74 +31,68 @@ fn schema_of(column: &Column) -> Value {
 fn page_of(kind: &RowKind) -> Value {
     let properties: Value = kind.columns.iter().map(|column| (column.name, schema_of(column))).collect();
     let required: Value = kind.columns.iter().map(|column| column.name).collect();
-    json!({
-        "type": "object",
-        "required": ["rows", "total", "next", "dropped", "warnings"],
-        "properties": {
-            "rows": { "type": "array", "items": { "type": "object", "required": required, "properties": properties } },
-            "total": { "type": "integer", "description": "The rows that match the filters, on all pages." },
-            "next": { "type": ["string", "null"], "description": "The cursor of the next page." },
-            "dropped": { "type": "integer", "description": "Records that were dropped under load, or for newer ones." },
-            "warnings": { "type": "array", "items": { "type": "string" }, "description": "Why rows may be missing." },
-        },
-    })
+    let mut page = schema::<RowPage<Value>>();
+    page["properties"]["rows"]["items"] = json!({ "type": "object", "required": required, "properties": properties });
+    page
 }
 
 fn parameter(place: &str, name: &str, description: &str, schema: Value) -> Value {
     json!({ "in": place, "name": name, "description": description, "schema": schema, "required": place == "path" })
 }
 
-fn operation(summary: &str, parameters: &[Value], media: &str, schema: Value) -> Value {
-    let error = json!({ "type": "object", "required": ["error"], "properties": { "error": { "type": "string" } } });
+fn operation(id: &str, summary: &str, parameters: &[Value], media: &str, answer: Value) -> Value {
     json!({
+        "operationId": id,
         "summary": summary,
         "parameters": parameters,
         "responses": {
-            "200": { "description": "Success.", "content": { media: { "schema": schema } } },
+            "200": { "description": "Success.", "content": { media: { "schema": answer } } },
             "default": {
                 "description": "400: invalid request. 401: no valid credential. 403: not allowed. 404: not found. 429: too many requests. 503: the cluster does not answer.",
-                "content": { "application/json": { "schema": error } },
+                "content": { "application/json": { "schema": schema::<ErrorBody>() } },
             },
         },
     })
 }
 
 pub(super) fn description() -> Value {
-    let (text, json) = (json!({ "type": "string" }), "application/json");
+    let json = "application/json";
+    let text = schema::<String>;
+    let object = schema::<Map<String, Value>>;
     let filter = "COLUMN=A|B, or with one of != < <= > >= ~ (contains). All filters must hold.";
     let list = [
-        parameter("query", "filter", filter, json!({ "type": "array", "items": text })),
-        parameter("query", "sort", "A column; with a leading '-' in descending order.", text.clone()),
+        parameter("query", "filter", filter, schema::<Vec<String>>()),
+        parameter("query", "sort", "A column; with a leading '-' in descending order.", text()),
         parameter(
             "query",
             "limit",
             "Rows in a page.",
             json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX, "default": 100 }),
         ),
-        parameter("query", "cursor", "`next` of the previous page.", text.clone()),
+        parameter("query", "cursor", "`next` of the previous page.", text()),
     ];
-    let get =
-        |summary, parameters: &[Value], media, schema| json!({ "get": operation(summary, parameters, media, schema) });
-    let mut paths: Value = KINDS
-        .iter()
-        .map(|kind| (format!("/api/v1/{}", kind.name), get(kind.doc, &list, json, page_of(kind))))
-        .collect();
-    let (id, object) =
-        ([parameter("path", "id", "An id, or its beginning.", text.clone())], json!({ "type": "object" }));
-    let sentences = json!({ "type": "array", "items": text });
-    paths["/api/v1/explain/{id}"] =
-        get("What a task, object, actor or placement group waits for.", &id, json, sentences);
-    paths["/api/v1/timeline"] = get("Task events as a Chrome trace.", &list[..1], json, object.clone());
-    paths["/api/v1/kinds"] = get("The kinds of rows, with their columns.", &[], json, json!({ "type": "array" }));
-    paths["/api/v1/live"] = get("An overview, about every second.", &[], "text/event-stream", text.clone());
-    paths["/metrics"] = get("Metrics for Prometheus.", &[], "text/plain", text);
-    paths["/healthz"] =
-        get("Whether a node or the embedded runtime runs, and reaches its control store.", &[], json, object.clone());
+    let id = [parameter("path", "id", "An id, or its beginning.", text())];
+    let mut paths = json!({});
+    let mut get = |path: &str, id: &str, summary, parameters: &[Value], media, answer| {
+        paths[path]["get"] = operation(id, summary, parameters, media, answer);
+    };
+    for kind in KINDS.iter() {
+        let id = format!("list_{}", kind.name.replace('-', "_"));
+        get(&format!("/api/v1/{}", kind.name), &id, kind.doc, &list, json, page_of(kind));
+    }
+    let explain = "What a task, object, actor or placement group waits for.";
+    get("/api/v1/explain/{id}", "explain", explain, &id, json, schema::<Vec<String>>());
+    get("/api/v1/timeline", "timeline", "Task events as a Chrome trace.", &list[..1], json, object());
+    get("/api/v1/kinds", "list_kinds", "The kinds of rows, with their columns.", &[], json, schema::<Vec<RowKind>>());
+    get("/api/v1/live", "live", "An overview, about every second.", &[], "text/event-stream", text());
+    get("/metrics", "metrics", "Metrics for Prometheus.", &[], "text/plain", text());
+    let health = "Whether a node or the embedded runtime runs, and reaches its control store.";
+    get("/healthz", "health", health, &[], json, object());
     paths["/healthz"]["get"]["security"] = json!([]);
     for kind in ["tasks", "actors", "jobs", "nodes"] {
         let summary = format!("Ends one of the {kind}. This needs full access.");
-        paths[format!("/api/v1/{kind}/{{id}}/kill")] =
-            json!({ "post": operation(&summary, &id, json, object.clone()) });
+        paths[format!("/api/v1/{kind}/{{id}}/kill")]["post"] =
+            operation(&format!("kill_{}", kind.trim_end_matches('s')), &summary, &id, json, object());
     }
     json!({
         "openapi": "3.1.0",

@@ -113,7 +113,7 @@ impl Site {
             if status == StatusCode::UNAUTHORIZED {
                 response.insert_header((header::WWW_AUTHENTICATE, "Bearer"));
             }
-            response.force_close().content_type(JSON).body(json!({ "error": why }).to_string())
+            response.force_close().content_type(JSON).body(json!(openapi::ErrorBody { error: why }).to_string())
         });
         HEADERS
             .into_iter()

@@ -42,8 +42,13 @@ fn each_kind_is_served_as_its_openapi_description_says() {
         let (address, read) = (dashboard.address(), dashboard.token(Permission::Read));
         let get = |path: &str| serde_json::from_str::<Value>(&call(address, &format!("GET {path}"), &read).1).unwrap();
         let paths = get("/api/v1/openapi.json")["paths"].take();
+        let operations = paths.as_object().unwrap().values().flat_map(|path| path.as_object().unwrap().values());
+        let mut ids = std::collections::BTreeSet::new();
+        operations.for_each(|operation| assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{operation}"));
+        assert!(ids.contains("list_tasks") && ids.contains("kill_task"), "{ids:?}");
         for path in KINDS.iter().map(|kind| format!("/api/v1/{}", kind.name)) {
             let page = &paths[&path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
+            assert_eq!(page["required"], serde_json::json!(["rows", "total", "next", "dropped", "warnings"]));
             for (name, value) in get(&path)["rows"].as_array().unwrap().iter().flat_map(|row| row.as_object().unwrap())
             {
                 let fits = match page["properties"]["rows"]["items"]["properties"][name]["type"][0].as_str().unwrap() {
@@ -88,6 +93,7 @@ fn metrics_are_documented_and_pass_promtool() {
             "{text}"
         );
         assert_eq!(sum("parcel_grams_bucket", r#"le="1""#), 0.0);
+        assert!(sum("parcel_grams_bucket", r#"le="+Inf""#) >= 1.0, "{text}");
         for name in text.lines().filter_map(|line| line.strip_prefix("# TYPE actinic_")?.split(' ').next()) {
             assert!(documented.contains(&format!("`actinic_{name}`")), "{name} is not documented");
         }

@@ -93,6 +93,7 @@ impl StateQuery {
 
 /// Rows that a query has selected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct RowPage<R> {
     /// The rows of this page.
     pub rows: Vec<R>,

@@ -12,6 +12,7 @@ use crate::protocol::ProcessId;
 
 /// The type of a column in JSON. A value can also be `null`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ColumnType {
     /// A string.
@@ -30,6 +31,7 @@ pub enum ColumnType {
 
 /// A column of a kind of row.
 #[derive(Clone, Copy, Debug, Serialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Column {
     /// The name of the field.
     pub name: &'static str,
