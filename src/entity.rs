@@ -200,10 +200,13 @@ pub struct Sender {
 impl Sender {
     pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
         let message = self.to.and_then(|to| {
+            // The trace of a periodic reminder would never end.
+            let is_once = matches!(self.reminder, None | Some((_, _, 0)));
             let action = Action::Call {
                 method: own_name(M::INFO).to_owned(),
                 input: Input::Stored(stored(&args.resolve()?)?),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
+                trace: crate::task::trace::current().filter(|_| is_once),
             };
             let message = wire::stored_record(&Message { to: to.clone(), action })?;
             let action = match self.reminder {

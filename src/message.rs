@@ -42,7 +42,7 @@ use std::{
     task::{Context as TaskContext, Poll},
 };
 
-use actinic_actors::panics;
+use actinic_actors::{panics, protocol::TraceContext};
 use actix::{
     dev::{MessageResponse, OneshotSender},
     prelude::*,
@@ -62,6 +62,7 @@ pub use self::{
     spawn::{spawn_actor, spawn_actor_with, spawn_remote_actor, SpawnOptions},
 };
 use crate::error::TaskError;
+use crate::task::trace::within;
 
 /// A message that can be encoded. Implemented for every type with the required traits.
 pub trait RemoteMessage:
@@ -137,6 +138,7 @@ pub struct Guarded<A, M> {
     hosting: Arc<Hosting<A>>,
     /// Set if the proxy waits for the handler.
     completion: Option<Handled>,
+    trace: Option<Box<TraceContext>>,
 }
 
 impl<A: 'static, M: Message> Message for Guarded<A, M> {
@@ -152,11 +154,11 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting, completion } = self;
+        let Self { message, hosting, completion, trace } = self;
         completion.iter().for_each(Handled::on_taken);
         let life = hosting.restarts();
         let handled = panics::catch(|| {
-            let mut response = Some(run_handler(actor, message, ctx)?);
+            let mut response = Some(within(trace.as_deref(), || run_handler(actor, message, ctx))?);
             // Futures are polled by this module, so that their panics are caught with their text.
             let any: &mut dyn Any = &mut response;
             if let Some(future) = any.downcast_mut::<Option<ResponseFuture<M::Result>>>() {
@@ -170,7 +172,7 @@ where
             Some(Reply::Later(answered))
         });
         let reply = match handled {
-            Ok(Some(reply)) => reply,
+            Ok(Some(reply)) => reply.in_trace(trace),
             Ok(None) => Reply::Later(oneshot::channel().1),
             Err(panic) => Reply::Panicked(panic),
         };
@@ -208,6 +210,38 @@ enum Reply<A: Actor, M: Message> {
     ActFuture(ResponseActFuture<A, M::Result>),
     Later(oneshot::Receiver<M::Result>),
     Panicked(panics::Panic),
+}
+
+impl<A: Actor, M: Message> Reply<A, M> {
+    fn in_trace(self, trace: Option<Box<TraceContext>>) -> Self {
+        let Some(trace) = trace else { return self };
+        match self {
+            Self::Future(future) => Self::Future(Box::pin(InTrace(future, trace))),
+            Self::ActFuture(future) => Self::ActFuture(Box::pin(InTrace(future, trace))),
+            other => other,
+        }
+    }
+}
+
+/// The future of a handler, which is polled in the span of the sender.
+struct InTrace<F>(F, Box<TraceContext>);
+
+impl<R> std::future::Future for InTrace<ResponseFuture<R>> {
+    type Output = R;
+
+    fn poll(self: Pin<&mut Self>, task: &mut TaskContext<'_>) -> Poll<R> {
+        let Self(future, trace) = self.get_mut();
+        within(Some(trace), || future.as_mut().poll(task))
+    }
+}
+
+impl<A: Actor, R> ActorFuture<A> for InTrace<ResponseActFuture<A, R>> {
+    type Output = R;
+
+    fn poll(self: Pin<&mut Self>, actor: &mut A, ctx: &mut A::Context, task: &mut TaskContext<'_>) -> Poll<R> {
+        let Self(future, trace) = self.get_mut();
+        within(Some(trace), || future.as_mut().poll(actor, ctx, task))
+    }
 }
 
 /// The answer to a [`Guarded`] message.

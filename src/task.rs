@@ -9,3 +9,4 @@ pub mod output;
 pub(crate) mod reply;
 #[cfg_attr(not(api_listing), doc(hidden))]
 pub mod task_cell;
+pub(crate) mod trace;

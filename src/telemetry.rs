@@ -1,7 +1,8 @@
 //! Distributed traces with OpenTelemetry (feature `opentelemetry`).
 //!
 //! A task or a call that is made inside a span runs inside a child span, in any process. So a trace goes on from a web request
-//! through tasks and actors. Calls outside of any span have none. Constructors and timers of actors have none.
+//! through tasks, actors and stored messages, with its `tracestate` and baggage. Calls outside of any span have none. Constructors,
+//! timers and periodic reminders have none.
 //!
 //! ```no_run
 //! use actinic::{prelude::*, telemetry::{self, opentelemetry::{global, trace::Tracer}}};
@@ -21,16 +22,21 @@
 //! A driver can also install any other global tracer provider. Workers never run `main`. They get the variables `OTEL_*` of their
 //! driver, and call [`export_from_env`] themselves.
 
-mod otlp;
+mod exporter;
 
 use std::io;
 
-use actinic_actors::{environment::variable, protocol::TraceParent, runtime::task::TaskHead};
+use actinic_actors::{
+    environment::variable,
+    protocol::{TraceContext, TraceParent},
+    runtime::task::TaskHead,
+};
 use futures::future::BoxFuture;
 pub use opentelemetry;
 use opentelemetry::{
+    baggage::{BaggageExt, KeyValueMetadata},
     global,
-    trace::{FutureExt, SpanContext, SpanKind, Status, TraceContextExt, TraceFlags, TraceState, Tracer},
+    trace::{FutureExt, SpanContext, SpanKind, Status, TraceContextExt, TraceFlags, Tracer},
     Context, KeyValue,
 };
 use opentelemetry_sdk::trace::SdkTracerProvider;
@@ -58,16 +64,17 @@ impl Drop for TraceExport {
     }
 }
 
-/// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, as OTLP/JSON over HTTP without TLS. Does
-/// nothing if that variable is not set. The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
+/// Installs a global tracer provider that sends spans to `OTEL_EXPORTER_OTLP_ENDPOINT`, over HTTP or HTTPS. Does nothing if that
+/// variable is not set, or if `OTEL_SDK_DISABLED` is `true`.
+///
+/// It also reads `OTEL_EXPORTER_OTLP_` with `HEADERS`, `CERTIFICATE`, `TIMEOUT`, `COMPRESSION` (`none` or `gzip`) and `PROTOCOL`
+/// (`http/json`, the default, or `http/protobuf`). The variables of the SDK apply, such as `OTEL_SERVICE_NAME`.
 ///
 /// # Errors
-/// If the endpoint does not begin with `http://`.
+/// If a variable of the exporter is invalid or not supported, or if HTTPS has no root certificate.
 pub fn export_from_env() -> io::Result<Option<TraceExport>> {
-    let text = |name| variable(name)?.into_string().ok().filter(|text| !text.is_empty());
-    let general = || Some(format!("{}/v1/traces", text("OTEL_EXPORTER_OTLP_ENDPOINT")?.trim_end_matches('/')));
-    let Some(endpoint) = text("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").or_else(general) else { return Ok(None) };
-    let provider = SdkTracerProvider::builder().with_batch_exporter(otlp::OtlpExporter::new(endpoint)?).build();
+    let Some(exporter) = exporter::from_env()? else { return Ok(None) };
+    let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
     global::set_tracer_provider(provider.clone());
     Ok(Some(TraceExport(provider)))
 }
@@ -90,22 +97,47 @@ fn has_context() -> bool {
 
 /// The span of this thread, if there is one.
 #[inline]
-pub(crate) fn current() -> Option<Box<TraceParent>> {
+pub(crate) fn current() -> Option<Box<TraceContext>> {
     has_context().then_some(())?;
     Context::map_current(|context| {
         let span = context.has_active_span().then(|| context.span())?;
         let span = Some(span.span_context()).filter(|span| span.is_valid())?;
         let (trace, id) =
             (u128::from_be_bytes(span.trace_id().to_bytes()), u64::from_be_bytes(span.span_id().to_bytes()));
-        Some(Box::new(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() }))
+        let mut current = TraceContext::from(TraceParent { trace, span: id, flags: span.trace_flags().to_u8() });
+        current.state = span.trace_state().header();
+        for (name, (value, metadata)) in context.baggage() {
+            current.baggage.push((name.to_string(), value.to_string(), metadata.as_str().to_owned()));
+        }
+        Some(Box::new(current))
     })
 }
 
+/// The inverse of [`current`].
+fn restored(trace: &TraceContext) -> Context {
+    let TraceParent { trace: id, span, flags } = trace.parent;
+    let state = trace.state.parse().unwrap_or_default();
+    let span = SpanContext::new(id.into(), span.into(), TraceFlags::new(flags), true, state);
+    let context = Context::new().with_remote_span_context(span);
+    if trace.baggage.is_empty() {
+        return context;
+    }
+    let entries = trace.baggage.iter().cloned();
+    context.with_baggage(entries.map(|(name, value, metadata)| KeyValueMetadata::new(name, value, metadata.as_str())))
+}
+
+/// Runs code in the span of `trace`, or outside of any span.
+#[inline]
+pub(crate) fn within<R>(trace: Option<&TraceContext>, run: impl FnOnce() -> R) -> R {
+    let differs = has_context() && (trace.is_some() || Context::map_current(Context::has_active_span));
+    let _attached = differs.then(|| trace.map_or_else(Context::new, restored).attach());
+    run()
+}
+
 /// The context with the span of one attempt. The span ends with the last clone.
-fn context_of(head: &TaskHead, parent: &TraceParent) -> Context {
-    let flags = TraceFlags::new(parent.flags);
-    let parent = SpanContext::new(parent.trace.into(), parent.span.into(), flags, true, TraceState::default());
-    let (parent, tracer) = (Context::new().with_remote_span_context(parent), global::tracer("actinic"));
+fn context_of(head: &TaskHead, parent: &TraceContext) -> Context {
+    let parent = restored(parent);
+    let tracer = global::tracer("actinic");
     let attributes = [
         KeyValue::new("actinic.task.id", head.id.to_string()),
         KeyValue::new("actinic.task.attempt", i64::from(head.attempts())),
@@ -136,7 +168,7 @@ impl Drop for SpanOutcome {
 /// Runs user code in the span of its task. `body` is called once.
 pub(crate) fn around_body<V: 'static>(
     head: &TaskHead,
-    parent: Option<&TraceParent>,
+    parent: Option<&TraceContext>,
     body: impl FnOnce() -> Body<V>,
 ) -> Body<V> {
     let context = match parent {
@@ -160,7 +192,7 @@ pub(crate) fn around_body<V: 'static>(
 /// As [`around_body`], for an `async` method.
 pub(crate) fn around_future<V: 'static>(
     head: &TaskHead,
-    parent: Option<&TraceParent>,
+    parent: Option<&TraceContext>,
     future: BoxFuture<'static, Given<V>>,
 ) -> BoxFuture<'static, Given<V>> {
     let Some(context) = parent.map(|parent| context_of(head, parent)) else { return future };

@@ -43,6 +43,8 @@
 
 mod extract;
 mod requests;
+#[cfg(feature = "opentelemetry")]
+mod server_span;
 mod streams;
 
 use std::{

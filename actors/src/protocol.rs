@@ -29,6 +29,7 @@ pub mod objects;
 mod output;
 pub mod placement_groups;
 pub mod run_dir;
+mod trace;
 mod value;
 pub mod workload;
 
@@ -46,6 +47,7 @@ pub use self::{
         SpilledDemand,
     },
     output::WorkerOutput,
+    trace::TraceContext,
     value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
 use self::{
@@ -538,6 +540,7 @@ pub struct RunTask {
     #[serde(default)]
     pub trace: Option<Box<TraceParent>>,
     /// Bytes that only the importer of `function` reads. Unlike an argument, they cost a single allocation. Usually empty.
+    /// In any other call: see [`RunTask::trace_context`].
     #[serde(default, with = "as_bytes")]
     pub payload: Payload,
 }

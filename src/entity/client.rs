@@ -238,7 +238,10 @@ impl Client {
         let receipt =
             call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
         let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
-        host.call(Request { generation: *generation, id, receipt, urgency, message })
+        // The message has its own trace. This thread may be in another one.
+        crate::task::trace::within(None, || {
+            host.call(Request { generation: *generation, id, receipt, urgency, message })
+        })
     }
 
     fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {

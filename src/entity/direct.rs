@@ -14,7 +14,7 @@ use actinic_actors::{
     core_worker::{EncodedArg, ReceivedArg, ReceivedArgs, ReceivedTask},
     data::codec::{Encoded, Parts},
     error::{TaskError, TaskErrorKind},
-    protocol::{Payload, RunTask, TraceParent, WireArg, PAYLOAD_INLINE_BYTES},
+    protocol::{Payload, RunTask, WireArg, PAYLOAD_INLINE_BYTES},
     runtime::{
         context,
         engine::Engine,
@@ -169,13 +169,7 @@ impl From<DirectArgs> for Encoded {
 impl DirectHeader<'_> {
     /// The message for the task with this head. The parameters are either in `params` or in `args`.
     #[inline(always)] // As `DirectHeader::encode`.
-    pub(super) fn export(
-        &self,
-        head: &TaskHead,
-        trace: Option<Box<TraceParent>>,
-        params: &[u8],
-        args: Vec<WireArg>,
-    ) -> Box<RunTask> {
+    pub(super) fn export(&self, head: &TaskHead, params: &[u8], args: Vec<WireArg>) -> Box<RunTask> {
         let mut run = Box::new(RunTask {
             id: head.id,
             parent: head.parent,
@@ -189,10 +183,11 @@ impl DirectHeader<'_> {
             is_additional: head.is_essential(),
             name: None,
             inputs: Vec::new(),
-            trace,
+            trace: None,
             payload: Payload::new(),
         });
         self.encode(params, &mut run.payload);
+        run.add_trace_context(head.trace_context());
         run
     }
 }

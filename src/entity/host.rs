@@ -347,7 +347,7 @@ impl Host {
     /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage.
     pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         let accepted = context::with_thread(|thread| match message.action {
-            Action::Call { method, input, version } => {
+            Action::Call { method, input, version, trace } => {
                 let unknown = || {
                     TaskErrorKind::codec(
                         &format!("{}.{method}", message.to),
@@ -357,7 +357,9 @@ impl Host {
                 let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
                 let (deliver, input) = class.delivery_of(&message.to, &method, input, version)?;
                 self.with_activation(thread, class, &message.to, |activation| {
-                    deliver(thread, activation, input, delivery.clone())
+                    crate::task::trace::within(trace.as_deref(), || {
+                        deliver(thread, activation, input, delivery.clone())
+                    })
                 })
             }
             Action::Passivate => {

@@ -312,7 +312,7 @@ impl Member {
         // The class may be durable in this build only.
         if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), origin, call.run);
-            let message = Message::of_call(to, method.name, opaque_args(call.args().into()));
+            let message = Message::of_call(to, method.name, opaque_args(call.args().into()), received.task.head());
             self.admit(gate, Arrival { generation, message, delivery });
             return Ok(received);
         }

@@ -118,7 +118,7 @@ pub(super) struct EncodedCall {
 impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
         let Self { task, to, method, args, urgency } = self;
-        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()));
+        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head());
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
@@ -306,7 +306,8 @@ impl<M: Method> TaskCell<ToHost<M>> {
         };
         self.head.set_run_mark(RunMark::Elsewhere);
         let (Target { client, is_durable, partition, .. }, sent) = (&*self.kind.to, &self.kind.sent);
-        let may_be_direct = !is_durable && !M::HAS_REPLY && args.size_bytes() <= INLINE_BYTES_MAX;
+        let has_baggage = self.head.trace_context().is_some_and(|context| !context.is_bare());
+        let may_be_direct = !is_durable && !M::HAS_REPLY && !has_baggage && args.size_bytes() <= INLINE_BYTES_MAX;
         if let Some((number, host, generation)) = may_be_direct.then(|| client.route_direct(*partition)).flatten() {
             if !has_no_params::<M>() {
                 *sent.args.lock() = args;
@@ -367,7 +368,7 @@ impl<M: Method> Invoke for ToHost<M> {
         let generation = sent.is_direct.load(Ordering::Acquire).then(|| sent.generation.load(Ordering::Relaxed))?;
         let (method, to) = (const { own_name(M::INFO) }.as_bytes(), to.address.as_bytes());
         let header = DirectHeader { generation, origin: *origin, method, to };
-        let export = |params: &[u8], args| header.export(&cell.head, cell.trace_parent(), params, args);
+        let export = |params: &[u8], args| header.export(&cell.head, params, args);
         if has_no_params::<M>() {
             return Some(Ok(export(&[], Vec::new())));
         }

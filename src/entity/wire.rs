@@ -5,7 +5,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use actinic_actors::{
     data::codec,
     error::{TaskError, TaskErrorKind},
-    runtime::{task::Task, WireForm},
+    protocol::TraceContext,
+    runtime::{
+        task::{Task, TaskHead},
+        WireForm,
+    },
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -46,6 +50,8 @@ pub(crate) enum Action {
         input: Input,
         /// The version of the class in the sending program. Zero for a class that is not durable.
         version: u32,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        trace: Option<Box<TraceContext>>,
     },
     /// Add this encoded [`Message`] to the outbox of the entity's partition.
     Post(Bytes),
@@ -73,9 +79,10 @@ pub(crate) struct Message {
 
 impl Message {
     /// The call of a caller that waits.
-    pub(super) fn of_call(to: Address, method: &str, args: Opaque) -> Self {
+    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead) -> Self {
         let version = class::named(to.class_name()).map_or(0, EntityType::version);
-        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version } }
+        let trace = call.trace_context().cloned().map(Box::new);
+        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version, trace } }
     }
 }
 

@@ -186,7 +186,8 @@ where
         Ok(message) => message,
         Err(error) => return delivery.take_reply().map_or((), |reply| reply.fail(error)),
     };
-    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled) });
+    let trace = crate::task::trace::current();
+    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled), trace });
 }
 
 /// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).

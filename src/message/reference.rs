@@ -37,7 +37,7 @@ pub(super) struct Hosted<A: Actor> {
 
 impl<A: Actor> Hosted<A> {
     fn guarded<M>(&self, message: M) -> Guarded<A, M> {
-        Guarded { message, hosting: self.hosting.clone(), completion: None }
+        Guarded { message, hosting: self.hosting.clone(), completion: None, trace: crate::task::trace::current() }
     }
 
     fn is_open(&self) -> bool {

@@ -23,7 +23,7 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
     panics::{self, Panic},
-    protocol::{Payload, RunTask, TraceParent},
+    protocol::{Payload, RunTask},
     runtime::{
         actor::{
             inflight::{End, Inflight},
@@ -167,7 +167,7 @@ impl<K: Invoke> TaskCell<K> {
         let (dependencies, kind) = (args.as_ref().and_then(ArgSet::dependencies), kind(parent));
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         #[cfg(feature = "opentelemetry")]
-        let head = head.with_trace(crate::telemetry::current());
+        let head = head.with_trace_context(crate::telemetry::current());
         let cell = Arc::new(Self { head, args: Mutex::new(args.map(Args::Own)), out, kind });
         if matches!(task_kind, TaskKind::Method(_)) && thread.is_essential(parent) {
             cell.head.mark_essential();
@@ -189,7 +189,7 @@ impl<K: Invoke> TaskCell<K> {
             if inputs.is_empty() { args.as_ref().and_then(ArgSet::dependencies) } else { Some(inputs[..].into()) };
         let head = TaskHead::new(id, parent, name, task_kind, dependencies, options);
         #[cfg(feature = "opentelemetry")]
-        let head = head.with_trace(run.trace.clone());
+        let head = head.with_trace_context(run.trace_context());
         head.set_attempts(attempt);
         if is_additional && task_kind != TaskKind::Function {
             head.mark_essential();
@@ -205,11 +205,6 @@ impl<K: Invoke> TaskCell<K> {
     /// The core worker of this process, if it belongs to a cluster.
     fn cluster(&self) -> Option<Arc<CoreWorker>> {
         CoreWorker::of(&*context::engine_of(&self.head)?)
-    }
-
-    /// The span in which the call was made.
-    pub(crate) fn trace_parent(&self) -> Option<Box<TraceParent>> {
-        self.head.trace().cloned().map(Box::new)
     }
 
     pub(crate) fn output(&self) -> &K::Out {
@@ -301,7 +296,7 @@ impl<K: Invoke> TaskCell<K> {
         #[cfg(feature = "chaos")]
         let body = || crate::chaos::inject::around_body(self.head.function(), K::IS_ASYNC, body);
         #[cfg(feature = "opentelemetry")]
-        let body = || crate::telemetry::around_body(&self.head, self.head.trace(), body);
+        let body = || crate::telemetry::around_body(&self.head, self.head.trace_context(), body);
         body()
     }
 
@@ -313,7 +308,7 @@ impl<K: Invoke> TaskCell<K> {
         #[cfg(feature = "chaos")]
         let future = crate::chaos::inject::around_future(self.head.function(), future);
         #[cfg(feature = "opentelemetry")]
-        let future = crate::telemetry::around_future(&self.head, self.head.trace(), future);
+        let future = crate::telemetry::around_future(&self.head, self.head.trace_context(), future);
         future
     }
 
@@ -658,13 +653,17 @@ impl<K: Invoke> Task for TaskCell<K> {
                 .head
                 .dependencies()
                 .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
-            trace: self.trace_parent(),
+            trace: None,
             payload: Payload::new(),
         };
         let exported = panics::catch(|| K::Args::export(args.borrow(), exporter))
             .unwrap_or_else(|panic| Err(self.panicked(panic)));
         panics::contain_drop(args);
-        Some(exported.map(|args| Box::new(run(args))))
+        Some(exported.map(|args| {
+            let mut run = Box::new(run(args));
+            run.add_trace_context(self.head.trace_context());
+            run
+        }))
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {

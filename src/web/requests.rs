@@ -27,6 +27,8 @@ use actix_web::{
 };
 use tokio::time::{sleep, Instant, Sleep};
 
+#[cfg(feature = "opentelemetry")]
+use super::server_span::ServerSpan;
 use super::Error;
 use crate::{runtime::services::Services, Runtime, TaskErrorKind};
 
@@ -48,6 +50,7 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
 ///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
+/// - With the feature `opentelemetry`, a request with the header `traceparent` runs in a server span of that trace.
 ///
 /// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
 /// response. Otherwise the 504 is an `Err` of the service, to which `DefaultHeaders` and CORS middleware add no headers.
@@ -159,6 +162,8 @@ struct OpenRequest<S> {
     thread: Rc<ServerThread<S>>,
     /// Most requests end at their first poll, and need no timer.
     timer: Option<Pin<Box<Sleep>>>,
+    #[cfg(feature = "opentelemetry")]
+    span: Option<ServerSpan>,
 }
 
 impl<S> OpenRequest<S> {
@@ -215,7 +220,12 @@ where
         let (thread, node) = (&self.0, &self.0.settings.node);
         // Counted first: either the drain sees the request, or the request sees the drain.
         thread.open.fetch_add(1, Ordering::SeqCst);
-        let open = Some(OpenRequest { thread: thread.clone(), timer: None });
+        let open = Some(OpenRequest {
+            thread: thread.clone(),
+            timer: None,
+            #[cfg(feature = "opentelemetry")]
+            span: None,
+        });
         thread.latest_id.set(TaskId(thread.latest_id.get().0.wrapping_add(ID_STEP)));
         let (caller, requested_timeout) = (Callback::new(thread.latest_id.get()), requested_timeout(&request));
         let admission = match Callback::is_entered(FRAME_NAME) {
@@ -261,10 +271,19 @@ where
         let mut this = self.project();
         let open = this.open.as_mut().expect("invariant: a future is not polled after its end");
         let _frame = (*this.admission != Admission::Nested).then(|| this.caller.enter(FRAME_NAME));
+        #[cfg(feature = "opentelemetry")]
+        if let Some(request) = this.unstarted.as_ref() {
+            open.span = ServerSpan::start(request);
+        }
+        #[cfg(feature = "opentelemetry")]
+        let _in_span = open.span.as_ref().map(ServerSpan::enter);
         if let Some(request) = this.unstarted.take() {
             if *this.admission == Admission::Refused {
+                let response = refusal(request);
+                #[cfg(feature = "opentelemetry")]
+                open.span.iter().for_each(|span| span.set_status(response.status()));
                 *this.open = None;
-                return Poll::Ready(Ok(refusal(request)));
+                return Poll::Ready(Ok(response));
             }
             this.handler.set(Some(open.thread.service.call(request)));
         }
@@ -272,6 +291,13 @@ where
         let mut response = handler.as_mut().poll(cx);
         if response.is_pending() {
             response = Poll::Ready(expire(handler, ready!(open.poll_timeout(*this.requested_timeout, cx)), cx));
+        }
+        #[cfg(feature = "opentelemetry")]
+        if let (Some(span), Poll::Ready(response)) = (&open.span, &response) {
+            span.set_status(match response {
+                Ok(response) => response.status(),
+                Err(error) => error.as_response_error().status_code(),
+            });
         }
         // The server may keep this future while it sends the body.
         this.handler.set(None);

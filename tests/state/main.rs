@@ -5,6 +5,8 @@
 mod api;
 mod browser;
 mod cli;
+#[cfg(feature = "opentelemetry")]
+mod collector;
 mod deploy;
 mod http;
 #[allow(dead_code)]

@@ -24,7 +24,7 @@ use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Orde
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
-    protocol::TraceParent,
+    protocol::{TraceContext, TraceParent},
     runtime::{
         actor::inflight::Inflight,
         task_registry::{Children, LiveKey},
@@ -144,7 +144,7 @@ pub type FunctionName = &'static &'static str;
 #[derive(Default)]
 struct RareTaskFields {
     dependencies: Option<Box<[ObjectId]>>,
-    trace: Option<Box<TraceParent>>,
+    trace: Option<Box<TraceContext>>,
     children: Children,
     /// A copy for the results, which outlive the task.
     final_children: OnceBox<Arc<Children>>,
@@ -233,7 +233,14 @@ impl TaskHead {
     /// Sets the span in which the call was made. Call it directly after [`TaskHead::new`].
     #[must_use]
     #[inline]
-    pub fn with_trace(mut self, trace: Option<Box<TraceParent>>) -> Self {
+    pub fn with_trace(self, trace: Option<Box<TraceParent>>) -> Self {
+        self.with_trace_context(trace.map(|parent| Box::new(TraceContext::from(*parent))))
+    }
+
+    /// As [`TaskHead::with_trace`], with the state and the baggage.
+    #[must_use]
+    #[inline]
+    pub fn with_trace_context(mut self, trace: Option<Box<TraceContext>>) -> Self {
         if trace.is_some() {
             let dependencies = self.dependencies().map(Box::from);
             self.rare =
@@ -246,6 +253,13 @@ impl TaskHead {
     #[must_use]
     #[inline]
     pub fn trace(&self) -> Option<&TraceParent> {
+        Some(&self.trace_context()?.parent)
+    }
+
+    /// As [`TaskHead::trace`], with the state and the baggage.
+    #[must_use]
+    #[inline]
+    pub fn trace_context(&self) -> Option<&TraceContext> {
         self.rare.get()?.trace.as_deref()
     }
 

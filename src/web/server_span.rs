@@ -1,0 +1,69 @@
+//! The span of a request with the header `traceparent`.
+
+use std::collections::HashMap;
+
+use actix_web::{dev::ServiceRequest, http::StatusCode};
+use opentelemetry::{
+    global,
+    propagation::TextMapPropagator,
+    trace::{SpanKind, Status, TraceContextExt, Tracer},
+    Context, ContextGuard, KeyValue,
+};
+use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
+
+/// A longer header is ignored, since each call and message of the request would carry it.
+const HEADER_BYTES_MAX: usize = 8192;
+
+/// Ends when it is dropped, also if the handler has kept its context.
+pub(super) struct ServerSpan(Context);
+
+impl ServerSpan {
+    /// `None` without a valid `traceparent`, or if outer middleware has started a span.
+    pub(super) fn start(request: &ServiceRequest) -> Option<Self> {
+        // A request has few headers, so this is faster than the hash of the name.
+        request.headers().keys().find(|name| name.as_str() == "traceparent")?;
+        if Context::map_current(Context::has_active_span) {
+            return None;
+        }
+        let header = |name: &str| {
+            let lines = request.headers().get_all(name).filter_map(|line| line.to_str().ok());
+            let value = lines.flat_map(|line| line.split(',')).map(str::trim).collect::<Vec<_>>().join(",");
+            (1..=HEADER_BYTES_MAX).contains(&value.len()).then(|| (name.to_owned(), value))
+        };
+        let headers: HashMap<_, _> = ["traceparent", "tracestate", "baggage"].into_iter().filter_map(header).collect();
+        let parent = TraceContextPropagator::new().extract(&headers);
+        if !parent.has_active_span() {
+            return None;
+        }
+        let parent = BaggagePropagator::new().extract_with_context(&parent, &headers);
+        let mut name = request.method().to_string();
+        let mut attributes = vec![
+            KeyValue::new("http.request.method", name.clone()),
+            KeyValue::new("url.path", request.path().to_owned()),
+        ];
+        if let Some(route) = request.match_pattern() {
+            name = format!("{name} {route}");
+            attributes.push(KeyValue::new("http.route", route));
+        }
+        let tracer = global::tracer("actinic");
+        let span = tracer.span_builder(name).with_kind(SpanKind::Server).with_attributes(attributes);
+        Some(Self(parent.with_span(span.start_with_context(&tracer, &parent))))
+    }
+
+    pub(super) fn enter(&self) -> ContextGuard {
+        self.0.clone().attach()
+    }
+
+    pub(super) fn set_status(&self, status: StatusCode) {
+        self.0.span().set_attribute(KeyValue::new("http.response.status_code", i64::from(status.as_u16())));
+        if status.is_server_error() {
+            self.0.span().set_status(Status::error(status.to_string()));
+        }
+    }
+}
+
+impl Drop for ServerSpan {
+    fn drop(&mut self) {
+        self.0.span().end();
+    }
+}
