@@ -8,6 +8,10 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actix_model;
 mod actors;
+#[cfg(all(feature = "opentelemetry", feature = "web"))]
+#[allow(dead_code)]
+#[path = "../support/collector.rs"]
+mod collector;
 mod demands;
 #[cfg(all(feature = "cli", feature = "rocksdb"))]
 mod disaster;
@@ -38,6 +42,8 @@ mod shapes;
 mod skips;
 mod stores;
 mod topics;
+#[cfg(all(feature = "opentelemetry", feature = "web"))]
+mod traces;
 mod tree_model;
 #[cfg(target_os = "linux")]
 mod upgrades;

@@ -6,6 +6,7 @@ mod api;
 mod browser;
 mod cli;
 #[cfg(feature = "opentelemetry")]
+#[path = "../support/collector.rs"]
 mod collector;
 mod deploy;
 mod http;

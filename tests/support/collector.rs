@@ -4,6 +4,7 @@ use std::{
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpListener,
     path::Path,
+    process::Command,
     sync::{mpsc, Arc},
 };
 
@@ -30,6 +31,10 @@ impl Export {
         let scopes = request["resourceSpans"][0]["scopeSpans"].as_array().unwrap();
         scopes.iter().flat_map(|scope| scope["spans"].as_array().unwrap().clone()).collect()
     }
+}
+
+pub(crate) fn attribute<'a>(span: &'a Value, key: &str) -> &'a Value {
+    &span["attributes"].as_array().unwrap().iter().find(|pair| pair["key"] == key).unwrap()["value"]
 }
 
 pub(crate) struct Collector {
@@ -67,6 +72,14 @@ impl Collector {
             }
         });
         Self { endpoint, exports }
+    }
+
+    /// Makes a program export here, without the settings of this process.
+    pub(crate) fn receive_from(&self, program: &mut Command) {
+        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("OTEL_")) {
+            program.env_remove(name);
+        }
+        program.env("OTEL_EXPORTER_OTLP_ENDPOINT", &self.endpoint).env("NO_PROXY", "*");
     }
 
     pub(crate) fn next(&self) -> Export {
