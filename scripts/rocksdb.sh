@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Builds RocksDB for the tests in the folder $1, and prints the value for ROCKSDB_LIB_DIR.
+# Provides RocksDB for the tests in the folder $1, and prints the value for ROCKSDB_LIB_DIR. If it fails, the crate builds RocksDB.
 #
-# The source is that of the crate librocksdb-sys. The crate compiles its 343 files one by one, and parses the same headers for each.
-# This script joins them into a few files, like RocksDB's `make unity.a`, and does not optimise: that takes about three minutes on two cores.
-# If it fails, the crate builds RocksDB.
+# With micromamba, it installs conda-forge's build of the version in the crate librocksdb-sys. That is optimised, which saves a third of
+# the CPU time of a test with a cluster.
+#
+# Otherwise it compiles the crate's source. The crate compiles its 343 files one by one, and parses the same headers for each. This
+# script joins them into a few files, like RocksDB's `make unity.a`, and does not optimise: that takes about three minutes on two cores.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 [[ $(uname -s) == Linux && $(getconf LONG_BIT) == 64 ]]
@@ -12,7 +14,19 @@ manifest=$("${CARGO:-cargo}" metadata --format-version 1 | grep -o '"manifest_pa
 source=$(dirname "$manifest")
 library=$1/$(basename "$source")-$(cksum <scripts/rocksdb.sh | cut -d ' ' -f 1)
 
-if [[ ! -e $library/librocksdb.a ]]; then
+# The library gets absolute paths, so that executables find it without any variable, also with set-user-ID.
+install() {
+    local shared=$library/conda/lib/librocksdb-for-tests.so
+    command -v micromamba >/dev/null &&
+        micromamba create --quiet --yes --prefix "$library/conda" --override-channels --channel conda-forge \
+            "rocksdb=${source##*+}=*default" patchelf &&
+        "$library/conda/bin/patchelf" --set-soname "$shared" --force-rpath --set-rpath "$library/conda/lib" \
+            --output "$shared" "$library/conda/lib/librocksdb.so" &&
+        ln -sf conda/lib/libstdc++.so "$library" &&
+        ln -s "$shared" "$library/librocksdb.so"
+}
+
+if [[ ! -e $library/librocksdb.so && ! -e $library/librocksdb.a ]] && ! install >&2; then
     echo "compiling RocksDB for the tests" >&2
     mkdir -p "$library"
     parts=$(mktemp -d "$library/parts.XXXXXX")

@@ -8,5 +8,6 @@ suite=(--profile suite --workspace --all-features)
 libraries=(--no-deps --lib --example released_program)
 
 if [[ -z ${ROCKSDB_LIB_DIR:-} ]] && rocksdb=$(scripts/rocksdb.sh "$target/rocksdb"); then
-    export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
+    export ROCKSDB_LIB_DIR=$rocksdb
+    if [[ -e $rocksdb/librocksdb.a ]]; then export ROCKSDB_STATIC=1; fi
 fi

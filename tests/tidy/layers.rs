@@ -56,6 +56,7 @@ const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     ("src/error.rs", &["cluster", "collective", "message", "state", "storage", "topic", "util"]),
     // Wrappers of a body, and errors that contain a `TaskError`.
     ("src/task/task_cell.rs", &["chaos", "telemetry", "topic", "util"]),
+    ("src/task/trace.rs", &["telemetry"]),
 ];
 
 /// The module of the crate in `folder` to which a file belongs.
