@@ -145,7 +145,9 @@ fn an_embedded_drain_stops_detached_actors_in_order() {
 both! {
     fn a_drain_does_not_wait_for_a_standby(rt: Runtime) {
         let (file, cpus) = (tempfile::NamedTempFile::new().unwrap(), rt.cluster_resources().of("CPU").units() as usize);
-        let stage = || Stage::options().num_cpus(1).remote(0_u64, None, file.path().to_owned());
+        // An actor can lend its CPU while it starts, and the standby could take that. Memory is never lent.
+        let memory = rt.cluster_resources().of("memory").units() as u64 / cpus as u64;
+        let stage = || Stage::options().num_cpus(1).memory(memory).remote(0_u64, None, file.path().to_owned());
         let active: Vec<_> = (0..cpus).map(|_| stage()).collect();
         active.iter().for_each(|stage| stage.add().get().unwrap());
         let _standby = stage();
