@@ -20,7 +20,8 @@ const LINES_SOFT: usize = 600;
 const LINES_MAX: usize = 800;
 
 /// The files that may contain `unsafe`, each block with a `// SAFETY:` line.
-const UNSAFE_ALLOWED: [&str; 7] = [
+const UNSAFE_ALLOWED: [&str; 8] = [
+    "actors/src/thread_safe.rs",
     "actors/src/store/copy.rs",
     "actors/src/core_worker/poller/ring.rs",
     "src/collective/window.rs",

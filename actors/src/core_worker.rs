@@ -161,6 +161,24 @@ pub struct CoreWorker {
     log_output: LogOutput,
 }
 
+crate::thread_safe!(CoreWorker {
+    hello,
+    objects,
+    is_driver,
+    engine,
+    link,
+    peers,
+    submitter,
+    receiver,
+    ended_parents,
+    references,
+    actors,
+    hosted,
+    groups,
+    queries,
+    log_output
+});
+
 impl ConnectionPoller for CoreWorker {
     fn flush(&self) {
         self.peers.poller().flush();

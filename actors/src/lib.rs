@@ -70,3 +70,4 @@ pub mod store;
 pub mod supervision;
 mod sync;
 mod text;
+mod thread_safe;

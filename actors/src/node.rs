@@ -145,6 +145,24 @@ pub struct NodeShared {
     cgroups: Option<cgroups::Cgroups>,
 }
 
+crate::thread_safe!(NodeShared {
+    spec,
+    card,
+    folder,
+    router,
+    exes,
+    membership,
+    tls_files,
+    gcs,
+    addresses,
+    processes,
+    cluster,
+    sessions,
+    replicas,
+    lifecycle,
+    cgroups
+});
+
 impl NodeShared {
     /// Time since the node started.
     #[must_use]

@@ -107,6 +107,20 @@ pub(crate) struct Activation {
     saved: Mutex<Saved>,
 }
 
+actinic_actors::thread_safe!(Activation {
+    class,
+    address,
+    host,
+    cell,
+    typed_cell,
+    callers,
+    checked_call,
+    must_stop,
+    gone,
+    earlier,
+    saved
+});
+
 /// While it exists, the activation accepts calls.
 pub(super) struct Entered<'a>(&'a Activation);
 

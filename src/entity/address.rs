@@ -188,6 +188,8 @@ pub(crate) struct EntityRef {
     timers: OnceLock<Arc<HandleTimers>>,
 }
 
+actinic_actors::thread_safe!(EntityRef { class, address, target, made_in, timers });
+
 struct HandleTimers {
     timers: Arc<Timers>,
     entity: Address,

@@ -79,6 +79,8 @@ pub(super) struct Client {
     is_closed: AtomicBool,
 }
 
+actinic_actors::thread_safe!(Client { node, session, lanes, stalled, any_is_stalled, thread, has_host, is_closed });
+
 /// Waits for the outcome of one attempt.
 struct Sent {
     client: Arc<Client>,

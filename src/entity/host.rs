@@ -160,6 +160,20 @@ pub(crate) struct Host {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
+actinic_actors::thread_safe!(Host {
+    node,
+    partitions,
+    store,
+    is_stored,
+    journal,
+    clock,
+    cluster,
+    passivations,
+    is_upgrading,
+    is_closed,
+    threads
+});
+
 /// Starts a thread that belongs to `node`.
 pub(super) fn spawn(
     node: &Arc<Engine>,

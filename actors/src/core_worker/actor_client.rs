@@ -179,6 +179,23 @@ pub struct RemoteActor {
     placement: Mutex<KnownPlacement>,
 }
 
+crate::thread_safe!(RemoteActor {
+    wire,
+    object,
+    owner,
+    group,
+    core,
+    may_be_crowded,
+    handles,
+    inner,
+    has_cancelled,
+    is_stopping,
+    has_status,
+    callers,
+    kept,
+    placement
+});
+
 impl RemoteActor {
     pub(crate) fn new(
         wire: WireActor,

@@ -145,6 +145,24 @@ pub struct Engine {
     store: LazyStore,
 }
 
+crate::thread_safe!(Engine {
+    tag,
+    id,
+    name,
+    driver,
+    config,
+    run_queue,
+    threads,
+    io,
+    waits,
+    observer,
+    actors,
+    scheduler,
+    supervisor,
+    gcs,
+    store
+});
+
 static NEXT_TAG: AtomicU32 = AtomicU32::new(1);
 
 /// The tag of a new engine. A process that a task has started inherits the mark of an engine in another process. The threads of this

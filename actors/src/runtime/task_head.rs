@@ -137,6 +137,21 @@ pub struct TaskHead {
     rare: OnceBox<RareTaskFields>,
 }
 
+crate::thread_safe!(TaskHead {
+    id,
+    parent,
+    actor,
+    function,
+    options,
+    sequence,
+    state,
+    run_mark,
+    flags,
+    attempts,
+    live,
+    rare
+});
+
 /// The name of a function, method or class. It has half the size of a `&str`.
 pub type FunctionName = &'static &'static str;
 
