@@ -4,8 +4,7 @@
 //! cluster; its handle is the same in both cases.
 
 mod create;
-#[cfg_attr(not(api_listing), doc(hidden))]
-pub mod method;
+pub(crate) mod method;
 mod place;
 mod placement;
 pub(crate) mod remote;

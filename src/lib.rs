@@ -125,10 +125,13 @@ pub use actinic_macros::{remote, remote_message};
 
 // The plumbing of macros, under its released paths. The comparison of APIs sets `api_listing`, so that it sees them.
 #[cfg_attr(not(api_listing), doc(hidden))]
-pub use self::{
-    actor::method,
-    task::{arg, function, output, task_cell},
-};
+pub use self::task::{arg, function, output, task_cell};
+
+/// Methods of actors, for generated code.
+#[cfg_attr(not(api_listing), doc(hidden))]
+pub mod method {
+    pub use crate::actor::method::*;
+}
 
 pub use self::{
     actor::supervisor::Supervisor,
