@@ -33,7 +33,7 @@ pub struct History {
 }
 
 impl Default for History {
-    fn default() -> Self {
+    fn default() -> History {
         Self { states: Vec::new(), synced: 0, random: SplitMix64::seed_from_u64(0), columns: &[] }
     }
 }
