@@ -24,7 +24,10 @@
 
 mod exporter;
 
-use std::io;
+use std::{
+    io,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use actinic_actors::{
     environment::variable,
@@ -42,6 +45,9 @@ use opentelemetry::{
 use opentelemetry_sdk::trace::SdkTracerProvider;
 
 use crate::task::task_cell::{Body, Given};
+
+/// Whether [`export_from_env`] has installed an exporter.
+pub(crate) static IS_EXPORTING: AtomicBool = AtomicBool::new(false);
 
 /// Exports the remaining spans when it is dropped.
 #[derive(Debug)]
@@ -76,6 +82,7 @@ pub fn export_from_env() -> io::Result<Option<TraceExport>> {
     let Some(exporter) = exporter::from_env()? else { return Ok(None) };
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
     global::set_tracer_provider(provider.clone());
+    IS_EXPORTING.store(true, Ordering::Relaxed);
     Ok(Some(TraceExport(provider)))
 }
 

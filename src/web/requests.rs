@@ -50,7 +50,7 @@ const TIMERS_KEPT_MAX: usize = 256;
 ///   [`json`](super::json) or [`cancel_on_drop`](crate::ObjectRef::cancel_on_drop). A client can set a shorter timeout by the header
 ///   `Request-Timeout`, in seconds. A value that is no such number is ignored.
 /// - A [drain](Runtime::drain) waits for the accepted requests. New ones get status 503 with `Retry-After`.
-/// - With the feature `opentelemetry`, a request with the header `traceparent` runs in a server span of that trace.
+/// - With the feature `opentelemetry`, a request runs in a server span if it has a `traceparent`, or `export_from_env` exports.
 ///
 /// At the timeout, a waiting [`json`](super::json) first returns `TimedOut`. If the handler then returns, other middleware sees an ordinary
 /// response. Otherwise the 504 is an `Err` of the service, to which `DefaultHeaders` and CORS middleware add no headers.

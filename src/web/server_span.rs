@@ -1,6 +1,6 @@
-//! The span of a request with the header `traceparent`.
+//! The span of a request. It continues the trace of the header `traceparent`, or begins one.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::atomic::Ordering};
 
 use actix_web::{dev::ServiceRequest, http::StatusCode};
 use opentelemetry::{
@@ -18,11 +18,12 @@ const HEADER_BYTES_MAX: usize = 8192;
 pub(super) struct ServerSpan(Context);
 
 impl ServerSpan {
-    /// `None` without a valid `traceparent`, or if outer middleware has started a span.
+    /// `None` with neither an exporter nor a `traceparent`, or if outer middleware has started a span.
     pub(super) fn start(request: &ServiceRequest) -> Option<Self> {
         // A request has few headers, so this is faster than the hash of the name.
-        request.headers().keys().find(|name| name.as_str() == "traceparent")?;
-        if Context::map_current(Context::has_active_span) {
+        let has_parent = || request.headers().keys().any(|name| name.as_str() == "traceparent");
+        let is_traced = crate::telemetry::IS_EXPORTING.load(Ordering::Relaxed) || has_parent();
+        if !is_traced || Context::map_current(Context::has_active_span) {
             return None;
         }
         let header = |name: &str| {
@@ -32,9 +33,6 @@ impl ServerSpan {
         };
         let headers: HashMap<_, _> = ["traceparent", "tracestate", "baggage"].into_iter().filter_map(header).collect();
         let parent = TraceContextPropagator::new().extract(&headers);
-        if !parent.has_active_span() {
-            return None;
-        }
         let parent = BaggagePropagator::new().extract_with_context(&parent, &headers);
         let mut name = request.method().to_string();
         let mut attributes = vec![

@@ -147,6 +147,7 @@ fn a_shop() {
     let rt = cluster.iter().fold(builder, |builder, cluster| builder.address(cluster.address())).init().unwrap();
     actix_web::rt::System::new().block_on(async {
         let app = App::new().wrap(Requests::new(&rt)).wrap(Requests::new(&rt));
+        let app = app.route("/look", web::get().to(|| actinic::web::json(TracedShelf::of(1_u64).note("rooted"))));
         let app = init_service(app.route("/buy/{item}", web::get().to(buy))).await;
         let request = TestRequest::get()
             .uri("/buy/7")
@@ -154,6 +155,7 @@ fn a_shop() {
             .insert_header(("tracestate", "a=1, b=2"))
             .insert_header(("baggage", "user=ada%20l"));
         assert_eq!(call_and_read_body(&app, request.to_request()).await, "bought");
+        assert_eq!(call_and_read_body(&app, TestRequest::get().uri("/look").to_request()).await, "null");
     });
     TracedTill::of(1_u64).tell().note("outside").get().unwrap();
     std::io::stdin().lines().for_each(drop);
@@ -191,7 +193,7 @@ fn a_traceparent_goes_through_each_kind_of_message() {
         shop.env("OTEL_EXPORTER_OTLP_CERTIFICATE", certificate.path()).env("OTEL_EXPORTER_OTLP_HEADERS", "key=k");
         let mut shop = shop.stdin(Stdio::piped()).spawn().unwrap();
         let mut spans = BTreeMap::new();
-        for name in traced.iter().map(|(name, _)| name).chain(&untraced) {
+        for name in traced.iter().map(|(name, _)| name).chain(&untraced).chain(&["rooted"]) {
             wait_until(name, || {
                 ancestry(&spans, name).is_some() || {
                     let export = collector.next();
@@ -211,7 +213,8 @@ fn a_traceparent_goes_through_each_kind_of_message() {
             assert_eq!(attribute(all[0], "user")["stringValue"], "ada l", "{mode}: {name}");
         }
         untraced.iter().for_each(|name| assert_eq!(ancestry(&spans, name).unwrap().len(), 1, "{mode}: {name}"));
-        let servers: Vec<_> = spans.values().filter(|span| span["kind"] == 2).collect();
+        assert_eq!(ancestry(&spans, "rooted").unwrap()[2]["name"], "GET /look");
+        let servers: Vec<_> = spans.values().filter(|span| span["kind"] == 2 && span["traceId"] == TRACE).collect();
         assert_eq!(servers.len(), 1, "{servers:#?}");
         assert_eq!(servers[0]["name"], "GET /buy/{item}");
         assert_eq!(attribute(servers[0], "http.response.status_code")["intValue"], "200");
