@@ -87,3 +87,6 @@ mod rules_of_faults {}
 
 #[doc = include_str!("../../../docs/how-to/traces.md")]
 mod traces {}
+
+#[doc = include_str!("../../../docs/how-to/web.md")]
+mod web {}
