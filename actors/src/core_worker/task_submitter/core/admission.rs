@@ -19,8 +19,11 @@ pub(super) const STALLED_MS: u64 = 100;
 #[derive(Default)]
 struct SimilarClasses {
     admitted: BTreeSet<ClassId>,
+    /// Admitted classes that no longer count. The node serves them first, so that is progress, too. Otherwise a slow node would get
+    /// more demands than it serves, and become slower still.
+    stalled: Vec<ClassId>,
     waiting: VecDeque<ClassId>,
-    /// When the admitted classes have last changed.
+    /// When a class was last admitted or served.
     moved_at: Option<Millis>,
 }
 
@@ -52,9 +55,14 @@ impl Admission {
     /// Returns the classes that are admitted now. `is_unmet` tells whether a class has tasks and no lease.
     pub(super) fn on_time(&mut self, now: Millis, is_unmet: impl Fn(ClassId) -> bool) -> Vec<ClassId> {
         let mut next = Vec::new();
-        self.similar.retain(|_, SimilarClasses { admitted, waiting, moved_at }| {
+        self.similar.retain(|_, SimilarClasses { admitted, stalled, waiting, moved_at }| {
             if now >= moved_at.get_or_insert(now).after(STALLED_MS) {
-                admitted.clear();
+                let unmet = stalled.len();
+                stalled.retain(|class| is_unmet(*class));
+                match stalled.len() < unmet {
+                    true => *moved_at = Some(now),
+                    false => stalled.extend(std::mem::take(admitted).into_iter().filter(|class| is_unmet(*class))),
+                }
             }
             admitted.retain(|class| is_unmet(*class));
             while admitted.len() < ADMITTED_MAX {

@@ -32,3 +32,13 @@ fn similar_classes_send_their_demands_in_turn() {
     assert_eq!(kit.demands_until(1 + STALLED_MS), 0);
     assert_eq!(kit.demands_until(2 + STALLED_MS), ADMITTED_MAX, "no lease was granted for long");
 }
+
+#[test]
+fn a_slow_node_gets_no_more_demands_than_it_serves() {
+    let mut kit = kit();
+    let classes: Vec<ClassId> = (1..=1_000).map(|units| kit.submit_with("memory", units)).collect();
+    assert_eq!(kit.demands_until(0) + kit.demands_until(STALLED_MS), 2 * ADMITTED_MAX);
+    kit.core.on_granted(Millis(STALLED_MS + 1), classes[0], lease(1), worker(1), &mut kit.effects);
+    assert_eq!(kit.demands_until(2 * STALLED_MS), 0, "the node still serves the first ones");
+    assert_eq!(kit.demands_until(3 * STALLED_MS), ADMITTED_MAX);
+}
