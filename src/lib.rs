@@ -124,11 +124,12 @@ extern crate self as actinic;
 pub use actinic_macros::{remote, remote_message};
 
 // The plumbing of macros, under its released paths. The comparison of APIs sets `api_listing`, so that it sees them.
-#[cfg_attr(not(api_listing), doc(hidden))]
+// They are hidden only from rustdoc, since rustc would print their whole paths in errors.
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub use self::task::{arg, function, output, task_cell};
 
 /// Methods of actors, for generated code.
-#[cfg_attr(not(api_listing), doc(hidden))]
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod method {
     pub use crate::actor::method::*;
 }

@@ -1,12 +1,12 @@
 //! Tasks: how the arguments, the body and the results of a call become one cell. Code from `#[remote]` uses these modules.
 
-#[cfg_attr(not(api_listing), doc(hidden))]
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod arg;
-#[cfg_attr(not(api_listing), doc(hidden))]
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod function;
-#[cfg_attr(not(api_listing), doc(hidden))]
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod output;
 pub(crate) mod reply;
-#[cfg_attr(not(api_listing), doc(hidden))]
+#[cfg_attr(all(doc, not(api_listing)), doc(hidden))]
 pub mod task_cell;
 pub(crate) mod trace;
