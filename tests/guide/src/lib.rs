@@ -70,9 +70,6 @@ mod hooks_and_timers {}
 #[doc = include_str!("../../../docs/how-to/share-a-cluster.md")]
 mod share_a_cluster {}
 
-#[doc = include_str!("../../../docs/how-to/traces.md")]
-mod traces {}
-
 #[doc = include_str!("../../../docs/reference/tasks.md")]
 mod rules_of_tasks {}
 
