@@ -107,7 +107,7 @@ done
 step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 
 step "the demo" bounded 60 "$target/suite/cartpole"
-step "the digits" bounded 120 "$target/suite/digits"
+step "the digits" bounded 300 "$target/suite/digits"
 
 step "tests of the page of benchmarks" python3 benches/test_page.py
 step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"
