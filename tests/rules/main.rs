@@ -1,0 +1,38 @@
+//! The rules of waits, lives, owners and groups. Where both modes can show a rule, its test runs in both.
+#![allow(clippy::unwrap_used)]
+
+use actinic::{cluster::Cluster, prelude::*};
+
+mod groups;
+mod lives;
+mod owners;
+#[path = "../support/processes.rs"]
+mod processes;
+
+/// Runs each function embedded with four CPUs, and on two nodes with two CPUs each.
+macro_rules! both {
+    ($(fn $name:ident($rt:ident: Runtime) $body:block)+) => {
+        $(mod $name {
+            #[test]
+            fn embedded() {
+                super::$name(actinic::Runtime::builder().num_cpus(4).init().unwrap());
+            }
+
+            #[test]
+            fn on_a_cluster() {
+                let (_cluster, rt) = $crate::cluster(&[&[("CPU", 2.0)], &[("CPU", 2.0)]]);
+                super::$name(rt);
+            }
+        }
+
+        fn $name($rt: Runtime) $body)+
+    };
+}
+use both;
+
+/// Starts nodes with these resources, and connects to the first one.
+fn cluster(nodes: &[&[(&str, f64)]]) -> (Cluster, Runtime) {
+    let cluster = Cluster::with_resources(nodes).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    (cluster, rt)
+}
