@@ -119,7 +119,8 @@ impl RuntimeBuilder {
         self
     }
 
-    /// The number of GPUs, which are numbered from 0. The default is none. GPUs are logical: [`gpu_ids`](crate::gpu_ids) returns
+    /// The number of GPUs, which are numbered from 0. The default is that of the visible NVIDIA GPUs.
+    /// In an embedded runtime, GPUs are logical: [`gpu_ids`](crate::gpu_ids) returns
     /// those of the current task.
     pub fn num_gpus(mut self, units: impl Units) -> Self {
         self.num_gpus = Some(units.units());
@@ -470,7 +471,7 @@ impl RuntimeBuilder {
         if let Some(bytes) = self.object_store_memory {
             self.store.capacity_bytes = bytes;
         }
-        let gpus = self.num_gpus.unwrap_or(0.0);
+        let gpus = self.num_gpus.unwrap_or_else(|| actinic_actors::gpus::DEVICES.len() as f64);
         let detected = std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
         let cpus = self.num_cpus.unwrap_or(detected);
         for (name, value) in [("num_cpus", cpus), ("num_gpus", gpus)] {

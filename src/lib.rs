@@ -116,7 +116,7 @@ pub mod util;
 #[cfg(feature = "web")]
 pub mod web;
 
-use actinic_actors::runtime::{blocking, context};
+use actinic_actors::runtime::{blocking, context, wait};
 
 // Generated code refers to `::actinic`, also within this crate.
 extern crate self as actinic;
@@ -173,10 +173,23 @@ pub mod prelude {
     pub use std::time::Duration;
 }
 
-/// Whether the current task was requested to end. It is also true once its actor was killed, or its stream was dropped.
+/// Whether the current task is *interrupted*: it was cancelled, its actor was killed or restarted, or its stream was dropped.
+/// Its waits then fail with `Cancelled`. Unless its actor has ended, it can still wait for calls that it makes to clean up.
 #[must_use]
 pub fn is_cancelled() -> bool {
-    context::current_task().is_some_and(|task| task.head().is_cancelled() || task.is_abandoned())
+    context::current_task().is_some_and(|task| wait::is_interrupted(&*task))
+}
+
+/// The id of the current task or call. It is the same in each attempt. `None` outside of tasks.
+#[must_use]
+pub fn task_id() -> Option<ids::TaskId> {
+    Some(context::current_task()?.head().id)
+}
+
+/// The number of earlier attempts of the current task or call. In a constructor: the number of earlier lives.
+#[must_use]
+pub fn attempt() -> u32 {
+    context::current_task().map_or(0, |task| actinic_actors::runtime::actor::cell::life_of(task.head()))
 }
 
 /// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.
@@ -216,7 +229,10 @@ pub fn is_replaying() -> bool {
     actinic_actors::runtime::actor::is_replaying()
 }
 
-/// The indices of the GPUs that are assigned to the current task or actor.
+/// The indices of the GPUs that are assigned to the current task or actor, among those of its node.
+///
+/// On a cluster, `CUDA_VISIBLE_DEVICES` hides all others from the process, so CUDA numbers these from 0. A job or task that sets
+/// this variable with `env_var` keeps its value.
 #[must_use]
 pub fn gpu_ids() -> Vec<u32> {
     context::current_gpus().to_vec()
@@ -288,7 +304,7 @@ pub fn wait<'a, T: Data>(
 pub mod __private {
     pub use actinic_actors::{
         error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
-        options::{ActorOptions, TaskOptions},
+        options::{ActorOptions, RunSettings, TaskOptions},
         runtime::{
             actor::cell::{CheckpointFns, Hooks, MethodInfo, StateLock},
             supervisor::restart_limit,

@@ -37,6 +37,7 @@ use actinic_actors::{
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
         task::{Object, Task},
         task_registry::Children,
+        wait::OpenWait,
         RemoteObject, WireForm,
     },
 };
@@ -126,6 +127,11 @@ impl<T: Data> ObjectRef<T> {
         self.cell().slot().outcome().is_some()
     }
 
+    /// The object, unless it has a value.
+    pub(crate) fn unless_succeeded(&self) -> Option<Arc<dyn Object>> {
+        (!matches!(self.cell().slot().outcome(), Some(Ok(_)))).then(|| self.as_object())
+    }
+
     /// A copy of the value, if it is ready and needs no decoding.
     #[cfg(feature = "web")]
     #[inline]
@@ -151,8 +157,8 @@ impl<T: Data> ObjectRef<T> {
     /// Waits for the value. If the task has not started, the caller runs it.
     ///
     /// # Errors
-    /// The error of the task, or `Deadlock` if the wait would close a cycle. In a method or constructor of a dead actor, `Cancelled`
-    /// after a second.
+    /// The error of the task, or `Deadlock` if the wait would close a cycle. `Cancelled` if the waiting task is
+    /// [interrupted](crate::is_cancelled).
     pub fn get(&self) -> Result<T, TaskError> {
         self.get_until(None)
     }
@@ -272,7 +278,7 @@ fn read<T: Data>(outcome: &Outcome<T>, deadline: Option<Instant>) -> Result<T, T
             let parts = object.parts().map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?;
             decode(&parts)
         }
-        Err(error) => Err(error.clone()),
+        Err(error) => Err(error.read()),
     }
 }
 
@@ -314,7 +320,7 @@ pub(crate) fn parts_here<T>(slot: &ResultSlot<T>) -> Result<Parts, TaskError> {
         Some(Ok(Stored::InStore(object))) => {
             object.parts().map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) }.into())
         }
-        Some(Err(error)) => Err(error.clone()),
+        Some(Err(error)) => Err(error.read()),
         Some(Ok(Stored::Live(_) | Stored::Remote(_))) | None => {
             let message = "its bytes were requested, but are not on this machine".to_owned();
             Err(TaskErrorKind::ObjectStore { message }.into())
@@ -453,7 +459,7 @@ impl<T: Data> Object for ObjectCell<T> {
     }
 
     fn error(&self) -> Option<TaskError> {
-        self.slot.outcome().and_then(|outcome| outcome.as_ref().err().cloned())
+        self.slot.error()
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
@@ -505,6 +511,7 @@ pub struct GetFuture<T> {
     asked: bool,
     fetching: Option<Arc<Fetching>>,
     waiting: Option<(Registration, Waker)>,
+    open: Option<OpenWait>,
     awaited: PendingAwait,
 }
 
@@ -518,7 +525,7 @@ impl Registration {
     /// Registers `waiter`. `None` if the object is ready.
     pub(crate) fn of(object: Arc<dyn Object>, waiter: Waiter) -> Option<Self> {
         let key = object.register(waiter)?;
-        cancel::on_wait(&object);
+        cancel::on_wait(std::slice::from_ref(&object));
         Some(Self { on: object, key })
     }
 }
@@ -558,6 +565,7 @@ impl<T: Data> GetFuture<T> {
         }
         let waker = cx.waker().clone();
         let registration = Registration::of(object, Waiter::Waker(waker.clone()));
+        self.open = registration.as_ref().and_then(|registration| OpenWait::of_future(&registration.on, &waker));
         self.waiting = registration.map(|registration| (registration, waker));
         self.waiting.is_some()
     }
@@ -568,12 +576,13 @@ impl<T: Data> Future for GetFuture<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        let mut polled = this.poll_ready(cx);
+        let mut polled = this.poll_ready(cx).or_else(|| Some(Poll::Ready(Err(this.open.as_ref()?.error()?))));
         if polled.is_none() && !this.wait_for(this.object.as_object(), cx) {
             let lost = || Poll::Ready(Err(TaskErrorKind::TimedOut { waited: Duration::ZERO }.into()));
             polled = Some(this.poll_ready(cx).unwrap_or_else(lost));
         }
         if let Some(Poll::Ready(ready)) = polled {
+            this.open = None;
             this.awaited.end();
             return Poll::Ready(ready);
         }
@@ -592,7 +601,14 @@ impl<T: Data> IntoFuture for ObjectRef<T> {
     type IntoFuture = GetFuture<T>;
 
     fn into_future(self) -> GetFuture<T> {
-        GetFuture { object: self, asked: false, fetching: None, waiting: None, awaited: PendingAwait::default() }
+        GetFuture {
+            object: self,
+            asked: false,
+            fetching: None,
+            open: None,
+            waiting: None,
+            awaited: PendingAwait::default(),
+        }
     }
 }
 
@@ -605,6 +621,7 @@ impl<T: Data> IntoFuture for &ObjectRef<T> {
             object: self.clone(),
             asked: false,
             fetching: None,
+            open: None,
             waiting: None,
             awaited: PendingAwait::default(),
         }

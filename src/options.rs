@@ -119,6 +119,42 @@ macro_rules! __task_options {
                 self.options.strategy = group_.strategy(bundle_.into());
                 self
             }
+            /// Sets an environment variable of the task's process. Children do not inherit it. It needs a cluster, since
+            /// the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
+            pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
+                $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
+                    settings_.variables.insert(name_.into(), value_.into());
+                });
+                self
+            }
+
+            /// Runs the direct and indirect children of the task in its placement group. Children with a scheduling
+            /// strategy stay outside, and so do named and detached actors.
+            pub fn capture_child_tasks(mut self, captures_: bool) -> Self {
+                $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
+                    settings_.captures = captures_;
+                });
+                self
+            }
+
+            /// On a cluster, the task's process is new, and ends after at most this many tasks. That frees leaked memory,
+            /// also on a GPU. The default, 0, means no limit. It has no effect in an embedded runtime.
+            pub fn max_calls(mut self, calls_: u32) -> Self {
+                $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
+                    settings_.max_calls = ::std::num::NonZeroU32::new(calls_);
+                });
+                self
+            }
+
+            /// If an attempt runs longer, the result is `LimitExceeded`, and the task ends as by `Runtime::force_cancel`.
+            /// It is not retried. The time in the queue does not count.
+            pub fn time_limit(mut self, limit_: ::std::time::Duration) -> Self {
+                $crate::__private::RunSettings::change(&mut self.options.labels, |settings_| {
+                    settings_.time_limit = Some(limit_);
+                });
+                self
+            }
+
             /// For a streaming task: how many objects it may be ahead of its consumer.
             pub fn backpressure(mut self, objects_: usize) -> Self {
                 self.options.backpressure = Some(objects_);
@@ -279,6 +315,33 @@ macro_rules! __actor_options {
                 self.creation.options.strategy = group_.strategy(bundle_.into());
                 self
             }
+            /// Sets an environment variable of the actor's process. Children do not inherit it. It needs a cluster, since
+            /// the threads of an embedded runtime share one environment. All variables together have at most 64 KiB.
+            pub fn env_var(mut self, name_: impl Into<String>, value_: impl Into<String>) -> Self {
+                $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
+                    settings_.variables.insert(name_.into(), value_.into());
+                });
+                self
+            }
+
+            /// Runs the direct and indirect children of the actor in its placement group. Children with a scheduling
+            /// strategy stay outside, and so do named and detached actors.
+            pub fn capture_child_tasks(mut self, captures_: bool) -> Self {
+                $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
+                    settings_.captures = captures_;
+                });
+                self
+            }
+
+            /// Lets an actor without a resource demand share its process with others on a cluster. It starts faster and
+            /// needs less memory. But an abort ends all of them, and `kill` and `restart` cannot end a stuck method.
+            pub fn share_process(mut self, shares_: bool) -> Self {
+                $crate::__private::RunSettings::change(&mut self.creation.options.labels, |settings_| {
+                    settings_.shares_process = shares_;
+                });
+                self
+            }
+
             /// Saves the state after every `calls_` calls. A restart continues from the last saved state. The state can contain
             /// references and handles.
             ///

@@ -4,21 +4,16 @@ pub(crate) mod accepted_work;
 pub(crate) mod cancel_on_drop;
 mod control_store;
 pub(crate) mod group;
+mod refs;
 pub(crate) mod services;
 
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    marker::PhantomData,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{borrow::Cow, collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
 use actinic_actors::{
     core_worker::CoreWorker,
     protocol::NodeStatus,
     runtime::{
-        blocking, cancel,
+        blocking,
         context::{self, Entered},
         counters::RuntimeStats,
         engine::Engine,
@@ -27,6 +22,7 @@ use actinic_actors::{
         start::RunningEngine,
         task::Object,
         task_graph::{graph_of, TaskGraph},
+        wait::WaitKind,
     },
     store::StoreStats,
     supervision::DeadLetter,
@@ -34,6 +30,7 @@ use actinic_actors::{
 use actinic_gcs::{resources::GPU, spec::Lifetime, NodeId, ResourceSet};
 use parking_lot::RwLock;
 
+pub use self::refs::{Cancel, Get};
 use crate::{
     builder::RuntimeBuilder,
     data::Data,
@@ -78,159 +75,6 @@ static RUNNING: RwLock<Vec<std::sync::Weak<RunningEngine>>> = RwLock::new(Vec::n
 
 pub(crate) fn running(node: &Engine) -> Option<Arc<RunningEngine>> {
     RUNNING.read().iter().filter_map(std::sync::Weak::upgrade).find(|running| running.node().tag == node.tag)
-}
-
-/// One or several references, for [`Runtime::get`]: an [`ObjectRef`], a vector, slice or array of them, or a tuple of up to six.
-/// They can be given by value or borrowed.
-pub trait Get {
-    /// The type of the values.
-    type Value;
-    /// Waits for the values.
-    ///
-    /// # Errors
-    /// The first error, in the order of the references.
-    fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError>;
-}
-
-impl<T: Data> Get for &ObjectRef<T> {
-    type Value = T;
-
-    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
-        ObjectRef::get_until(self, deadline)
-    }
-}
-
-/// For closures over iterators of references, such as that of `filter`.
-impl<T: Data> Get for &&ObjectRef<T> {
-    type Value = T;
-
-    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
-        ObjectRef::get_until(self, deadline)
-    }
-}
-
-impl<T: Data> Get for &[ObjectRef<T>] {
-    type Value = Vec<T>;
-
-    fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
-        let all = || ObjectRef::get_all(self, deadline);
-        // This thread may run the tasks itself, so it enters the I/O runtime once for all of them.
-        match context::with_thread(|thread| thread.node.clone()) {
-            Ok(node) if self.len() > 1 => {
-                if node.config.cluster.is_some() {
-                    // The owners answer all requests at the same time.
-                    self.iter().for_each(|object| borrowed::request(&*object.as_object()));
-                }
-                // Entering it would hide the program's own executor, on which no task may run.
-                if context::is_in_executor(&node) {
-                    return all();
-                }
-                context::with_io(&node, all)
-            }
-            _ => all(),
-        }
-    }
-}
-
-impl<T: Data> Get for ObjectRef<T> {
-    type Value = T;
-
-    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
-        Get::get_until(&self, deadline)
-    }
-}
-
-macro_rules! get_list {
-    ($([$($of:tt)*] $refs:ty;)*) => {
-        $(impl<T: Data $($of)*> Get for $refs {
-            type Value = Vec<T>;
-
-            fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
-                self.as_slice().get_until(deadline)
-            }
-        })*
-    };
-}
-
-get_list! {
-    [] Vec<ObjectRef<T>>;
-    [] &Vec<ObjectRef<T>>;
-    [, const N: usize] [ObjectRef<T>; N];
-    [, const N: usize] &[ObjectRef<T>; N];
-}
-
-macro_rules! get_tuple {
-    ($($name:ident $at:tt),+) => {
-        impl<$($name: Get),+> Get for ($($name,)+) {
-            type Value = ($($name::Value,)+);
-
-            fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError> {
-                Ok(($(self.$at.get_until(deadline)?,)+))
-            }
-        }
-
-        impl<$($name: Data),+> Get for &($(ObjectRef<$name>,)+) {
-            type Value = ($($name,)+);
-
-            fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError> {
-                Ok(($(Get::get_until(&self.$at, deadline)?,)+))
-            }
-        }
-    };
-}
-
-get_tuple!(A 0, B 1);
-get_tuple!(A 0, B 1, C 2);
-get_tuple!(A 0, B 1, C 2, D 3);
-get_tuple!(A 0, B 1, C 2, D 3, E 4);
-get_tuple!(A 0, B 1, C 2, D 3, E 4, F 5);
-
-/// A reference or several references, for [`Runtime::cancel`].
-pub trait Cancel {
-    /// Cancels their tasks. Returns whether there was a task to cancel.
-    fn cancel(self) -> bool;
-}
-
-impl<T: Data> Cancel for &ObjectRef<T> {
-    fn cancel(self) -> bool {
-        let object = self.as_object();
-        match object.clone().producer() {
-            Some(task) => {
-                // A result is visible just before its task counts as ended.
-                let had_result = self.has_come();
-                cancel::cancel(&task) && !had_result
-            }
-            None => {
-                object.cancel_children();
-                borrowed::cancel(&*object)
-            }
-        }
-    }
-}
-
-impl<T: Data> Cancel for &[ObjectRef<T>] {
-    fn cancel(self) -> bool {
-        // `count` visits every reference, also after the first task that was cancelled.
-        self.iter().filter(|object| Cancel::cancel(*object)).count() > 0
-    }
-}
-
-impl<T: Data> Cancel for &Vec<ObjectRef<T>> {
-    fn cancel(self) -> bool {
-        self.as_slice().cancel()
-    }
-}
-
-impl<T: Data, const N: usize> Cancel for &[ObjectRef<T>; N] {
-    fn cancel(self) -> bool {
-        self.as_slice().cancel()
-    }
-}
-
-impl<C: Cancel + Copy> Cancel for &C {
-    fn cancel(self) -> bool {
-        (*self).cancel()
-    }
 }
 
 /// The free resources of one node.
@@ -350,7 +194,7 @@ impl Runtime {
         EnterGuard { _entered: context::enter(&self.node), _runtime: PhantomData }
     }
 
-    /// Waits for one or several values. The caller runs tasks that have not started.
+    /// Waits for one or several values. The caller may run tasks that have not started.
     ///
     /// In `async` code, await the reference instead. Within the `block_on` of a tokio runtime, `get` can run another
     /// task, which fails if it starts such a runtime itself. A panic of the value's `Clone` or `Deserialize` unwinds
@@ -377,7 +221,8 @@ impl Runtime {
     /// ```
     ///
     /// # Errors
-    /// The first error in the order of the references, or `Deadlock` if the wait would close a cycle.
+    /// The error of a reference, as soon as any has one. `Deadlock` if the wait is part of a cycle. `Cancelled` if the waiting task is
+    /// [interrupted](crate::is_cancelled).
     pub fn get<G: Get>(&self, refs: G) -> Result<G::Value, TaskError> {
         refs.get_until(None)
     }
@@ -406,7 +251,7 @@ impl Runtime {
     /// number of threads ([`worker_threads_max`](crate::RuntimeBuilder::worker_threads_max)).
     ///
     /// # Errors
-    /// `NoRuntime` if no runtime is running.
+    /// `NoRuntime` if no runtime is running, `Cancelled` if the waiting task is [interrupted](crate::is_cancelled).
     pub fn wait<'a, T: Data>(
         &self,
         refs: impl Into<Cow<'a, [ObjectRef<T>]>>,
@@ -418,12 +263,46 @@ impl Runtime {
         let count = count.min(refs.len());
         if refs.iter().filter(|object| object.has_come()).take(count).count() < count {
             let objects: Vec<Arc<dyn Object>> = refs.iter().map(ObjectRef::as_object).collect();
-            blocking::wait_some(&self.node, &objects, count, deadline);
+            blocking::sleep_for(&self.node, WaitKind::Some, &objects, count, deadline)?;
             // With a short timeout the state of other processes' objects may still be unknown.
             borrowed::catch_up(&objects);
         }
         let ready = refs.extract_if(.., |object| object.has_come()).take(count).collect();
         Ok((ready, refs))
+    }
+
+    /// As [`Runtime::wait`], for references of different types. Returns for each of them whether it is ready.
+    ///
+    /// ```
+    /// # use actinic::prelude::*;
+    /// let rt = Runtime::init()?;
+    /// let number = rt.put(1)?;
+    /// let text = rt.put("one".to_owned())?;
+    /// assert_eq!(rt.wait_any((&number, &text), 1, None)?, [true, true]);
+    /// # Ok::<(), actinic::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Runtime::wait`].
+    pub fn wait_any(
+        &self,
+        refs: impl Get,
+        count: usize,
+        timeout: impl Into<Option<Duration>>,
+    ) -> Result<Vec<bool>, TaskError> {
+        let mut all = Vec::new();
+        refs.each_open(&mut |object| all.push(object));
+        let open: Vec<_> = all.iter().flatten().cloned().collect();
+        let count = count.min(all.len()).saturating_sub(all.len() - open.len());
+        blocking::sleep_for(
+            &self.node,
+            WaitKind::Some,
+            &open,
+            count,
+            timeout.into().and_then(blocking::deadline_after),
+        )?;
+        borrowed::catch_up(&open);
+        Ok(all.iter().map(|object| object.as_ref().is_none_or(|object| object.is_ready())).collect())
     }
 
     /// Returns the references in the order in which their values or errors become ready: as an iterator that blocks, and as a
@@ -475,13 +354,13 @@ impl Runtime {
     /// Cancels the tasks of one or several objects, with all tasks that they have submitted. Returns whether there was a task to
     /// cancel.
     ///
-    /// A task that has not started never runs. A running task is requested to end: it can check
-    /// [`is_cancelled`](crate::is_cancelled), and an `async` one ends at its next `await`. If a task returns a value nevertheless, that
-    /// is its result.
+    /// A task that has not started never runs. The result of a running function is `Cancelled` at once. Its code is interrupted: its
+    /// waits fail, [`is_cancelled`](crate::is_cancelled) is true, and an `async` one ends at its next `await`. A running method is
+    /// interrupted, too. But what it returns is its result, since it may have changed its actor.
     ///
     /// For a task that has ended, the result is `false` even if its children are cancelled. A task that is submitted
-    /// from `tokio::spawn` or another thread is not a child; cancel it through its own reference. If a cancelled task
-    /// waits for a synchronous call that already runs, it gets that result. A cancelled task or call keeps under 1 KiB
+    /// from `tokio::spawn` or another thread is not a child; cancel it through its own reference.
+    /// A cancelled task or call keeps under 1 KiB
     /// until the argument or call that it waits for has ended.
     ///
     /// After the loss of an owner, no cancel reaches a recovery that has begun, or its children. The cancel of a child
@@ -502,6 +381,14 @@ impl Runtime {
     /// ```
     pub fn cancel<C: Cancel>(&self, refs: C) -> bool {
         refs.cancel()
+    }
+
+    /// As [`Runtime::cancel`]. On a cluster, a function that still runs after half a second is killed with its worker, and so are its
+    /// children. Other tasks of that worker run again. An embedded runtime cannot stop code that neither waits nor checks.
+    ///
+    /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
+    pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
+        refs.force()
     }
 
     /// The dynamic task graph: all living tasks, and those of the whole run if

@@ -341,8 +341,8 @@ impl<T: Data> Output for Streaming<T> {
 /// While `futures::StreamExt` is imported, the compiler cannot tell which `next` or `map` is meant. Write
 /// `StreamExt::next(&mut stream).await` or `Iterator::next(&mut stream)`.
 ///
-/// The task runs ahead of its consumer. So if it reads a `Queue`, a drop loses the unread items. The drop ends a wait
-/// for that queue, but interrupts no other blocked `next`.
+/// The task runs ahead of its consumer. So if it reads a `Queue`, a drop loses the unread items. The drop ends the
+/// task's wait for objects or for that queue.
 pub struct ObjectRefStream<T> {
     inner: Arc<Mutex<Inner<T>>>,
     task: Option<Arc<dyn Task>>,
@@ -359,6 +359,9 @@ impl<T> Drop for ObjectRefStream<T> {
         producer.wake();
         // The task may run for long before its next value.
         drop(items);
+        if let Some(head) = self.task.as_ref().map(|task| task.head()) {
+            context::engine_of(head).inspect(|engine| actinic_actors::runtime::wait::interrupt(engine, || [head.id]));
+        }
         // A call of a method runs in any case, since it may change the state of its actor.
         let is_unstarted = |task: &&Arc<dyn Task>| task.head().kind() == TaskKind::Function && !task.head().has_begun();
         if let Some(task) = self.task.as_ref().filter(is_unstarted) {
@@ -371,8 +374,7 @@ impl<T: Data> ObjectRefStream<T> {
     /// Cancels the task of the stream with its children, as [`Runtime::cancel`](crate::Runtime::cancel) does. Returns `false` if the task
     /// has ended.
     ///
-    /// The items so far remain, and the one in progress may still arrive. The error `Cancelled` follows them.
-    /// If the item in progress panics, for example by `unwrap` of a cancelled child, that panic is the last item instead.
+    /// The items so far remain. The error `Cancelled` follows them.
     pub fn cancel(&self) -> bool {
         self.task.as_ref().is_some_and(cancel::cancel)
     }

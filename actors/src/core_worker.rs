@@ -61,6 +61,7 @@ mod relayed;
 pub mod remote_connections;
 mod serialize;
 mod streams;
+mod stuck;
 mod submitted_task;
 mod task_receiver;
 mod task_replies;
@@ -113,16 +114,19 @@ pub use self::{
     queries::NoAnswer,
     received_args::{EncodedArg, ReceivedArg, ReceivedArgs},
     serialize::{PeerEncoder, ReceivedTask},
+    stuck::{end_task_if_stuck, force_at_worker},
 };
 use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     options::MAX_RETRIES_DEFAULT,
     protocol::{
-        ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask, StateMessage,
-        StateUpdate, SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
+        waits::WaitPoint, ActorRequest, ClusterStatus, ExitReport, HelloReply, LeaseEnd, LeaseId, ProcessId, RunTask,
+        StateMessage, StateUpdate, SupervisorCommand, WireArg, WorkerToNode, WorkerToWorker,
     },
     runtime::{
+        actor::AnyActor,
+        cancel,
         cluster_port::{ClusterPort, ConnectionPoller},
         engine::Engine,
         observer::Ending,
@@ -131,6 +135,7 @@ use crate::{
         slot::Latch,
         task::{Task, TaskHead, TaskKind, TaskState},
         threads::leader::PollerState,
+        wait_chain::core::Chains,
     },
     state::Batch,
     supervision::Exit,
@@ -265,6 +270,26 @@ impl ClusterPort for CoreWorker {
 
     fn explain(&self, task: &dyn Task) -> Option<String> {
         Self::explain(self, task)
+    }
+
+    fn runner_of(&self, task: &TaskHead) -> Option<ProcessId> {
+        match task.kind() {
+            _ if task.is_kept_here() || task.state() != TaskState::Running => None,
+            TaskKind::Method(actor) => self.actors.find(actor)?.process_of(task),
+            _ => self.submitter.worker_of(task.id),
+        }
+    }
+
+    fn received(&self, task: TaskId) -> Option<Arc<dyn Task>> {
+        self.receiver.executions(task).pop()
+    }
+
+    fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains> {
+        queries::chains_at(&self, point)
+    }
+
+    fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>) {
+        stuck::end_actor(self, actor);
     }
 
     fn send_batch(&self, batch: &Batch) {
@@ -457,7 +482,7 @@ impl CoreWorker {
             _ if is_done => self.carry_out(self.submitter.on_cancelled()),
             _ => {
                 if let Some(worker) = self.submitter.worker_of(head.id) {
-                    let _ = self.to_process(worker, &WorkerToWorker::Cancel(head.id));
+                    let _ = self.to_process(worker, &stuck::cancel_of(head));
                 }
             }
         }
@@ -550,6 +575,10 @@ impl CoreWorker {
             }
             return effects;
         }
+        if let Some(options) = task.head().options.as_ref().filter(|options| !options.labels.is_empty()) {
+            self.carry_out(self.submitter.on_call(lease, options));
+            self.engine().inspect(|engine| cancel::limit_time(engine, task));
+        }
         let exported = self.export_task(worker, task);
         let refused = match exported {
             Ok(mut run) => {
@@ -598,7 +627,7 @@ impl CoreWorker {
     /// A task or call was sent. If it was cancelled meanwhile, the first [`WorkerToWorker::Cancel`] may have overtaken it.
     fn repeat_cancel(self: &Arc<Self>, to: ProcessId, head: &TaskHead) {
         if head.is_cancelled() {
-            let _ = self.to_process(to, &WorkerToWorker::Cancel(head.id));
+            let _ = self.to_process(to, &stuck::cancel_of(head));
         }
     }
 

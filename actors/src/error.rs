@@ -3,10 +3,16 @@
 //! Every `get` of a result and every dependent task receives the error, so it is cheap to clone. It says what happened, to which
 //! task, on which node, and whether the task may have had effects.
 
-use std::{error::Error, fmt, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    fmt,
+    sync::{atomic::AtomicBool, Arc},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
+mod unread;
 mod value;
 
 use self::value::ErrorValue;
@@ -30,6 +36,8 @@ struct Failure {
     kind: TaskErrorKind,
     value: Option<Arc<ErrorValue>>,
     cause: Option<Cause>,
+    #[serde(skip)]
+    is_unread: AtomicBool,
 }
 
 /// The failure of another task that made a task fail.
@@ -154,7 +162,7 @@ pub enum TaskErrorKind {
         /// The timeout.
         waited: Duration,
     },
-    /// Blocking `get` calls wait for each other in a cycle.
+    /// Tasks or calls wait for each other in a cycle, in a `get` or at an `await`.
     #[error("a cycle of blocking gets: {}", .cycle.join(" -> "))]
     Deadlock {
         /// Each task waits for the next one, and the last for the first.
@@ -254,7 +262,7 @@ impl TaskError {
             }
         }
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
-        Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause }))
+        Self(Arc::new(Failure { kind, value: Some(ErrorValue::new(error)), cause, is_unread: false.into() }))
     }
 
     /// The error of a task that returned this error unchanged.
@@ -271,7 +279,12 @@ impl TaskError {
         }
         let (message, causes) = (of.to_string(), Vec::new());
         let kind = TaskErrorKind::Failed { task: task.to_owned(), node: node.to_owned(), message, causes };
-        Self(Arc::new(Failure { kind, value: None, cause: Some(Cause::PassedOn { of, through, more }) }))
+        Self(Arc::new(Failure {
+            kind,
+            value: None,
+            cause: Some(Cause::PassedOn { of, through, more }),
+            is_unread: false.into(),
+        }))
     }
 
     /// The first failure: that of the innermost task if the error was passed on, otherwise this error.
@@ -347,7 +360,7 @@ impl From<TaskErrorKind> for TaskError {
         if let TaskErrorKind::Codec { message, .. } = &mut kind {
             *message = shortened(message, ERROR_BYTES_MAX);
         }
-        Self(Arc::new(Failure { kind, value: None, cause: None }))
+        Self(Arc::new(Failure { kind, value: None, cause: None, is_unread: false.into() }))
     }
 }
 

@@ -52,6 +52,7 @@ pub mod format;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod gcs;
+pub mod gpus;
 #[cfg(test)]
 mod interleavings;
 pub mod log_rate;

@@ -1,5 +1,7 @@
 //! Options of tasks and actors, with Ray's names.
 
+mod run_settings;
+
 use std::{sync::Arc, time::Duration};
 
 pub use actinic_gcs::spec::{OverflowPolicy, SchedulingStrategy};
@@ -10,6 +12,7 @@ use actinic_gcs::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::run_settings::{GroupContext, RunSettings, Variables};
 use crate::{
     error::TaskError,
     supervision::{Backoff, RestartPolicy},

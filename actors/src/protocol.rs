@@ -28,9 +28,11 @@ pub mod node;
 pub mod objects;
 mod output;
 pub mod placement_groups;
+mod query;
 pub mod run_dir;
 mod trace;
 mod value;
+pub mod waits;
 pub mod workload;
 
 pub use self::objects::{Locator, StoredId};
@@ -47,6 +49,7 @@ pub use self::{
         SpilledDemand,
     },
     output::WorkerOutput,
+    query::{DrainStep, Query, QueryResult, WorkReport},
     trace::TraceContext,
     value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
@@ -317,6 +320,8 @@ pub enum WorkerToNode {
     State(StateMessage),
     /// The sender has a direct connection to a process of this other node, and needs the notice of its end.
     Uses(NodeId),
+    /// User code of the sender does not end: kill the sender, for this reason.
+    Stuck(String),
 }
 
 /// From a node to one of its drivers or workers.
@@ -527,7 +532,7 @@ pub struct RunTask {
     pub args: Vec<WireArg>,
     /// Indices of the GPUs assigned to the task.
     pub gpus: Vec<u32>,
-    /// Whether the task demands a CPU or a part of one. While it waits, its worker can run other tasks there.
+    /// Whether the worker can run the task's children on the task's CPU, while it waits.
     pub has_cpu: bool,
     /// Whether it runs beside other tasks of its worker, which wait. It takes no CPU permit. For a call: whether it is essential.
     pub is_additional: bool,
@@ -697,64 +702,10 @@ pub enum WorkerToWorker {
         number: u64,
         result: QueryResult,
     },
-}
-
-/// A query to the owner of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Query {
-    /// A barrier: the answer follows all existing values that were requested before.
-    Ready,
-    /// Why an object does not exist yet.
-    Explain(ObjectId),
-    /// Cancels the task that creates an object, and its child tasks.
-    Cancel(ObjectId),
-    /// Requests a reference to an actor of the receiver, if a handle to it exists.
-    HoldActor {
-        actor: ActorId,
-        /// Whether the sender has sent a handle to another process.
-        has_lent: bool,
-    },
-    /// Requests a reference to an actor of the receiver, if it lives. Pending calls are enough.
-    FindActor(ActorId),
-    /// What the process still does for a job, with the step that the drain of its driver has reached.
-    Work(JobId, Option<DrainStep>),
-    /// To the host of an actor: whether the actor has ended there, or will.
-    HasEnded(ActorId),
-}
-
-/// The steps of `Runtime::drain` in which workers take part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DrainStep {
-    /// Repeating timers and reminders stop, and subscriptions end.
-    StopSources,
-    /// Idle entities are passivated, while all hosts still take the messages of their hooks.
-    Passivate,
-}
-
-/// What a process still does for a job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkReport {
-    /// Whether a task or call has not ended.
-    pub is_busy: bool,
-    /// The number of tasks and calls that it has submitted.
-    pub submitted: u64,
-    /// The other processes that it knows.
-    pub known: Vec<ProcessId>,
-}
-
-/// The answer to a [`Query`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QueryResult {
-    /// All existing values that were requested before have been sent.
-    Ready,
-    /// Why the object does not exist yet.
-    Explained(String),
-    /// Whether there was a task to cancel.
-    Cancelled(bool),
-    /// The reference that counts the actor's handles, which the receiver must release. None if the actor has no handle.
-    HeldActor(Option<ObjectId>),
-    Work(WorkReport),
-    HasEnded(bool),
+    /// As [`WorkerToWorker::Cancel`] for a function. If it does not end, its process does.
+    ForceCancel(TaskId),
+    /// The host of an actor is about to end, and has not started these calls. They can be sent to the next one.
+    NotStarted(ActorId, Vec<TaskId>),
 }
 
 impl WorkerToWorker {

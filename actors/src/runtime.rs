@@ -62,6 +62,8 @@ mod task_head;
 pub mod task_registry;
 pub mod thread_origin;
 pub mod threads;
+pub mod wait;
+pub mod wait_chain;
 pub mod wait_graph;
 
 // For `super::sync` in the files that `interleavings.rs` compiles a second time.

@@ -21,6 +21,10 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
     "label_selector",
     "fallback",
     "backpressure",
+    "env_var",
+    "capture_child_tasks",
+    "max_calls",
+    "time_limit",
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
@@ -65,6 +69,9 @@ pub(crate) const OF_ACTORS: &[&str] = &[
     "fallback",
     "checkpoint_every",
     "replay_calls",
+    "env_var",
+    "capture_child_tasks",
+    "share_process",
     "in_process",
 ];
 

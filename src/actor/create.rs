@@ -12,13 +12,13 @@ use actinic_actors::{
     data::codec,
     error::{sentence, TaskError, TaskErrorKind},
     gcs::client::GcsError,
-    options::{ActorOptions, Lifetime, SchedulingStrategy},
+    options::{ActorOptions, GroupContext, Lifetime, RunSettings, SchedulingStrategy},
     runtime::{
         actor::{
             cell::{ActorParts, OnChildDeath},
             ActorCell, AnyActor, CheckpointFns, Extras,
         },
-        context::{self, ThreadState},
+        context::{self, group, ThreadState},
         counters::Count,
         engine::Engine,
         resource_scheduler::invalid_demand,
@@ -90,7 +90,7 @@ pub fn create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> A::Handle 
 ///
 /// # Errors
 /// If the name is taken, the demand can never be met, an option is invalid, or no runtime is running.
-pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result<A::Handle> {
+pub fn try_create<A: ActorClass>(args: A::Args, mut creation: Creation<A>) -> Result<A::Handle> {
     check::<A>(&creation)?;
     context::with_thread(|thread| {
         let node = &thread.node;
@@ -99,6 +99,16 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         {
             let hint = "it belongs to another runtime; call `enter` on that runtime first".to_owned();
             return Err(Error::Setting { name: "supervisor", value: id.to_string(), hint });
+        }
+        let is_local = creation.is_in_process || A::IS_IN_PROCESS;
+        let ActorOptions { strategy, labels, name, lifetime, .. } = &mut creation.options;
+        if let Some(hint) = RunSettings::of(labels).refusal(node.config.cluster.is_some() && !is_local) {
+            return Err(Error::Setting { name: "env_var", value: A::NAME.to_owned(), hint });
+        }
+        if let Some(capturing) =
+            group::capturing().filter(|_| !is_local && name.is_none() && *lifetime == Lifetime::Job)
+        {
+            group::capture(capturing, strategy, labels);
         }
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
@@ -113,7 +123,7 @@ pub fn try_create<A: ActorClass>(args: A::Args, creation: Creation<A>) -> Result
         let ends_with_job = creation.options.lifetime == Lifetime::Job || node.config.cluster.is_none();
         let stops_in_order = ends_with_job && (is_supervised || A::HOOKS.stopping.is_some());
         let (parent, task) = context::next_child(node);
-        let handle = match CoreWorker::of(node).filter(|_| !creation.is_in_process && !A::IS_IN_PROCESS) {
+        let handle = match CoreWorker::of(node).filter(|_| !is_local) {
             Some(core) => remote::create::<A>(&core, thread, (parent, task), args, &creation)?,
             None => create_here::<A>(thread, (parent, task), args, creation)?,
         };
@@ -193,7 +203,7 @@ fn create_here<A: ActorClass>(
     let namespace = options.namespace.clone().unwrap_or_else(|| node.config.namespace.clone());
     let name = options.name.clone();
     let is_on_cluster = node.config.cluster.is_some();
-    if is_on_cluster && (demand_options(&options).is_some() || !options.labels.is_empty()) {
+    if is_on_cluster && (demand_options(&options).is_some() || !RunSettings::conditions(&options.labels).is_empty()) {
         let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
         return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", A::NAME)));
     }
@@ -206,6 +216,7 @@ fn create_here<A: ActorClass>(
     let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
     let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
     let head = TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
+    group::enter(&head, GroupContext::of(&options.strategy, &options.labels));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
     let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());

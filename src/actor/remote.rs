@@ -21,7 +21,7 @@ use actinic_actors::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
     gcs::client::{GcsError, GcsPort},
-    options::{ActorOptions, Lifetime, OverflowPolicy, RestartOptions, SchedulingStrategy},
+    options::{ActorOptions, GroupContext, Lifetime, OverflowPolicy, RestartOptions, SchedulingStrategy},
     panics::{self, Contained, Panic},
     protocol::{HostActor, NewActor, ProcessId, WireActor, WireArg},
     runtime::task::TaskEncoder,
@@ -403,6 +403,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     let kind = TaskKind::Creation(spec.id);
     let head = TaskHead::new(spec.creation_task, parent, &A::NAME, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
+    context::group::enter(&head, GroupContext::of(&options.strategy, &options.labels));
     if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

@@ -204,6 +204,14 @@ impl ClusterBuilder {
         self
     }
 
+    /// How many actors without a resource demand get a process of their own on a node. Further ones share processes. The default is
+    /// 4 for each CPU, and at least 16.
+    #[must_use]
+    pub fn actor_processes(mut self, processes: usize) -> Self {
+        self.options.actor_processes = Some(processes);
+        self
+    }
+
     /// How long a paused or unreachable node counts as alive: 13 seconds by default, and at least 4.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {

@@ -165,6 +165,12 @@ impl NodeBuilder {
         self.with(|launch| launch.options.gcs_wait = Some(wait))
     }
 
+    /// How many actors without a resource demand get a process of their own on a node. Further ones share processes. The default is
+    /// 4 for each CPU, and at least 16.
+    pub fn actor_processes(self, processes: usize) -> Self {
+        self.with(|launch| launch.options.actor_processes = Some(processes))
+    }
+
     /// How long the node's replica waits for a silent leader: from 100 ms to a quarter of the lease, and 200 ms by default.
     pub fn election_timeout(self, timeout: Duration) -> Self {
         self.with(|launch| launch.options.election_timeout = timeout)

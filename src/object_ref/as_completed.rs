@@ -13,6 +13,7 @@ use actinic_actors::{
         blocking,
         context::{self, PendingAwait},
         slot::{Dependent, Latch, Waiter},
+        wait::{self, WaitKind},
     },
 };
 use futures::Stream;
@@ -100,11 +101,18 @@ impl<T: Data, W> Completions<T, W> {
     /// Waits for the next reference. `None` if there are no more.
     pub(crate) fn next(&mut self) -> Option<(ObjectRef<T>, W)> {
         while !self.refs.is_empty() && !self.wait(None) {}
-        let index = self.ready.lock().indices.pop_front()?;
-        self.hand_out(index)
+        let index = self.ready.lock().indices.pop_front();
+        if let Some(index) = index {
+            return self.hand_out(index);
+        }
+        // The task is interrupted: it gets a reference that is not ready, and the `get` of that fails.
+        let (index, _) = self.refs.iter().next_back()?;
+        let next = self.hand_out(index);
+        self.ready.lock().indices.retain(|ready| *ready != index);
+        next
     }
 
-    /// Waits for a ready reference, but not after `deadline`. Returns whether there is one.
+    /// Waits for a ready reference, but not after `deadline`. Returns whether [`Completions::next`] returns at once.
     pub(crate) fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
         let mut ready = self.ready.lock();
         if !ready.indices.is_empty() {
@@ -112,9 +120,13 @@ impl<T: Data, W> Completions<T, W> {
         }
         let signal = ready.signal.insert(Latch::after(1)).clone();
         drop(ready);
-        if context::with_thread(|thread| blocking::sleep_on(&thread.node, &signal, deadline)).is_err() {
+        // A list of all would make a loop over them quadratic. So the wait has one, and is left out of the search for deadlocks.
+        let sample = || self.refs.iter().next_back().map(|(_, (object, ..))| object.as_object()).into_iter().collect();
+        match context::with_thread(|thread| wait::sleep(&thread.node, WaitKind::Next, sample, &signal, deadline)) {
+            Ok(Ok(_)) => {}
+            Ok(Err(_interrupted)) => return true,
             // Without a runtime every reference is ready, or gets an error when another process ends.
-            let _ = signal.wait_until(deadline);
+            Err(_) => _ = signal.wait_until(deadline),
         }
         self.has_next()
     }

@@ -61,7 +61,7 @@ impl<T: Data> Object for RemoteArg<T> {
     }
 
     fn error(&self) -> Option<TaskError> {
-        self.slot.outcome().and_then(|outcome| outcome.as_ref().err().cloned())
+        self.slot.error()
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
@@ -121,7 +121,7 @@ impl<T: Data> Object for BorrowedObject<T> {
     }
 
     fn error(&self) -> Option<TaskError> {
-        self.slot.outcome().and_then(|outcome| outcome.as_ref().err().cloned())
+        self.slot.error()
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
@@ -196,8 +196,8 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
 }
 
 /// Requests the owner of an object to cancel its task. Returns whether there was one.
-pub(crate) fn cancel(object: &dyn Object) -> bool {
-    let answer = ask(object, Query::Cancel);
+pub(crate) fn cancel(object: &dyn Object, is_forced: bool) -> bool {
+    let answer = ask(object, if is_forced { Query::ForceCancel } else { Query::Cancel });
     // Without an answer the owner is lost, and a recovery would run the task.
     if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
         borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.cancel_origin(borrowed.wire().id));

@@ -1,18 +1,19 @@
 //! Remote functions: how a call becomes a task.
 
-use std::{marker::PhantomData, sync::Arc, time::Duration};
+use std::{marker::PhantomData, sync::Arc};
 
 use actinic_actors::{
     core_worker::CoreWorker,
     core_worker::{Importer, ReceivedArgs, ReceivedTask},
-    error::TaskError,
-    options::TaskOptions,
+    error::{TaskError, TaskErrorKind},
+    options::{GroupContext, RunSettings, TaskOptions},
     protocol::RunTask,
     runtime::{
-        blocking, context,
+        blocking, cancel,
+        context::{self, group},
         engine::Engine,
         resource_scheduler::invalid_demand,
-        task::{Grant, Object, Task, TaskKind},
+        task::{Grant, Object, Task, TaskHead, TaskKind},
     },
 };
 use actinic_gcs::FunctionId;
@@ -99,7 +100,7 @@ impl<F: Function> Invoke for FunctionCall<F> {
             return inflight.poll_claimed();
         }
         let may_lack_arguments = cell.head.dependencies().is_some() && node.config.cluster.is_some();
-        if may_lack_arguments && !fetch_arguments(&*cell, node) {
+        if may_lack_arguments && !fetch_arguments(cell.clone(), node) {
             cell.release_args();
             return cell.end_without_retry(node, cell.head.cancelled_error());
         }
@@ -111,6 +112,9 @@ impl<F: Function> Invoke for FunctionCall<F> {
         };
         let gpus = cell.head.grant().map(|grant| grant.gpus.clone());
         let task: Arc<dyn Task> = cell.clone();
+        if cell.head.options.is_some() {
+            cancel::limit_time(node, &task);
+        }
         node.observer.on_start(&cell.head);
         context::begin_task(task, gpus);
         match cell.run_body(node, || F::run(params)) {
@@ -146,6 +150,12 @@ impl<F: Function> Invoke for FunctionCall<F> {
         if node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver()) {
             return false;
         }
+        // A crash here would end the parent, and its retry would run this task again.
+        let runs_once = || cell.head.options.as_ref().is_some_and(|options| options.max_retries == Some(0));
+        let is_retry = || context::current_task().is_some_and(|parent| parent.head().attempts() > 0);
+        if node.config.cluster.is_some() && (runs_once() || is_retry()) {
+            return false;
+        }
         // An embedded runtime starts a task without a demand at once.
         let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
         // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
@@ -169,34 +179,56 @@ impl<F: Function> Invoke for FunctionCall<F> {
 
 /// Waits until the large arguments of a task that runs at its owner are on this machine. The recovery of a lost one can take any time.
 /// Returns `false` if the task is cancelled meanwhile.
-fn fetch_arguments(task: &dyn Task, node: &Arc<Engine>) -> bool {
-    const CHECK_EVERY: Duration = Duration::from_millis(100);
-    task.each_dependency(&mut |object| {
-        let Some(remote) = object.remote().filter(|_| !task.head().is_cancelled()) else { return };
-        let fetching: Arc<dyn Object> = remote.fetch();
-        let wait = || blocking::wait_ready(node, &fetching, blocking::deadline_after(CHECK_EVERY));
-        while !task.head().is_cancelled() && wait().is_err_and(|error| error.is_timeout()) {}
-    });
+fn fetch_arguments(task: Arc<dyn Task>, node: &Arc<Engine>) -> bool {
+    let mut fetches: Vec<Arc<dyn Object>> = Vec::new();
+    task.each_dependency(&mut |object| fetches.extend(object.remote().map(|remote| remote.fetch() as _)));
+    // In the frame of the task, so that its cancel ends the wait. It finds other errors when it reads the arguments.
+    context::begin_task(task.clone(), None);
+    let _ = blocking::wait_all(node, &fetches, None);
+    context::end_task();
     !task.head().is_cancelled()
 }
 
+/// Whether the worker of a task may run the task's children under its lease. The crash of a child then costs the parent an attempt,
+/// so the parent needs a retry, in which its children run elsewhere. Children must not see its variables, either.
+pub(super) fn hosts_children(task: &TaskHead) -> bool {
+    let allows = |options: &TaskOptions| {
+        options.has_cpu() && options.max_retries != Some(0) && RunSettings::of(&options.labels).variables.is_empty()
+    };
+    task.attempts() == 0 && task.options.as_deref().is_none_or(allows)
+}
+
+/// The error of a task that can never run with these options.
+fn refusal(node: &Engine, function: &str, options: &TaskOptions) -> Option<TaskError> {
+    let name = options.name.as_deref().unwrap_or(function);
+    match (RunSettings::of(&options.labels).refusal(node.config.cluster.is_some()), &node.config.cluster) {
+        (Some(reason), _) => {
+            Some(TaskErrorKind::Infeasible { task: name.to_owned(), demand: "variables".to_owned(), reason }.into())
+        }
+        (None, None) => node.scheduler.refusal(name, options),
+        (None, Some(_)) => invalid_demand(name, &options.resources()),
+    }
+}
+
 /// Submits a call of `F`.
-pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
+pub fn submit<F: Function>(args: F::Args, mut options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
+    if let Some(capturing) = group::capturing() {
+        let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
+        group::capture(capturing, strategy, labels);
+    }
     let num_returns = options.as_ref().and_then(|options| options.num_returns);
     let submitted = context::with_thread(|thread| {
-        let refused = match &options {
-            Some(options) if !options.is_plain() => {
-                let name = options.name.as_deref().unwrap_or(F::NAME);
-                match &thread.node.config.cluster {
-                    None => thread.node.scheduler.refusal(name, options),
-                    Some(_) => invalid_demand(name, &options.resources()),
-                }
-            }
-            _ => None,
-        };
+        let refused = options
+            .as_deref()
+            .filter(|options| !options.is_plain())
+            .and_then(|options| refusal(&thread.node, F::NAME, options));
         let cell = TaskCell::<FunctionCall<F>>::new(thread, &F::NAME, TaskKind::Function, args, options, |_| {
             FunctionCall(PhantomData)
         });
+        group::enter(
+            &cell.head,
+            cell.head.options.as_ref().and_then(|options| GroupContext::of(&options.strategy, &options.labels)),
+        );
         let refs = F::Out::refs(&cell);
         let task: Arc<dyn Task> = cell;
         match refused {
@@ -207,7 +239,7 @@ pub fn submit<F: Function>(args: F::Args, options: Option<Arc<TaskOptions>>) -> 
                 thread.node.submit(task, thread);
                 // A cancellation may have listed the children just before this one was added.
                 if let Some(task) = child.filter(|_| context::is_cancelled()) {
-                    actinic_actors::runtime::cancel::cancel(&task);
+                    cancel::cancel(&task);
                 }
             }
             Some(error) => task.fail(error),
@@ -237,6 +269,7 @@ pub fn import<F: Function>(args: ReceivedArgs<'_>, mut run: RunTask) -> Result<R
     let cell = TaskCell::<FunctionCall<F>>::imported(&run, (&F::NAME, kind), Some(args), options, || {
         FunctionCall(PhantomData)
     });
+    group::enter(&cell.head, run.group());
     if !gpus.is_empty() {
         cell.head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

@@ -346,9 +346,15 @@ impl<K: Invoke> TaskCell<K> {
         TaskErrorKind::ActorUnavailable { actor, method: self.head.function().to_string(), reason }.into()
     }
 
+    /// Whether it is a cancelled function. Its value may be partial.
+    fn is_cut_short(&self) -> bool {
+        self.head.is_cancelled() && self.head.kind() == TaskKind::Function
+    }
+
     /// Stores the result of user code.
     fn fill(&self, node: &Arc<Engine>, given: Given<<K::Out as Output>::Value>) -> Result<(), TaskError> {
         match given {
+            Ok(_) if self.is_cut_short() => Err(self.head.cancelled_error()),
             Ok(value) => self.out.fill(node, self.head.id, value),
             Err(error) => Err(self.failed(node, error)),
         }
@@ -372,6 +378,7 @@ impl<K: Invoke> TaskCell<K> {
     ) -> Result<(), TaskError> {
         let mut filled = pin!(async {
             match future.await {
+                Ok(_) if self.is_cut_short() => Err(self.head.cancelled_error()),
                 Ok(value) => self.out.fill_async(node, self.head.id, value).await,
                 Err(error) => Err(self.failed(node, error)),
             }
@@ -416,7 +423,7 @@ impl<K: Invoke> TaskCell<K> {
         node.observer.on_end(&self.head, Ending::Failed(&error));
         K::on_error(self, &error);
         self.let_go_of_future();
-        self.out.fail(error);
+        self.fail_results(error);
         self.close(node);
     }
 
@@ -555,7 +562,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         let error = after_earlier_attempts(&self.head, error);
         observer::on_failed(&self.head, &error);
         K::on_error(self, &error);
-        self.out.fail(error);
+        self.fail_results(error);
         self.head.finish();
         // Also that of an earlier attempt, if the call was to run again.
         let inflight = self.head.future().and_then(|future| future.lock().take());
@@ -564,6 +571,13 @@ impl<K: Invoke> Task for TaskCell<K> {
         }
         K::failed(self);
         self.drop_args();
+    }
+
+    fn fail_results(&self, error: TaskError) {
+        if !self.head.is_kept_here() && context::engine_of(&self.head).is_some() {
+            error.mark_unread();
+        }
+        self.out.fail(error);
     }
 
     fn on_unanswered(self: Arc<Self>, error: TaskError) {
@@ -646,7 +660,7 @@ impl<K: Invoke> Task for TaskCell<K> {
             num_returns,
             args,
             gpus: Vec::new(),
-            has_cpu: self.head.options.as_ref().is_none_or(|options| options.has_cpu()),
+            has_cpu: super::function::hosts_children(&self.head),
             is_additional: self.head.is_essential(),
             name: self.head.options.as_ref().and_then(|options| options.name.clone()),
             inputs: self
@@ -662,6 +676,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         Some(exported.map(|args| {
             let mut run = Box::new(run(args));
             run.add_trace_context(self.head.trace_context());
+            run.add_group(self.head.group());
             run
         }))
     }
@@ -689,6 +704,9 @@ impl<K: Invoke> Task for TaskCell<K> {
             return;
         }
         group::cancel_unplaced(&self.head);
+        if let Some(cluster) = self.cluster().filter(|_| self.head.is_forced() && self.is_cut_short()) {
+            actinic_actors::core_worker::end_task_if_stuck(&cluster, &(self.clone() as _));
+        }
         // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
         let inflight = self.head.future_or_default().lock().clone();
         if let Some(inflight) = inflight {
@@ -709,7 +727,7 @@ impl<T: Data, K: Invoke<Out = Single<T>>> Object for TaskCell<K> {
     }
 
     fn error(&self) -> Option<TaskError> {
-        self.out.0.outcome().and_then(|outcome| outcome.as_ref().err().cloned())
+        self.out.0.error()
     }
 
     fn register(&self, waiter: Waiter) -> Option<WaiterKey> {

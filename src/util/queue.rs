@@ -11,12 +11,7 @@ use std::{
 use actinic_actors::{
     data::codec::{self, AnyRef, Measured},
     error::TaskErrorKind,
-    runtime::{
-        blocking, context,
-        engine::INLINE_BYTES_MAX,
-        polling,
-        task::{Task, TaskKind},
-    },
+    runtime::{blocking, context, engine::INLINE_BYTES_MAX, polling, wait},
 };
 use actinic_gcs::TaskId;
 use actinic_macros::remote;
@@ -287,40 +282,16 @@ fn wait_unless_cancelled<T: Data>(
         return answer_of(&operation(timeout.or(Some(Duration::ZERO))));
     }
     let call = operation(timeout);
-    if context::is_cancelled() {
+    if actinic::is_cancelled() || (call.get().is_err() && !call.has_come()) {
         Cancel::cancel(&call);
     }
-    let can_be_abandoned = |task: &dyn Task| {
-        task.stream().is_some() || matches!(task.head().kind(), TaskKind::Method(_) | TaskKind::Creation(_))
-    };
-    if let Some(task) = context::current_task().filter(|task| can_be_abandoned(&**task)) {
-        wait_unless_abandoned(&*task, &call);
-    }
-    call.get()
+    // It may have taken an item that must be restored.
+    answer_of(&call)
 }
 
-/// Waits for `call`, and cancels it if the actor of `task` is killed or its stream is dropped. The task keeps its resources until it returns.
-fn wait_unless_abandoned<T: Data>(task: &dyn Task, call: &ObjectRef<T>) {
-    const CHECK_EVERY: Duration = Duration::from_millis(200);
-    // Runs the call on this thread if possible, and does not wait. A wait with a timeout would leave it to another thread.
-    let _ = blocking::help_or_wait(|| call.as_object(), || true, None);
-    let is_waiting = || !call.has_come() && call.get_timeout(CHECK_EVERY).is_err_and(|error| error.is_timeout());
-    if !is_waiting() {
-        return;
-    }
-    // One loan of the task's CPU for the rest of the wait.
-    crate::block_in_place(|| while !task.is_abandoned() && is_waiting() {});
-    if task.is_abandoned() {
-        Cancel::cancel(call);
-        // It may have taken an item that must be restored.
-        let _ = answer_of(call);
-    }
-}
-
-/// As [`ObjectRef::get`], but also a dead actor waits until the call has ended.
+/// As [`ObjectRef::get`], but also an interrupted task waits until the call has ended.
 fn answer_of<T: Data>(call: &ObjectRef<T>) -> Result<T, TaskError> {
-    while call.get().is_err_and(|error| error.is_cancelled()) && !call.has_come() {}
-    call.get()
+    wait::uninterrupted(|| call.get())
 }
 
 /// An `async` operation, which is undone if its future is dropped before it has ended.
@@ -447,11 +418,11 @@ impl<T: Data> Queue<T> {
         let item = item.ok_or(QueueError::Empty)?;
         // A kill does not interrupt a synchronous method.
         if let Some(call) = context::current_task().filter(|task| task.is_abandoned()) {
-            self.actor.restore(Some(item)).get()?;
+            answer_of(&self.actor.restore(Some(item)))?;
             return Err(call.head().cancelled_error().into());
         }
         match item {
-            Item::Object(object) => Ok(Self::object(object)?.get()?),
+            Item::Object(object) => Ok(answer_of(&Self::object(object)?)?),
             Item::Value(encoded) => Self::decode(&encoded),
         }
     }

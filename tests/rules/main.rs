@@ -8,6 +8,8 @@ mod lives;
 mod owners;
 #[path = "../support/processes.rs"]
 mod processes;
+mod waits;
+mod workers;
 
 /// Runs each function embedded with four CPUs, and on two nodes with two CPUs each.
 macro_rules! both {
@@ -29,6 +31,13 @@ macro_rules! both {
     };
 }
 use both;
+
+/// The result of a task, which must come.
+fn result<G: actinic::Get>(refs: G) -> Result<G::Value, TaskError> {
+    let result = Runtime::current().unwrap().get_timeout(refs, processes::PATIENCE / 4);
+    assert!(!result.as_ref().is_err_and(TaskError::is_timeout), "it hangs");
+    result
+}
 
 /// Starts nodes with these resources, and connects to the first one.
 fn cluster(nodes: &[&[(&str, f64)]]) -> (Cluster, Runtime) {

@@ -104,6 +104,10 @@ impl QueuedCall for PendingCall {
         self.task.head().is_essential()
     }
 
+    fn put_back(&self) -> bool {
+        !self.is_claimed && self.task.head().put_back()
+    }
+
     fn was_lost(&self) -> bool {
         self.task.head().attempts() > 0
     }
@@ -578,6 +582,11 @@ impl RemoteActor {
         if let Some(core) = self.core.upgrade() {
             core.to_actor_manager(managing_node, ActorRequest::Paused { actor: self.id(), round });
         }
+    }
+
+    /// The host is about to end, and has not started these calls.
+    pub(super) fn on_not_started(&self, calls: Vec<TaskId>) {
+        self.inner.lock().core.on_not_started(calls);
     }
 
     /// The host has not run a call, because the actor had ended.

@@ -618,6 +618,7 @@ impl CoreWorker {
         let Some(node) = self.engine() else { return };
         if let Some(cell) = node.actors.get(actor) {
             cell.crash(reason);
+            super::stuck::end_actor(self, &cell);
         }
     }
 

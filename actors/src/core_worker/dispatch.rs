@@ -88,6 +88,13 @@ impl CoreWorker {
             WorkerToWorker::Credit(task, credit) => self.on_credit(from, task, credit),
             WorkerToWorker::Item { task, index, outcome } => self.on_item(from, task, index, outcome),
             WorkerToWorker::Cancel(task) => self.cancel_here(task),
+            WorkerToWorker::ForceCancel(task) => {
+                self.receiver.executions(task).iter().for_each(|task| task.head().mark_forced());
+                self.cancel_here(task);
+            }
+            WorkerToWorker::NotStarted(actor, calls) => {
+                _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))
+            }
             WorkerToWorker::HasChildren(task) => self.remember_worker(task, from),
             WorkerToWorker::Call(actor, run) => self.run_call(from, actor, *run),
             WorkerToWorker::Answer { actor, task, outcomes } => {

@@ -18,17 +18,31 @@ use super::{reference_counter::ReferenceEffect, CoreWorker};
 use crate::{
     core_worker::actor_client::RemoteActor,
     net::session::DELAY_MS_MAX,
-    protocol::ActorStatus,
+    protocol::{
+        waits::{Awaited, WaitPoint},
+        ActorStatus,
+    },
     protocol::{DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
-    runtime::{blocking, cancel, explain::explain, slot::Latch, task::TaskState, task_registry},
+    runtime::{
+        blocking, cancel,
+        explain::explain,
+        slot::Latch,
+        task::TaskState,
+        task_registry,
+        wait_chain::{core::Chains, local_chains},
+    },
 };
 
 /// The thread that reads the connection answers, so running tasks do not delay the answer.
 fn time_limit(query: Query) -> Duration {
     match query {
-        Query::Ready | Query::Explain(_) | Query::Work(..) | Query::HasEnded(_) => Duration::from_secs(2),
+        Query::Ready | Query::Explain(_) | Query::Work(..) | Query::Waits(_) | Query::HasEnded(_) => {
+            Duration::from_secs(2)
+        }
         // Without the answer, the caller would get a wrong result.
-        Query::Cancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => Duration::from_millis(DELAY_MS_MAX),
+        Query::Cancel(_) | Query::ForceCancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => {
+            Duration::from_millis(DELAY_MS_MAX)
+        }
     }
 }
 
@@ -219,9 +233,10 @@ impl CoreWorker {
         let object = |id| self.references.object(id);
         let result = match query {
             Query::Ready => QueryResult::Ready,
-            Query::Cancel(id) => {
+            Query::Cancel(id) | Query::ForceCancel(id) => {
+                let cancel = if query == Query::Cancel(id) { cancel::cancel } else { cancel::force };
                 let task = object(id).and_then(|object| object.producer());
-                QueryResult::Cancelled(task.is_some_and(|task| cancel::cancel(&task)))
+                QueryResult::Cancelled(task.is_some_and(|task| cancel(&task)))
             }
             Query::HoldActor { actor, has_lent } => QueryResult::HeldActor(self.hold_actor_for(from, actor, has_lent)),
             Query::FindActor(actor) => QueryResult::HeldActor(self.find_actor_for(from, actor)),
@@ -229,6 +244,11 @@ impl CoreWorker {
             Query::Explain(id) => {
                 let (Some(node), Some(object)) = (self.engine(), object(id)) else { return };
                 return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
+            }
+            Query::Waits(start) => {
+                return self.answer_later(from, number, move |core| {
+                    QueryResult::Waits(chains_here(core, start).into_iter().collect())
+                });
             }
             Query::HasEnded(actor) => {
                 return self.answer_later(from, number, move |core| QueryResult::HasEnded(core.has_ended_here(actor)));
@@ -249,4 +269,24 @@ impl CoreWorker {
             let _ = core.to_process_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
         });
     }
+}
+
+fn chains_here(core: &CoreWorker, start: Awaited) -> Chains {
+    let object = match start {
+        Awaited::Object(id) => core.references.object(id),
+        Awaited::Task(_) => None,
+    };
+    core.engine().map(|engine| local_chains(&engine, start, object)).unwrap_or_default()
+}
+
+/// What a task or object waits for within its process.
+pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> Option<Chains> {
+    if process == core.me() {
+        return Some(chains_here(core, start));
+    }
+    let ask = |query| core.query(&[(process, query)]).pop().flatten();
+    // A process of another job may be a build without the second query. It reports no work for this job.
+    ask(Query::Work(core.hello.code.job, None)).filter(|work| *work != QueryResult::Work(WorkReport::default()))?;
+    let QueryResult::Waits(chains) = ask(Query::Waits(start))? else { return None };
+    Some(chains.into_iter().collect())
 }

@@ -45,6 +45,9 @@ impl CoreWorker {
                 stream.on_credit(credit, Arc::new(send));
             }
         }
+        if let Some(engine) = self.engine().filter(|_| credit.is_over) {
+            crate::runtime::wait::interrupt(&engine, || [task]);
+        }
     }
 
     pub(super) fn on_item(self: &Arc<Self>, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome) {

@@ -6,6 +6,7 @@ use actinic_gcs::TaskId;
 
 use crate::{
     core_worker::{objects::locality::inputs_of, task_submitter::core::QueuedTask},
+    options::RunSettings,
     protocol::workload::InputBytes,
     runtime::task::{Task, TaskState},
 };
@@ -33,8 +34,13 @@ impl QueuedTask for SubmittedTask {
     fn runs_alone(&self) -> bool {
         let head = self.0.head();
         // Tasks with a GPU take no CPU permit in the worker, so they would run at the same time.
-        let by_options =
-            head.options.as_ref().is_some_and(|options| options.max_retries == Some(0) || options.has_gpu());
+        let by_options = head.options.as_ref().is_some_and(|options| {
+            let settings = RunSettings::of(&options.labels);
+            options.max_retries == Some(0)
+                || options.has_gpu()
+                || settings.max_calls.is_some()
+                || settings.time_limit.is_some()
+        });
         by_options || head.is_suspect()
     }
 

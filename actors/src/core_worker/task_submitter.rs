@@ -26,7 +26,7 @@ use super::{
     idle_monitor::REST_TICK, objects::locality::inputs_of, submitted_task::SubmittedTask, MAX_RETRIES_DEFAULT,
 };
 use crate::{
-    options::TaskOptions,
+    options::{RunSettings, TaskOptions},
     protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
     runtime::task::{Task, TaskState},
 };
@@ -46,6 +46,8 @@ struct State {
     /// The class of tasks with default options.
     plain: ClassId,
     pace: TickPace,
+    /// The number of tasks that were sent under each lease with `max_calls`.
+    calls: BTreeMap<LeaseId, u32>,
 }
 
 impl State {
@@ -56,7 +58,8 @@ impl State {
 
 /// `None` for the class of tasks with default options.
 fn spec_of(task: &dyn Task) -> Option<ClassSpec> {
-    let options = task.head().options.as_deref().filter(|options| !options.is_plain());
+    let options =
+        task.head().options.as_deref().filter(|options| !options.is_plain() || options.max_retries == Some(0));
     match (options, inputs_of(task).home()) {
         (None, None) => None,
         (_, near) => Some(ClassSpec { near, ..class_of(options) }),
@@ -79,7 +82,7 @@ impl TaskSubmitter {
     pub(super) fn new(home: NodeId) -> Self {
         let mut core = Core::at(home);
         let plain = core.class(&class_of(None));
-        let state = Mutex::new(State { core, plain, pace: TickPace::default() });
+        let state = Mutex::new(State { core, plain, pace: TickPace::default(), calls: BTreeMap::new() });
         let (gpus, wake) = (LeasedGpus::default(), Notify::new());
         Self { state, gpus, helped: Mutex::default(), wake, began: Instant::now() }
     }
@@ -135,6 +138,18 @@ impl TaskSubmitter {
     /// A lease is about to be returned to the node.
     pub(super) fn on_returned(&self, lease: LeaseId) {
         self.gpus.remove(lease);
+        self.state.lock().calls.remove(&lease);
+    }
+
+    /// A task is about to be sent. If it is the last one that its worker may run, the lease ends after it.
+    pub(super) fn on_call(&self, lease: LeaseId, options: &TaskOptions) -> Effects {
+        let Some(max) = RunSettings::of(&options.labels).max_calls else { return Effects::new() };
+        let calls = *self.state.lock().calls.entry(lease).and_modify(|calls| *calls += 1).or_insert(1);
+        if calls >= max.get() {
+            self.on_recalled(lease)
+        } else {
+            Effects::new()
+        }
     }
 
     /// A task could not be sent to its worker. Returns it, unless it was no longer awaited.
@@ -356,7 +371,10 @@ impl LeasedGpus {
 fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
     let default = TaskOptions::default();
     let options = options.unwrap_or(&default);
-    let (strategy, labels) = (options.strategy.clone(), options.labels.clone());
+    let strategy = options.strategy.clone();
+    let mut labels = options.labels.clone();
+    // Tasks with different time limits can share their workers.
+    RunSettings::change(&mut labels, |settings| settings.time_limit = settings.time_limit.and(Some(Duration::ZERO)));
     let retriable = options.max_retries.unwrap_or(MAX_RETRIES_DEFAULT) > 0;
     ClassSpec { demand: options.resources(), strategy, labels, near: None, retriable }
 }

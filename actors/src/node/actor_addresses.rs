@@ -66,7 +66,8 @@ impl ActorAddresses {
         let (local, global, pool, actors) = (shared.clone(), shared.clone(), shared.clone(), shared.clone());
         let local = LocalScheduler::start_in_arbiter(scheduling, move |_| LocalScheduler::new(local));
         let global = GlobalScheduler::start_in_arbiter(scheduling, move |_| GlobalScheduler::new(global));
-        let pool = WorkerPool::start_in_arbiter(processes, move |_| WorkerPool::new(pool, idle_max));
+        let actor_processes = shared.lifecycle.options.actor_processes;
+        let pool = WorkerPool::start_in_arbiter(processes, move |_| WorkerPool::new(pool, idle_max, actor_processes));
         let actors = ActorManager::start_in_arbiter(scheduling, move |_| ActorManager::new(actors));
         let manager = actors.clone();
         shared.router.set_manager(move |frame| manager.do_send(ActorManagerEvent::Received(Box::new(frame))));

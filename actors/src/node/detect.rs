@@ -29,7 +29,7 @@ pub(super) fn check_resources(settings: &NodeSettings) -> Result<(), InvalidQuan
 pub(super) fn spec(settings: &NodeSettings, id: NodeId, address: &str) -> NodeSpec {
     let detected = [
         (CPU, std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64)),
-        (GPU, 0.0),
+        (GPU, crate::gpus::DEVICES.len() as f64),
         (MEMORY, machine_memory() as f64),
     ];
     let mut resources = ResourceSet::new();

@@ -91,6 +91,7 @@ impl FrameHandler for WorkerHandler {
                 }
                 WorkerToNode::Blocked(lease) => self.shared.local(LocalSchedulerEvent::Blocked(lease)),
                 WorkerToNode::Unblocked(lease) => self.shared.local(LocalSchedulerEvent::Unblocked(lease)),
+                WorkerToNode::Stuck(why) => self.shared.pool(WorkerPoolEvent::Kill(self.process.worker, why)),
                 WorkerToNode::Vacated => self.shared.local(LocalSchedulerEvent::Vacated(self.process)),
                 WorkerToNode::Quiet(lease) => self.shared.local(LocalSchedulerEvent::Quiet(lease)),
                 WorkerToNode::Expired(lease) => self.shared.local(LocalSchedulerEvent::Expired(lease)),

@@ -138,7 +138,8 @@ impl LocalScheduler {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 LocalSchedulerEffect::NeedWorker { lease, purpose, code } => {
-                    self.shared.pool(WorkerPoolEvent::Need(lease, purpose, code));
+                    let need = self.core.need_of(lease, purpose, &crate::gpus::DEVICES);
+                    self.shared.pool(WorkerPoolEvent::Need(lease, need, code));
                 }
                 LocalSchedulerEffect::Ended(lease, end) => self.shared.pool(WorkerPoolEvent::Ended(lease, end)),
                 LocalSchedulerEffect::Grant { owner, class, lease, worker, gpus, are_cpus_lent } => {

@@ -60,6 +60,7 @@ pub struct NodeOptions {
     pub may_found: bool,
     /// Whether the node joins again after it was declared dead.
     pub rejoins: bool,
+    pub actor_processes: Option<usize>,
 }
 
 impl Default for NodeOptions {
@@ -72,6 +73,7 @@ impl Default for NodeOptions {
             election_timeout: Duration::from_millis(200),
             may_found: false,
             rejoins: false,
+            actor_processes: None,
         }
     }
 }

@@ -24,13 +24,13 @@ use actix::prelude::*;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use self::core::{exits::Exits, WorkerPoolCore, WorkerPoolEffect};
+use self::core::{exits::Exits, Need, WorkerPoolCore, WorkerPoolEffect};
 pub use self::start::{Role, ROLE};
 use super::{
     executables::IncomingExecutable, global_scheduler::GlobalSchedulerEvent, local_scheduler::LocalSchedulerEvent,
     state_server::StateEvent, NodeShared,
 };
-use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseFor, LeaseId, NodeToNode, NodeToWorker, ProcessId};
+use crate::protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId, NodeToNode, NodeToWorker, ProcessId};
 
 /// Interval between checks for idle workers.
 const LOOK: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub enum WorkerPoolEvent {
     /// A new job: start this number of workers in advance.
     Job(Box<JobCode>, usize),
-    Need(LeaseId, LeaseFor, Box<JobCode>),
+    Need(LeaseId, Need, Box<JobCode>),
     Ended(LeaseId, LeaseEnd),
     /// A worker is ready for tasks.
     Ready(WorkerId),
@@ -120,10 +120,13 @@ pub struct WorkerPool {
 
 impl WorkerPool {
     #[must_use]
-    pub fn new(shared: Arc<NodeShared>, idle_max: Duration) -> Self {
+    pub fn new(shared: Arc<NodeShared>, idle_max: Duration, actor_processes: Option<usize>) -> Self {
         let (running, pipes, killed, arriving) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let cpus = shared.spec.resources.of(actinic_gcs::resources::CPU).units() as usize;
-        let core = WorkerPoolCore::new(shared.spec.id).with_hosts_max(cpus).with_idle_max(idle_max);
+        let core = WorkerPoolCore::new(shared.spec.id)
+            .with_hosts_max(cpus)
+            .with_idle_max(idle_max)
+            .with_alone_max(actor_processes.unwrap_or((4 * cpus).max(16)));
         Self {
             shared,
             core,
@@ -195,7 +198,7 @@ impl WorkerPool {
     fn spawn(&mut self, worker: WorkerId, code: &JobCode, ctx: &mut Context<Self>) {
         self.shared.processes.insert(worker, code);
         let me = ctx.address();
-        match start::start(&self.shared, worker, code) {
+        match start::start(&self.shared, worker, code, &self.core.variables_of(worker)) {
             Ok((child, log_label)) => {
                 let (stop, stopped) = oneshot::channel();
                 let (pid, pipes, driver) = (child.id().unwrap_or(0), output::pipes_of(&child), code.driver);
@@ -288,7 +291,7 @@ impl Handler<WorkerPoolEvent> for WorkerPool {
                 }
                 self.core.on_job(&code, ahead, &mut self.effects);
             }
-            WorkerPoolEvent::Need(lease, purpose, code) => self.core.on_need(lease, purpose, &code, &mut self.effects),
+            WorkerPoolEvent::Need(lease, need, code) => self.core.on_need(lease, need, &code, &mut self.effects),
             WorkerPoolEvent::Ended(lease, end) => self.core.on_ended(now, lease, end, &mut self.effects),
             WorkerPoolEvent::Ready(worker) => self.core.on_ready(now, worker, &mut self.effects),
             WorkerPoolEvent::MayExit(worker, question, may) => {

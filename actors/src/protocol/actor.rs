@@ -225,6 +225,8 @@ pub enum ActorRequest {
         round: u32,
         state: Result<Bytes, String>,
     },
+    /// From the worker: a call of the former life does not end, so the worker is about to.
+    Stuck(ActorId, LeaseId),
 }
 
 /// The end of one life of an actor.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use super::ClassSpec;
-use crate::options::SchedulingStrategy;
+use crate::options::{RunSettings, SchedulingStrategy};
 
 impl ClassSpec {
     /// Whether tasks of this class may run on a node with these labels.
@@ -35,8 +35,9 @@ impl fmt::Display for ClassSpec {
         if let SchedulingStrategy::NodeLabel { hard, .. } = &self.strategy {
             write!(f, " where {hard}")?;
         }
-        if !self.labels.is_empty() {
-            write!(f, " where {}", self.labels)?;
+        let conditions = RunSettings::conditions(&self.labels);
+        if !conditions.is_empty() {
+            write!(f, " where {conditions}")?;
         }
         if let SchedulingStrategy::LabelFallback(fallbacks) = &self.strategy {
             for labels in fallbacks {

@@ -1,4 +1,4 @@
-//! The context of a distributed trace, as calls and messages carry it.
+//! The context that calls and messages carry: that of a distributed trace, and the placement group of a function.
 //!
 //! A [`RunTask`] carries state and baggage as its payload, which earlier builds of this protocol ignore. So a call with either cannot
 //! be a direct call of an entity, which needs the payload.
@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{RunTask, TraceParent};
+use crate::options::GroupContext;
 
 /// The span in which a call was made, and the values that travel with it. Stored messages contain it, so its names never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +33,34 @@ impl TraceContext {
     }
 }
 
+/// The payload of a call that is not direct.
+#[derive(Default, Serialize, Deserialize)]
+struct Carried {
+    state: String,
+    baggage: Vec<(String, String, String)>,
+    #[serde(default)]
+    group: Option<GroupContext>,
+}
+
 impl RunTask {
+    fn carried(&self) -> Carried {
+        // The payload of a direct call begins with the high byte of a counter, which is no array.
+        rmp_serde::from_slice(&self.payload).unwrap_or_default()
+    }
+
+    /// Adds the group of a function, after its trace.
+    pub fn add_group(&mut self, group: Option<GroupContext>) {
+        if group.is_some() {
+            let encoded = rmp_serde::to_vec(&Carried { group, ..self.carried() });
+            self.payload = encoded.expect("invariant: texts and ids can be encoded").into();
+        }
+    }
+
+    #[must_use]
+    pub fn group(&self) -> Option<GroupContext> {
+        (!self.payload.is_empty()).then(|| self.carried().group)?
+    }
+
     /// Adds the context of the call.
     pub fn add_trace_context(&mut self, context: Option<&TraceContext>) {
         let Some(context) = context else { return };
@@ -47,8 +75,7 @@ impl RunTask {
     #[must_use]
     pub fn trace_context(&self) -> Option<Box<TraceContext>> {
         let parent = **self.trace.as_ref()?;
-        // The payload of a direct call begins with the high byte of a counter, which is no array.
-        let (state, baggage) = rmp_serde::from_slice(&self.payload).unwrap_or_default();
+        let Carried { state, baggage, .. } = self.carried();
         Some(Box::new(TraceContext { parent, state, baggage }))
     }
 }

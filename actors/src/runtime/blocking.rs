@@ -5,12 +5,10 @@
 //! et al., PLDI 1998). It saves a queue and a wake-up, and nested programs do not run out of threads. A wait with a deadline does
 //! not help, since the task could take longer than the deadline.
 //!
-//! *Blocking:* if the task already runs elsewhere, the thread registers as a waiter, enters the [wait
-//! graph](crate::runtime::wait_graph), returns its CPU permit and sleeps. A wait that would close a cycle returns the error
-//! `Deadlock`.
+//! *Blocking:* if the task already runs elsewhere, the thread registers as a waiter, returns its CPU permit and [sleeps](wait).
 //!
-//! *Dead actors:* a method or constructor keeps the resources of its actor until it returns. So its wait ends with the error `Cancelled`
-//! after [`DEAD_ACTOR_WAIT_MAX`].
+//! *Lists:* a thread inside one task of a list cannot return when another one fails. So it helps only where blocking would take too
+//! many threads: in a recursion, or if [`BLOCKED_MAX`] are blocked.
 //!
 //! Invariant: a thread helps only with tasks of its own engine. The end of that engine does not end a wait for a task of another one.
 
@@ -20,12 +18,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_gcs::TaskId;
-
 use crate::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        actor, cancel,
+        actor,
         context::{self, Cpu, PendingAwait},
         counters::Count,
         engine::Engine,
@@ -33,7 +29,7 @@ use crate::{
         slot::{Latch, Waiter},
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         thread_origin,
-        wait_graph::Search,
+        wait::{self, WaitKind},
     },
 };
 
@@ -52,8 +48,8 @@ const HELP_CHAIN_MAX: usize = 1 << 20;
 /// The shortest time for which a waiting task lends its CPU to queued ones.
 const LOAN_MIN: Duration = Duration::from_millis(1);
 
-/// The longest wait of a method or constructor after the death of its actor. It leaves time for calls that clean up.
-const DEAD_ACTOR_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The number of blocked threads from which further ones help with lists.
+const BLOCKED_MAX: usize = 64;
 
 /// The end of a wait of this length. `None` if it never ends, as for `Duration::MAX`.
 #[must_use]
@@ -198,13 +194,13 @@ pub fn help_or_wait(
     deadline: Option<Instant>,
 ) -> Result<(), TaskError> {
     let waited = context::with_thread(|thread| {
-        if deadline.is_none() {
+        if deadline.is_none() && !context::is_cancelled() {
             help_toward(&thread.node, object());
         }
         if is_ready() {
             return Ok(());
         }
-        block_on_object(&thread.node, &object(), deadline)
+        block_on(&thread.node, &[object()], deadline)
     });
     waited.unwrap_or_else(|_| wait_here(&object(), deadline))
 }
@@ -225,138 +221,136 @@ pub fn wait_here(object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<
 /// Waits until `object` is ready.
 ///
 /// # Errors
-/// `Deadlock` if the wait would close a cycle, `TimedOut` after the deadline.
+/// `Deadlock` if the wait would close a cycle, `TimedOut` after the deadline, `Cancelled` after an interruption.
 pub fn wait_ready(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
     if object.is_ready() {
         return Ok(());
     }
-    if deadline.is_none() {
+    if deadline.is_none() && !context::is_cancelled() {
         help_toward(node, object.clone());
         if object.is_ready() {
             return Ok(());
         }
     }
-    block_on_object(node, object, deadline)
+    block_on(node, std::slice::from_ref(object), deadline)
 }
 
-/// Sleeps until `object` is ready.
-fn block_on_object(node: &Arc<Engine>, object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
-    if let Some(longest) = actor::wait_max().filter(|_| deadline.is_none()) {
-        return block_in_hook(node, object, longest);
+/// Waits until all objects are ready.
+///
+/// # Errors
+/// As [`wait_ready`], or the error of an object as soon as it has one.
+pub fn wait_all(node: &Arc<Engine>, objects: &[Arc<dyn Object>], deadline: Option<Instant>) -> Result<(), TaskError> {
+    // All errors count as read.
+    let first_error =
+        || objects.iter().filter_map(|object| object.error()).reduce(|first, _| first).map_or(Ok(()), Err);
+    first_error()?;
+    if deadline.is_none() && context::depth() > 0 && would_take_threads(node, objects) {
+        for object in objects.iter().take_while(|_| !context::is_cancelled()) {
+            help_toward(node, object.clone());
+            if object.error().is_some() {
+                break;
+            }
+        }
     }
-    let began = Instant::now();
-    let signal = Latch::after(1);
-    let Some(key) = object.register(Waiter::Latch(signal.clone())) else { return Ok(()) };
-    cancel::on_wait(object);
-    let has_running_engine = || object.clone().producer().is_some_and(|task| context::engine_of(task.head()).is_some());
-    if node.is_down() && !has_running_engine() {
+    if !objects.iter().all(|object| object.is_ready()) {
+        block_on(node, objects, deadline)?;
+    }
+    first_error()
+}
+
+fn would_take_threads(node: &Engine, objects: &[Arc<dyn Object>]) -> bool {
+    let mut producers = objects.iter().filter_map(|object| object.clone().producer());
+    let spare = || (node.config.pool.threads_max / 2).saturating_sub(node.cpus_whole());
+    producers.any(|task| context::runs_function(task.head().function()))
+        || node.waits.lock().blocked >= BLOCKED_MAX.min(spare())
+}
+
+/// Sleeps until all objects are ready, or one has failed.
+fn block_on(node: &Arc<Engine>, objects: &[Arc<dyn Object>], deadline: Option<Instant>) -> Result<(), TaskError> {
+    if let Some(longest) = actor::wait_max().filter(|_| deadline.is_none()) {
+        return block_in_hook(node, objects, longest);
+    }
+    let missing = || objects.iter().filter(|object| !object.is_ready());
+    let has_engine = |object: &Arc<dyn Object>| {
+        object.clone().producer().is_some_and(|task| context::engine_of(task.head()).is_some())
+    };
+    if let Some(object) = node.is_down().then(|| missing().find(|object| !has_engine(object))).flatten() {
         // The object was submitted during the shutdown. Its task will not run, and has no error yet.
-        object.unregister(key);
         return Err(shutdown::unavailable(object, Some(node)));
     }
-    let frames = context::frames();
-    let mut search = Search::default();
-    let entered = match cycle_through_own_actor(node, &frames, object) {
-        Some(cycle) => Err(cycle),
-        None => node.waits.lock().enter(&frames, object, &signal, &mut search),
-    };
-    drop(search);
-    if let Err(cycle) = entered {
-        object.unregister(key);
+    if let Some(cycle) =
+        (context::depth() > 0).then(|| missing().find_map(|object| cycle_through_own_actor(node, object))).flatten()
+    {
         return Err(TaskErrorKind::Deadlock { cycle }.into());
     }
-    // Checked after the entry into the graph: a later death finds this wait there.
-    let own = context::current_task().and_then(|task| task.local_actor());
-    let is_dead = own.is_some_and(|own| own.is_taken_down() && own.phase() == actor::mailbox::ActorPhase::Dead)
-        && actor::dropping_here().is_none();
-    let limit = is_dead.then(|| Instant::now() + DEAD_ACTOR_WAIT_MAX);
-    let limit = limit.filter(|limit| deadline.is_none_or(|deadline| *limit < deadline));
-    let reached = sleep_on(node, &signal, limit.or(deadline));
-    let left = node.waits.lock().leave(&frames);
-    drop(left);
-    if object.is_ready() {
-        return Ok(());
+    let began = Instant::now();
+    match sleep_for(node, WaitKind::Get, objects, objects.len(), deadline)? {
+        true => Ok(()),
+        false => Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into()),
     }
-    object.unregister(key);
-    if reached {
-        // Woken by `on_actor_died`.
-        return block_on_object(node, object, deadline);
-    }
-    if let Some(call) = limit.and(context::current_task()) {
-        return Err(call.head().cancelled_error());
-    }
-    polling::on_not_ready(std::slice::from_ref(object), polling::WAIT_COST);
-    Err(TaskErrorKind::TimedOut { waited: began.elapsed() }.into())
 }
 
 /// Waits in the hook `stopping` of an entity, for at most `longest`. A drain starts many hooks at once, and their calls queue. So there the
 /// time starts again while other hooks end.
 #[cold]
-fn block_in_hook(node: &Arc<Engine>, object: &Arc<dyn Object>, longest: Duration) -> Result<(), TaskError> {
+fn block_in_hook(node: &Arc<Engine>, objects: &[Arc<dyn Object>], longest: Duration) -> Result<(), TaskError> {
     let ended = || node.actors.ended_hooks.load(Ordering::Relaxed);
     loop {
         let before = ended();
-        match block_on_object(node, object, Some(Instant::now() + longest)) {
+        match block_on(node, objects, Some(Instant::now() + longest)) {
             Err(error) if error.is_timeout() && node.actors.port.is_draining() && ended() != before => {}
             waited => return waited,
         }
     }
 }
 
-/// These calls belong to an actor that has just died. Their waits get the limit [`DEAD_ACTOR_WAIT_MAX`].
-pub(super) fn on_actor_died(node: &Engine, calls: impl FnOnce() -> Vec<TaskId>) {
-    // The calls are read under this lock: a call that begins to wait later sees the death.
-    let waits = node.waits.lock();
-    let signals: Vec<_> = calls().into_iter().filter_map(|call| waits.signal_of(call)).collect();
-    drop(waits);
-    signals.iter().for_each(|signal| signal.notify());
-}
-
 /// The cycle of a method or constructor that waits for its own call to its actor. If the call was made through a handle from
 /// another process, the wait graph does not contain it.
-fn cycle_through_own_actor(
-    node: &Arc<Engine>,
-    frames: &[(TaskId, &'static str)],
-    object: &Arc<dyn Object>,
-) -> Option<Vec<String>> {
+fn cycle_through_own_actor(node: &Arc<Engine>, object: &Arc<dyn Object>) -> Option<Vec<String>> {
     node.config.cluster.as_ref()?;
     let call = object.clone().producer()?;
     let TaskKind::Method(actor) = call.head().kind() else { return None };
-    let own = node.actors.get(actor)?.runs_alone_in(frames)?;
+    let actor = node.actors.get(actor)?;
+    let frames = context::frames();
+    let own = actor.runs_alone_in(&frames)?;
     // An earlier call may have run.
     frames[own..].iter().find(|(id, _)| *id == call.head().parent)?;
     let tasks = frames[own..].iter().map(|(_, name)| *name).chain([call.head().function(), frames[own].1]);
     Some(tasks.map(str::to_owned).collect())
 }
 
-/// Waits until at least `count` of `objects` are ready, or until the deadline.
-pub fn wait_some(node: &Arc<Engine>, objects: &[Arc<dyn Object>], count: usize, deadline: Option<Instant>) {
-    let signal = Latch::after(count);
+/// Sleeps until `count` of `objects` are ready. A `Get` also ends at an error of one. Returns `false` at the deadline.
+///
+/// # Errors
+/// As [`wait::sleep`].
+pub fn sleep_for(
+    node: &Arc<Engine>,
+    kind: WaitKind,
+    objects: &[Arc<dyn Object>],
+    count: usize,
+    deadline: Option<Instant>,
+) -> Result<bool, TaskError> {
+    let latch = Latch::after(count);
+    let waiter = if kind == WaitKind::Get { Waiter::UntilFailure } else { Waiter::Latch };
     let mut registered = Vec::new();
-    let mut ready = 0;
     for object in objects {
-        if ready >= count {
-            break;
-        }
-        match object.register(Waiter::Latch(signal.clone())) {
+        match object.register(waiter(latch.clone())) {
             Some(key) => registered.push((object, key)),
-            None => {
-                signal.notify();
-                ready += 1;
-            }
+            None if kind == WaitKind::Get && object.error().is_some() => latch.release(),
+            None => latch.notify(),
         }
     }
-    if ready < count {
-        if context::runs_cancelled() {
-            registered.iter().for_each(|(object, _)| cancel::on_wait(object));
-        }
-        if !sleep_on(node, &signal, deadline) {
-            polling::on_not_ready(objects, polling::WAIT_COST);
-        }
+    let missing = || registered.iter().map(|(object, _)| Arc::clone(object)).collect();
+    let slept = if latch.is_reached() { Ok(true) } else { wait::sleep(node, kind, missing, &latch, deadline) };
+    registered.retain(|(object, _)| !object.is_ready());
+    registered.iter().for_each(|(object, key)| object.unregister(*key));
+    if objects.len() - registered.len() >= count {
+        return Ok(true);
     }
-    for (object, key) in registered {
-        object.unregister(key);
+    if slept == Ok(false) {
+        polling::on_not_ready(objects, polling::WAIT_COST);
     }
+    slept
 }
 
 /// Sleeps until the latch is reached or the deadline has passed, and returns whether it was reached. The thread processes messages

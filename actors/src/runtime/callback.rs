@@ -3,7 +3,7 @@
 //! User code may block, panic or call the runtime. On a system actor's thread it would delay all other work of that actor, or
 //! deadlock. So each callback runs in a turn of its own on a worker thread, without a CPU permit.
 
-use std::{cell::Cell, sync::Arc};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
@@ -56,6 +56,22 @@ impl Engine {
         self.call_back(name, move |node| {
             run_marked(name, || body(node));
             drop(side_work);
+        });
+    }
+
+    /// As [`Engine::call_back`], after `delay`.
+    pub fn call_back_after(
+        self: &Arc<Self>,
+        delay: Duration,
+        name: &'static str,
+        body: impl FnOnce(&Arc<Engine>) + Send + 'static,
+    ) {
+        let engine = Arc::downgrade(self);
+        self.io.spawn(async move {
+            tokio::time::sleep(delay).await;
+            if let Some(engine) = engine.upgrade() {
+                engine.call_back(name, body);
+            }
         });
     }
 

@@ -10,11 +10,14 @@ use actinic_gcs::TaskId;
 
 use crate::runtime::{
     context,
+    engine::Engine,
     task::{Object, Task, TaskHead, TaskKind, TaskState},
     task_registry::Children,
+    wait,
 };
+use crate::{error::TaskErrorKind, options::RunSettings};
 
-/// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is requested to end.
+/// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is [interrupted](wait).
 /// Returns `false` if `task` had already ended.
 pub fn cancel(task: &Arc<dyn Task>) -> bool {
     let found = cancel_one(task);
@@ -22,45 +25,86 @@ pub fn cancel(task: &Arc<dyn Task>) -> bool {
     found
 }
 
+/// As [`cancel`]. On a cluster, a function that does not end loses its process, and so do its children.
+pub fn force(task: &Arc<dyn Task>) -> bool {
+    task.head().mark_forced();
+    cancel(task)
+}
+
+/// An attempt of a task starts, in any process. If it has a time limit, this ends it then.
+pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
+    let Some(limit) = task.head().options.as_ref().and_then(|options| RunSettings::of(&options.labels).time_limit)
+    else {
+        return;
+    };
+    let attempt = task.head().attempts();
+    let task = Arc::downgrade(task);
+    engine.call_back_after(limit, "a time limit", move |_| {
+        let runs = |task: &Arc<dyn Task>| {
+            task.head().attempts() == attempt && task.head().has_begun() && task.head().state() != TaskState::Done
+        };
+        let Some(task) = task.upgrade().filter(runs) else { return };
+        let what = format!("the time limit of task `{}`, in milliseconds", task.head().name());
+        let limit = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
+        task.fail_results(TaskErrorKind::LimitExceeded { what, limit }.into());
+        force(&task);
+    });
+}
+
 /// Cancels the direct and indirect children of these tasks.
 fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
     while let Some(parent) = parents.pop() {
         let head = parent.head();
-        cancel_children(head.children_or_default(), head.id, head.state() != TaskState::Done, &mut parents);
+        let runs = head.state() != TaskState::Done;
+        cancel_children(head.children_or_default(), head.id, runs, head.is_forced(), &mut parents);
+        // Only now, since a task that no longer waits would spare its call.
+        if let Some(engine) = runs.then(|| context::engine_of(head)).flatten() {
+            wait::interrupt(&engine, || [head.id]);
+        }
     }
 }
 
 /// Cancels the children of a task that has ended.
 pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
     let mut cancelled = Vec::new();
-    cancel_children(children, parent, false, &mut cancelled);
+    cancel_children(children, parent, false, false, &mut cancelled);
     cancel_below(cancelled);
 }
 
 /// Adds the cancelled children to `cancelled`. `may_wait`: the parent may wait for one of its calls.
-fn cancel_children(children: &Children, parent: TaskId, may_wait: bool, cancelled: &mut Vec<Arc<dyn Task>>) {
+fn cancel_children(
+    children: &Children,
+    parent: TaskId,
+    may_wait: bool,
+    is_forced: bool,
+    cancelled: &mut Vec<Arc<dyn Task>>,
+) {
     for child in children.of(parent) {
-        if child.head().kind() != TaskKind::Function {
-            child.head().abandon();
-            // Checked afterwards: a thread that starts to wait now sees the mark.
-            if !(may_wait && child.is_awaited()) {
-                continue;
-            }
+        match child.head().kind() {
+            TaskKind::Function if is_forced => child.head().mark_forced(),
+            TaskKind::Function => {}
+            _ if may_wait && child.is_awaited() => {}
+            _ => continue,
         }
         cancel_one(&child);
         cancelled.push(child);
     }
 }
 
-/// This thread has registered with an object, and is about to wait for it. If the object is the result of a call that was made by a
-/// task on this thread before the task was cancelled, the call is cancelled, too.
-pub fn on_wait(object: &Arc<dyn Object>) {
-    if !context::runs_cancelled() {
+/// This thread has registered with objects, and is about to wait. Cancels those of their calls that a task on this thread has made
+/// before it was cancelled.
+pub fn on_wait(objects: &[Arc<dyn Object>]) {
+    if !context::runs_cancelled(|_| true) {
         return;
     }
-    let Some(call) = object.clone().producer().filter(|producer| producer.head().is_abandoned()) else { return };
-    if context::frames().iter().any(|(task, _)| *task == call.head().parent) {
-        cancel(&call);
+    for call in objects.iter().filter_map(|object| object.clone().producer()) {
+        let head = call.head();
+        if head.kind() != TaskKind::Function
+            && !head.is_cleanup()
+            && context::runs_cancelled(|task| task == head.parent)
+        {
+            cancel(&call);
+        }
     }
 }
 
@@ -70,6 +114,9 @@ fn cancel_one(task: &Arc<dyn Task>) -> bool {
     if !is_done && head.cancel_before_start() {
         task.fail(head.cancelled_error());
         leave_queue(head);
+    } else if !is_done && !head.is_kept_here() && (head.kind() == TaskKind::Function || head.is_forced()) {
+        // A worker answers only when its code has ended, and the answer of a method tells what it has done to its actor.
+        task.fail_results(head.cancelled_error());
     }
     // Whatever its state: it may have left children in another process.
     task.clone().nudge();

@@ -11,11 +11,19 @@ use std::{
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use bytes::Bytes;
 
-use super::{engine::Engine, references::BorrowedRef, slot::Latch, task::Task, threads::leader::PollerState};
+use super::{
+    actor::AnyActor,
+    engine::Engine,
+    references::BorrowedRef,
+    slot::Latch,
+    task::{Task, TaskHead},
+    threads::leader::PollerState,
+    wait_chain::core::Chains,
+};
 use crate::{
     data::codec::Parts,
     error::{TaskError, TaskErrorKind},
-    protocol::{ExitReport, LeaseId, ProcessId, StateUpdate, SupervisorCommand},
+    protocol::{waits::WaitPoint, ExitReport, LeaseId, ProcessId, StateUpdate, SupervisorCommand},
     state::Batch,
     supervision::Exit,
 };
@@ -84,6 +92,14 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// Why a task has not started, as far as its owner knows.
     fn explain(&self, task: &dyn Task) -> Option<String>;
 
+    /// The process to which this one has sent a task or call.
+    fn runner_of(&self, task: &TaskHead) -> Option<ProcessId>;
+    /// A task or call of another process that has no answer yet.
+    fn received(&self, task: TaskId) -> Option<Arc<dyn Task>>;
+    /// What a task or object waits for within its process. It blocks. `None` without an answer.
+    fn chains_at(self: Arc<Self>, point: WaitPoint) -> Option<Chains>;
+    /// A hosted actor was killed. If its code does not end, this process does.
+    fn end_if_stuck(&self, actor: &Arc<dyn AnyActor>);
     /// Sends task events and counts to the history of the node.
     fn send_batch(&self, batch: &Batch);
 

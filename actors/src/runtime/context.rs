@@ -8,6 +8,7 @@
 //! Invariant: the tasks and threads of an ended engine never join another one.
 
 mod cpu;
+pub mod group;
 pub mod lazy_call;
 
 use std::{
@@ -20,7 +21,7 @@ use std::{
     task::Waker,
 };
 
-use actinic_gcs::{NodeId, ObjectId, PlacementGroupId, TaskId};
+use actinic_gcs::{ActorId, NodeId, ObjectId, PlacementGroupId, TaskId};
 use parking_lot::RwLock;
 
 use self::cpu::Suspended;
@@ -60,6 +61,17 @@ impl Frame {
     #[inline]
     pub fn of_callback(id: TaskId, name: &'static str) -> Self {
         Self { id, name, task: None, gpus: None, seed: id, children: 0, puts: 0, groups: 0, is_lazy: false }
+    }
+
+    /// The actor of a method or constructor.
+    fn actor(&mut self) -> Option<ActorId> {
+        let head = self.needed_task()?.head();
+        (head.kind() != TaskKind::Function).then(|| head.actor())
+    }
+
+    /// See [`ThreadState::caller`].
+    fn caller(&mut self) -> TaskId {
+        self.actor().map_or(self.id, |actor| TaskId(actor.0))
     }
 
     /// A frame for a new run of `task`.
@@ -154,14 +166,14 @@ impl ThreadState {
         self.is_of_program.set(!is_engine_thread() && !Origin::current().is_task_of(self.node.tag));
     }
 
-    /// The caller id of a call that `parent` makes. Outside of tasks, each thread is a caller of its own.
+    /// The caller id of a call that `parent` makes. An actor is one caller, and so is each thread outside of tasks.
     #[must_use]
     #[inline]
     pub fn caller(&self, parent: TaskId) -> TaskId {
         if parent == self.node.driver.id() {
             self.caller
         } else {
-            parent
+            with_stack(|stack| stack.last_mut().filter(|frame| frame.id == parent).map(Frame::caller)).unwrap_or(parent)
         }
     }
 }
@@ -468,11 +480,21 @@ pub fn frames() -> Vec<(TaskId, &'static str)> {
     with_stack(|stack| stack.iter().map(|frame| (frame.id, frame.name)).collect())
 }
 
+/// The methods and constructors on this thread, with their actors.
+pub(super) fn calls() -> Vec<(TaskId, ActorId)> {
+    with_stack(|stack| stack.iter_mut().filter_map(|frame| Some((frame.id, frame.actor()?))).collect())
+}
+
+/// Whether this thread runs a task of this function.
+pub(super) fn runs_function(name: &str) -> bool {
+    with_stack(|stack| stack.iter().rev().any(|frame| frame.name == name))
+}
+
 /// Whether this thread runs the code that calls actors under the id `caller`.
 #[must_use]
 pub fn runs_caller(caller: TaskId) -> bool {
     let is_thread = state().is_some_and(|state| state.caller == caller);
-    is_thread || with_stack(|stack| stack.iter().any(|frame| frame.id == caller))
+    is_thread || with_stack(|stack| stack.iter_mut().any(|frame| frame.caller() == caller))
 }
 
 /// The number of tasks on this thread. `usize::MAX` if the thread is ending, so it cannot run any.
@@ -497,11 +519,10 @@ pub fn is_cancelled() -> bool {
     })
 }
 
-/// Whether any task on this thread was cancelled.
-#[must_use]
-pub fn runs_cancelled() -> bool {
+/// Whether this thread runs a cancelled task for which `is_meant` holds.
+pub(super) fn runs_cancelled(is_meant: impl Fn(TaskId) -> bool) -> bool {
     let is_cancelled = |frame: &Frame| frame.task.as_ref().is_some_and(|task| task.head().is_cancelled());
-    with_stack(|stack| stack.iter().any(is_cancelled))
+    with_stack(|stack| stack.iter().any(|frame| is_cancelled(frame) && is_meant(frame.id)))
 }
 
 /// The id of the current task, or of the driver outside of tasks.
@@ -560,10 +581,12 @@ pub fn next_child(node: &Engine) -> (TaskId, TaskId) {
 #[inline]
 pub fn add_child(child: &TaskHead) {
     with_stack(|stack| {
-        let parent = stack.last_mut().and_then(Frame::needed_task);
-        if let Some(parent) =
-            parent.filter(|parent| child.kind() == TaskKind::Function || !parent.head().is_cancelled())
-        {
+        let Some(parent) = stack.last_mut().and_then(Frame::needed_task) else { return };
+        let is_cancelled = parent.head().is_cancelled();
+        if is_cancelled || (parent.head().kind() == TaskKind::Function && parent.is_abandoned()) {
+            child.mark_cleanup();
+        }
+        if child.kind() == TaskKind::Function || !is_cancelled {
             parent.head().children_or_default().add(child.live());
         }
     });

@@ -1,4 +1,4 @@
-//! Starts a task when the last of its arguments is ready.
+//! Starts a task when the last of its arguments is ready. A function fails as soon as one has failed.
 //!
 //! Each missing argument holds one count of the task. The submission holds another one, so that the task cannot start while it is
 //! still being registered.
@@ -8,10 +8,11 @@ use std::sync::{
     Arc,
 };
 
+use crate::error::TaskError;
 use crate::runtime::{
     engine::Engine,
     slot::{Dependent, Waiter},
-    task::Task,
+    task::{Task, TaskKind},
 };
 
 /// The number of missing arguments of a task, and one for its submission.
@@ -41,7 +42,24 @@ struct Edge {
     node: Arc<Engine>,
 }
 
+impl Edge {
+    /// Ends the function unless this is its last argument, which takes the usual path. At a worker, the owner may recover the argument.
+    fn fail_early(&self, error: TaskError) {
+        let head = self.task.head();
+        let waits =
+            self.missing.0.load(Ordering::Acquire) > 1 && head.kind() == TaskKind::Function && !head.is_kept_here();
+        if waits && head.end_unstarted() {
+            self.task.fail(error);
+        }
+    }
+}
+
 impl Dependent for Edge {
+    fn dependency_failed(self: Arc<Self>, error: TaskError) {
+        self.fail_early(error);
+        self.dependency_ready();
+    }
+
     fn dependency_ready(self: Arc<Self>) {
         if self.missing.one_ready() {
             let task = self.task.clone();
@@ -69,14 +87,17 @@ pub fn arm(node: &Arc<Engine>, task: &Arc<dyn Task>) -> bool {
         return true;
     }
     let edge = Arc::new(Edge { missing: MissingArgs::default(), task: task.clone(), node: node.clone() });
+    let mut failure = None;
     task.each_dependency(&mut |object| {
-        if object.is_ready() {
-            return;
-        }
-        edge.missing.add_one();
-        if object.register(Waiter::Dependent(edge.clone())).is_none() {
+        if !object.is_ready() {
+            edge.missing.add_one();
+            if object.register(Waiter::Dependent(edge.clone())).is_some() {
+                return;
+            }
             let _ = edge.missing.one_ready();
         }
+        failure = failure.take().or_else(|| object.error());
     });
+    failure.into_iter().for_each(|error| edge.fail_early(error));
     edge.missing.one_ready()
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
     engine::Engine,
-    task::{Object, RunMark, Task, TaskKind, TaskState},
+    task::{Object, Task, TaskKind, TaskState},
+    wait_chain,
 };
 
 /// The maximum number of data edges to follow.
@@ -28,7 +29,16 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
         return "it is ready".to_owned();
     }
     let Some(task) = object.clone().producer() else { return without_task(object) };
-    explain_task(node, &task, 0)
+    let chain = wait_chain::describe(node, object);
+    match runner_of(node, &*task) {
+        Some(runner) if !chain.is_empty() => format!("in worker {runner}, {}", chain.join(" -> ")),
+        _ if chain.len() > 1 => format!("{}; the chain of waits: {}", explain_task(node, &task, 0), chain.join(" -> ")),
+        _ => explain_task(node, &task, 0),
+    }
+}
+
+fn runner_of(node: &Engine, task: &dyn Task) -> Option<crate::protocol::ProcessId> {
+    node.config.cluster.as_ref()?.runner_of(task.head())
 }
 
 fn is_elsewhere(node: &Engine, object: &super::RemoteObject) -> bool {
@@ -40,12 +50,12 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
     let name = head.name();
     match head.state() {
         TaskState::Done => format!("`{name}` has just ended"),
-        TaskState::Running if matches!((head.kind(), head.run_mark()), (TaskKind::Method(_), RunMark::Elsewhere)) => {
-            format!("`{name}` was sent to its actor in another process, and waits or runs there; `actinic list tasks` tells which")
+        TaskState::Running if runner_of(node, &**task).is_some() => {
+            format!("`{name}` was sent to another process, and waits or runs there")
         }
         TaskState::Running | TaskState::Notified => {
             // A separate statement, so that the lock is released before the object is examined and dropped.
-            let waits_for = node.waits.lock().waits_for(head.id);
+            let waits_for = node.waits.lock().waits_for(head.id).next();
             match waits_for {
                 Some(object) => format!("`{name}` runs, and waits in a get for {}", what(&object)),
                 None => format!("`{name}` runs"),

@@ -156,7 +156,9 @@ impl SchedulerPort {
         }
         let falls_back = matches!(strategy, SchedulingStrategy::LabelFallback(all) if all.iter().any(|labels| labels.fits(&BTreeMap::new())));
         let reason = match strategy {
-            _ if !labels.fits(&BTreeMap::new()) && !falls_back => unlabelled(labels)?,
+            _ if !labels.fits(&BTreeMap::new()) && !falls_back => {
+                unlabelled(&crate::options::RunSettings::conditions(labels))?
+            }
             SchedulingStrategy::NodeLabel { hard, .. } if !hard.fits(&BTreeMap::new()) => unlabelled(hard)?,
             SchedulingStrategy::PlacementGroup { group, bundle } => self.group_refusal(*group, *bundle, demand)?,
             _ => self.total.get()?.can_ever_fit(demand).err()?.to_string(),

@@ -84,7 +84,7 @@ fn look(node: &Engine, task: &Arc<dyn Task>) -> Unfinished {
     let (begun, mut needs) = (head.has_begun(), Vec::new());
     let mut need = |object: Arc<dyn Object>| needs.extend(object.producer().map(|task| task.head().id));
     if begun {
-        let awaited = node.waits.lock().waits_for(head.id);
+        let awaited: Vec<_> = node.waits.lock().waits_for(head.id).collect();
         awaited.into_iter().for_each(&mut need);
     } else if head.dependencies().is_some() {
         task.each_dependency(&mut need);

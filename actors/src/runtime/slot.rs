@@ -40,6 +40,11 @@ pub type Outcome<T> = Result<Stored<T>, TaskError>;
 pub trait Dependent: Send + Sync {
     /// One of the awaited objects is ready.
     fn dependency_ready(self: Arc<Self>);
+
+    /// One of them is ready with an error.
+    fn dependency_failed(self: Arc<Self>, _error: TaskError) {
+        self.dependency_ready();
+    }
     /// Whether a thread or a future waits, and not a task that needs the object as an argument.
     fn is_waiting(&self) -> bool {
         false
@@ -50,6 +55,8 @@ pub trait Dependent: Send + Sync {
 pub enum Waiter {
     /// A sleeping thread. Several objects can share a latch.
     Latch(Arc<Latch>),
+    /// A sleeping thread that needs several values. An error releases the latch.
+    UntilFailure(Arc<Latch>),
     /// A task that has the object as an argument.
     Dependent(Arc<dyn Dependent>),
     /// An `await`.
@@ -57,11 +64,15 @@ pub enum Waiter {
 }
 
 impl Waiter {
-    fn wake(self) {
+    fn wake(self, error: Option<&TaskError>) {
         match self {
-            Self::Latch(signal) => signal.notify(),
+            Self::UntilFailure(signal) if error.is_some() => signal.release(),
+            Self::Latch(signal) | Self::UntilFailure(signal) => signal.notify(),
             // This may fail a task, and with it the next one of a long chain.
-            Self::Dependent(dependent) => recursion::bounded_wake(|| dependent.dependency_ready()),
+            Self::Dependent(dependent) => match error.cloned() {
+                None => recursion::bounded_wake(|| dependent.dependency_ready()),
+                Some(error) => recursion::bounded_wake(|| dependent.dependency_failed(error)),
+            },
             Self::Waker(waker) => panics::contain("a waker", || waker.wake()),
         }
     }
@@ -131,15 +142,23 @@ impl<T> ResultSlot<T> {
         self.value.get()
     }
 
+    /// Reads the error, if the slot has one.
+    #[must_use]
+    pub fn error(&self) -> Option<TaskError> {
+        self.outcome()?.as_ref().err().map(TaskError::read)
+    }
+
     /// Fills the slot and wakes all waiters. If it is filled already, drops `outcome` and returns `false`.
     pub fn fill(&self, outcome: Outcome<T>) -> bool {
+        let error = outcome.as_ref().err().cloned();
         if self.value.set(outcome).is_err() {
+            error.iter().for_each(TaskError::mark_read);
             return false;
         }
         let waiters = std::mem::replace(&mut *self.waiters.lock(), WaitList::Closed);
         match waiters {
-            WaitList::One(waiter) => waiter.wake(),
-            WaitList::Many(all) => all.into_iter().for_each(|(_, waiter)| waiter.wake()),
+            WaitList::One(waiter) => waiter.wake(error.as_ref()),
+            WaitList::Many(all) => all.into_iter().for_each(|(_, waiter)| waiter.wake(error.as_ref())),
             WaitList::Empty | WaitList::Closed => {}
         }
         true
@@ -154,7 +173,7 @@ impl<T> ResultSlot<T> {
     pub fn is_awaited(&self) -> bool {
         let waits = |waiter: &Waiter| match waiter {
             Waiter::Dependent(dependent) => dependent.is_waiting(),
-            Waiter::Latch(_) | Waiter::Waker(_) => true,
+            Waiter::Latch(_) | Waiter::UntilFailure(_) | Waiter::Waker(_) => true,
         };
         match &*self.waiters.lock() {
             WaitList::One(waiter) => waits(waiter),
@@ -217,8 +236,17 @@ impl Latch {
 
     /// Decrements the counter.
     pub fn notify(&self) {
+        self.count_down(1);
+    }
+
+    /// Sets the counter to zero.
+    pub fn release(&self) {
+        self.count_down(usize::MAX);
+    }
+
+    fn count_down(&self, by: usize) {
         let mut count = self.count.lock();
-        count.left = count.left.saturating_sub(1);
+        count.left = count.left.saturating_sub(by);
         if count.left == 0 {
             self.reached.notify_all();
             if let Some(wake_up) = &count.wake_up {

@@ -541,6 +541,9 @@ fn bury(node: &Arc<Engine>, cell: Arc<dyn AnyActor>, reason: String, exit: Exit)
         }
     };
     node.actors.remove(cell.id(), name);
+    if let Some((cluster, _)) = hosted.as_ref().filter(|_| exit == Exit::Killed) {
+        cluster.end_if_stuck(&cell);
+    }
     // Drops the state and the arguments of waiting calls, which is user code.
     node.call_back("drop", move |node| {
         cell.clone().die(&reason);

@@ -67,6 +67,9 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Ends the task with `error` as the value of all its results.
     fn fail(&self, error: TaskError);
 
+    /// Stores `error` in all results of a task that continues to run.
+    fn fail_results(&self, _error: TaskError) {}
+
     /// A call to another process gets no answer. It fails, unless it has another way to its actor.
     fn on_unanswered(self: Arc<Self>, error: TaskError) {
         self.fail(error);

@@ -23,7 +23,7 @@ use once_cell::race::OnceBox;
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
 use crate::{
     error::{TaskError, TaskErrorKind},
-    options::TaskOptions,
+    options::{GroupContext, TaskOptions},
     protocol::{TraceContext, TraceParent},
     runtime::{
         actor::inflight::Inflight,
@@ -103,8 +103,8 @@ enum Flag {
     KeptHere = 1 << 4,
     /// It was at a worker that has ended, so it may be the cause.
     Suspect = 1 << 5,
-    /// It is a call of a task that was cancelled.
-    Abandoned = 1 << 6,
+    /// Its parent has submitted it after a cancel, or after the drop of its stream.
+    Cleanup = 1 << 6,
     /// Its arguments remain after its end.
     KeepsArgs = 1 << 7,
     /// Its arguments may remain after its start.
@@ -114,6 +114,8 @@ enum Flag {
     AttemptsSet = 1 << 10,
     /// Its outcome was counted.
     Counted = 1 << 11,
+    /// Its cancel may end its process.
+    Forced = 1 << 12,
 }
 
 /// Identity, state and edges of a task.
@@ -160,6 +162,7 @@ pub type FunctionName = &'static &'static str;
 struct RareTaskFields {
     dependencies: Option<Box<[ObjectId]>>,
     trace: Option<Box<TraceContext>>,
+    group: OnceBox<GroupContext>,
     children: Children,
     /// A copy for the results, which outlive the task.
     final_children: OnceBox<Arc<Children>>,
@@ -418,15 +421,34 @@ impl TaskHead {
         self.has(Flag::Suspect)
     }
 
-    /// The task that has made this call was cancelled. The call runs, but the task must not wait for it.
-    pub fn abandon(&self) {
-        self.set(Flag::Abandoned);
+    /// Its parent was interrupted before it submitted this task, and may still wait for it.
+    pub fn mark_cleanup(&self) {
+        self.set(Flag::Cleanup);
     }
 
-    /// Whether [`TaskHead::abandon`] was called.
     #[must_use]
-    pub fn is_abandoned(&self) -> bool {
-        self.has(Flag::Abandoned)
+    pub fn is_cleanup(&self) -> bool {
+        self.has(Flag::Cleanup)
+    }
+
+    /// The cancel that follows may end the process of the task.
+    pub fn mark_forced(&self) {
+        self.set(Flag::Forced);
+    }
+
+    #[must_use]
+    pub fn is_forced(&self) -> bool {
+        self.has(Flag::Forced)
+    }
+
+    /// The placement group of a function or constructor.
+    #[must_use]
+    pub fn group(&self) -> Option<GroupContext> {
+        self.rare.get()?.group.get().copied()
+    }
+
+    pub(super) fn set_group(&self, group: GroupContext) {
+        self.rare_or_default().group.get_or_init(|| Box::new(group));
     }
 
     /// The arguments remain after the end of the task, until [`Task::release_args`](super::task::Task::release_args).

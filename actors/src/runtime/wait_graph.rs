@@ -1,4 +1,5 @@
-//! The wait graph: which blocked task waits for which object. It finds deadlocks: cycles of blocking `get` calls.
+//! The wait graph: which task waits for which objects. It finds cycles of blocking `get` calls in one process at once.
+//! [`wait_chain`](super::wait_chain) finds the others.
 //!
 //! The last wait closes a cycle, so each new wait starts a search. All searches use one lock, so if two waits close a cycle
 //! together, the second one finds it.
@@ -21,8 +22,8 @@ use std::{
 use actinic_gcs::{ObjectId, TaskId};
 
 use crate::runtime::{
-    slot::Latch,
     task::{CallsBefore, Object, Task, TaskKind, TaskState},
+    wait::{Wait, WaitKind},
 };
 
 /// The maximum number of visited tasks. A chain of data edges can be very long, but a cycle contains a blocked task, which is found
@@ -32,17 +33,23 @@ const VISITS_MAX: usize = 10_000;
 /// The maximum number of concurrent actors in a cycle.
 const CONCURRENT_MAX: usize = 4;
 
-/// The object that a blocked task waits for.
-pub struct Wait {
-    name: &'static str,
-    object: Arc<dyn Object>,
-    /// Wakes the thread. `None` if another task runs above this one.
-    signal: Option<Arc<Latch>>,
+/// The place of a wait among those of its task. A task has one wait that blocks, and any number of futures.
+fn place_of(wait: &Arc<Wait>) -> usize {
+    if wait.kind == WaitKind::Await {
+        Arc::as_ptr(wait).addr()
+    } else {
+        0
+    }
 }
 
 #[derive(Default)]
 pub struct WaitGraph {
-    waits: BTreeMap<TaskId, Wait>,
+    /// By task and place, each with the name of its task.
+    waits: BTreeMap<(TaskId, usize), (&'static str, Arc<Wait>)>,
+    /// The number of threads that are blocked in a task.
+    pub(super) blocked: usize,
+    /// Whether a search for deadlocks among long waits is due.
+    pub(super) is_watched: bool,
     /// The object of the latest search, and all tasks that can be reached from it.
     reached: Option<(ObjectId, BTreeSet<TaskId>)>,
 }
@@ -81,6 +88,10 @@ impl Search {
         self.open.push((Next::Object(self.objects.len() - 1), from));
     }
 
+    fn add_objects(&mut self, wait: &Wait, from: Option<usize>) {
+        wait.objects.iter().take(VISITS_MAX).for_each(|object| self.add_object(object.clone(), from));
+    }
+
     fn add_step(&mut self, name: &'static str, from: Option<usize>) -> Option<usize> {
         self.steps.push(Step { name, from });
         Some(self.steps.len() - 1)
@@ -95,55 +106,59 @@ impl Search {
 }
 
 impl WaitGraph {
-    /// The tasks of one thread, the outermost first, start to wait: the innermost for `object`, each other one for the task that
+    /// The tasks of one thread, the outermost first, start to wait: the innermost for the objects, each other one for the task that
     /// runs above it.
     ///
     /// # Errors
     /// The names of a cycle that this wait would close. Nothing is entered then.
-    pub fn enter(
+    pub(super) fn enter(
         &mut self,
         frames: &[(TaskId, &'static str)],
-        object: &Arc<dyn Object>,
-        signal: &Arc<Latch>,
+        wait: &Arc<Wait>,
         search: &mut Search,
     ) -> Result<(), Vec<String>> {
-        let Some((innermost, name)) = frames.last() else { return Ok(()) };
+        let Some((_, name)) = frames.last() else { return Ok(()) };
         self.reached.take_if(|(_, tasks)| frames.iter().any(|(id, _)| tasks.contains(id)));
-        if self.reached.as_ref().is_none_or(|(from, _)| *from != object.id()) {
+        let only = wait.objects.first().filter(|_| wait.objects.len() == 1).map(|object| object.id());
+        if wait.kind == WaitKind::Get && self.reached.as_ref().is_none_or(|(from, _)| Some(*from) != only) {
             let ours: BTreeMap<TaskId, &'static str> = frames.iter().copied().collect();
             let from = search.add_step(name, None);
-            search.add_object(object.clone(), from);
+            search.add_objects(wait, from);
             if let Some(cycle) = self.find(&ours, search, 0) {
                 return Err(cycle);
             }
-            if !search.is_partial {
-                self.reached = Some((object.id(), std::mem::take(&mut search.seen)));
+            if let Some(only) = only.filter(|_| !search.is_partial) {
+                self.reached = Some((only, std::mem::take(&mut search.seen)));
             }
         }
-        // In effect, the outer tasks wait for the same object.
-        for (id, name) in frames {
-            self.waits
-                .insert(*id, Wait { name, object: object.clone(), signal: (id == innermost).then(|| signal.clone()) });
-        }
+        // In effect, the outer tasks wait for the same objects.
+        self.waits.extend(frames.iter().map(|(id, name)| ((*id, place_of(wait)), (*name, wait.clone()))));
+        self.blocked += usize::from(wait.kind != WaitKind::Await);
         Ok(())
     }
 
-    /// The tasks of one thread no longer wait. The caller drops the result after it has released the lock.
-    #[must_use]
-    pub fn leave(&mut self, frames: &[(TaskId, &'static str)]) -> Vec<Wait> {
-        frames.iter().filter_map(|(id, _)| self.waits.remove(id)).collect()
+    /// These tasks no longer wait.
+    pub(super) fn leave(&mut self, frames: &[(TaskId, &'static str)], wait: &Arc<Wait>) {
+        frames.iter().for_each(|(id, _)| _ = self.waits.remove(&(*id, place_of(wait))));
+        self.blocked -= usize::from(wait.kind != WaitKind::Await);
     }
 
-    /// The latch on which the thread of a blocked task sleeps. `None` if another task runs above it.
-    #[must_use]
-    pub fn signal_of(&self, task: TaskId) -> Option<Arc<Latch>> {
-        self.waits.get(&task)?.signal.clone()
+    /// The waits of a task, each with its name. One that blocks is first.
+    pub(super) fn of(&self, task: TaskId) -> impl Iterator<Item = &(&'static str, Arc<Wait>)> {
+        self.waits.range((task, 0)..=(task, usize::MAX)).map(|(_, wait)| wait)
     }
 
-    /// The object that a blocked task waits for.
-    #[must_use]
-    pub fn waits_for(&self, task: TaskId) -> Option<Arc<dyn Object>> {
-        self.waits.get(&task).map(|wait| wait.object.clone())
+    pub(super) fn all(&self) -> impl Iterator<Item = (TaskId, &Arc<Wait>)> {
+        self.waits.iter().map(|((task, _), (_, wait))| (*task, wait))
+    }
+
+    fn get_of(&self, task: TaskId) -> Option<&(&'static str, Arc<Wait>)> {
+        self.waits.get(&(task, 0)).filter(|(_, wait)| wait.kind == WaitKind::Get)
+    }
+
+    /// The missing objects that a task waits for in a `get`.
+    pub fn waits_for(&self, task: TaskId) -> impl Iterator<Item = Arc<dyn Object>> + '_ {
+        self.get_of(task).into_iter().flat_map(|(_, wait)| &wait.objects).filter(|object| !object.is_ready()).cloned()
     }
 
     /// Finds a path from the open objects to one of this thread's tasks, and returns its names.
@@ -161,9 +176,9 @@ impl WaitGraph {
                         let last = search.add_step(name, from);
                         return Some(search.names_to(last));
                     }
-                    if let Some(wait) = self.waits.get(&call).filter(|_| search.seen.insert(call)) {
-                        let from = search.add_step(wait.name, from);
-                        search.add_object(wait.object.clone(), from);
+                    if let Some((name, wait)) = self.get_of(call).filter(|_| search.seen.insert(call)) {
+                        let from = search.add_step(name, from);
+                        search.add_objects(wait, from);
                     }
                     continue;
                 }
@@ -198,8 +213,8 @@ impl WaitGraph {
                     task.each_dependency(&mut |object| search.add_object(object, from));
                 }
                 TaskState::Running | TaskState::Notified | TaskState::Suspended => {
-                    if let Some(wait) = self.waits.get(&head.id) {
-                        search.add_object(wait.object.clone(), from);
+                    if let Some((_, wait)) = self.get_of(head.id) {
+                        search.add_objects(wait, from);
                     }
                 }
             }
@@ -215,11 +230,11 @@ impl WaitGraph {
         call: TaskId,
         concurrent: usize,
     ) -> bool {
-        let Some(wait) = self.waits.get(&call).filter(|_| concurrent <= CONCURRENT_MAX) else {
+        let Some((_, wait)) = self.get_of(call).filter(|_| concurrent <= CONCURRENT_MAX) else {
             return ours.contains_key(&call);
         };
         let mut inner = Search::default();
-        inner.add_object(wait.object.clone(), None);
+        inner.add_objects(wait, None);
         let found = self.find(ours, &mut inner, concurrent).is_some();
         search.inner.push(inner);
         found || ours.contains_key(&call)
@@ -306,8 +321,7 @@ mod tests {
     }
 
     fn enter(graph: &mut WaitGraph, task: &Job, object: &Arc<Job>) -> Result<(), Vec<String>> {
-        let object: Arc<dyn Object> = object.clone();
-        graph.enter(&[(task.head.id, "job")], &object, &Latch::after(1), &mut Search::default())
+        graph.enter(&[(task.head.id, "job")], &Wait::of(object.clone()), &mut Search::default())
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) struct Start {
     /// The number of CPUs. The default is the number that this process may use.
     #[arg(long, value_parser = units)]
     num_cpus: Option<f64>,
-    /// The number of GPUs. The default is none.
+    /// The number of GPUs. The default is that of the visible NVIDIA GPUs.
     #[arg(long, value_parser = units)]
     num_gpus: Option<f64>,
     /// A custom resource. Can be given several times.
@@ -92,12 +92,16 @@ struct Timing {
     /// How long a replica of the control store waits for a silent leader. Raise it on overloaded machines. The default is 200.
     #[arg(long, value_name = "MILLISECONDS")]
     election_timeout: Option<u64>,
+    /// How many actors without a resource demand get a process of their own. The default is 4 for each CPU, and at least 16.
+    #[arg(long, value_name = "COUNT")]
+    actor_processes: Option<usize>,
 }
 
 impl Timing {
     fn apply(&self, node: NodeBuilder) -> NodeBuilder {
         let node = self.lease.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::lease);
         let node = self.gcs_wait.map(Duration::from_secs).into_iter().fold(node, NodeBuilder::gcs_wait);
+        let node = self.actor_processes.into_iter().fold(node, NodeBuilder::actor_processes);
         self.election_timeout.map(Duration::from_millis).into_iter().fold(node, NodeBuilder::election_timeout)
     }
 }

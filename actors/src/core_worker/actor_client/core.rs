@@ -24,7 +24,7 @@
 pub mod effect_queue;
 mod in_flight;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use actinic_gcs::{NodeId, TaskId};
 
@@ -51,6 +51,10 @@ pub trait QueuedCall {
     fn is_exclusive(&self) -> bool;
     /// Whether the limits do not apply to the call.
     fn is_essential(&self) -> bool {
+        false
+    }
+    /// Returns the claim of a call that has not started. Returns false if it cannot be sent again.
+    fn put_back(&self) -> bool {
         false
     }
     /// Whether the call was lost before.
@@ -138,6 +142,8 @@ pub struct ActorCallCore<T> {
     stalled: BTreeMap<TaskId, VecDeque<T>>,
     stalled_calls: usize,
     under_way: CallsInFlight<T>,
+    /// Those of them that their host will not start.
+    unstarted: BTreeSet<TaskId>,
     sent: u64,
     /// Calls up to this number were lost with the actor.
     lost: u64,
@@ -161,6 +167,7 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             stalled: BTreeMap::new(),
             stalled_calls: 0,
             under_way: CallsInFlight::default(),
+            unstarted: BTreeSet::new(),
             sent: 0,
             lost: 0,
             flow: Flow::default(),
@@ -237,6 +244,11 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
         self.flow.is_paused = false;
         self.flow.checks += 1;
         self.pump(effects);
+    }
+
+    /// The host is about to end, and has not started these calls. Its loss takes none of their retries.
+    pub fn on_not_started(&mut self, calls: Vec<TaskId>) {
+        self.unstarted.extend(calls);
     }
 
     /// The host has not run a call, because the actor had ended.
@@ -324,11 +336,13 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             }
         };
         self.lost = self.sent;
+        let unstarted = std::mem::take(&mut self.unstarted);
         self.flow.relayed_bytes = 0;
         let (mut again, mut all_share) = (VecDeque::new(), true);
         for (place, InFlight { call, .. }) in self.under_way.take().into_iter().enumerate() {
             all_share &= !self.runs_alone(&call);
-            if !dead && call.try_again(place == 0 || all_share) {
+            let is_unstarted = unstarted.contains(&call.id()) && !call.was_lost();
+            if !dead && ((is_unstarted && call.put_back()) || call.try_again(place == 0 || all_share)) {
                 again.push_back(call);
             } else {
                 effects.push(ActorCallEffect::Unavailable(call, reason.to_owned()));

@@ -140,6 +140,11 @@ impl HostedActors {
         self.state.lock().hosted.is_empty()
     }
 
+    /// Whether this process hosts no other actor.
+    pub(in crate::core_worker) fn has_only(&self, actor: ActorId) -> bool {
+        self.state.lock().hosted.keys().all(|id| *id == actor)
+    }
+
     /// Whether the state of any actor is being built.
     pub(in crate::core_worker) fn is_starting_any(&self) -> bool {
         !self.state.lock().starting.is_empty()

@@ -39,7 +39,7 @@ use actinic_gcs::{
 pub use self::journal::{LoadedActor, Root};
 use self::{moves::Move, phases::Phases, saved::SavedState, targets::Targets, ties::Ties};
 use crate::{
-    options::SchedulingStrategy,
+    options::{RunSettings, SchedulingStrategy},
     protocol::{
         workload::Workload, ActorNotice, ActorRequest, ActorStatus, ClassId, ClassSpec, DeadProcesses, Demand,
         Endpoints, ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
@@ -671,7 +671,7 @@ impl ActorManagerCore {
 fn is_light(record: &Record) -> bool {
     let ClassSpec { demand, strategy, labels, .. } = &record.requirements;
     let is_anywhere = matches!(strategy, SchedulingStrategy::Default | SchedulingStrategy::Spread);
-    is_anywhere && demand.is_empty() && *labels == Default::default()
+    is_anywhere && demand.is_empty() && RunSettings::conditions(labels).is_empty()
 }
 
 /// What a node must have for an actor. The bundles of a placement group are not distinguished.

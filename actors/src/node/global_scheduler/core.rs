@@ -348,7 +348,10 @@ fn fall_back(asked: &mut PendingDemand, nodes: &BTreeMap<NodeId, NodeEstimate>) 
     let SchedulingStrategy::LabelFallback(fallbacks) = &asked.last.spec.strategy else { return };
     let is_met = |spec: &ClassSpec| nodes.values().any(|known| known.can_hold(spec));
     if !is_met(&asked.last.spec) {
-        let mut specs = fallbacks.iter().map(|labels| ClassSpec { labels: labels.clone(), ..asked.last.spec.clone() });
+        let settings = crate::options::RunSettings::of(&asked.last.spec.labels);
+        let mut specs = fallbacks
+            .iter()
+            .map(|labels| ClassSpec { labels: settings.with_conditions(labels), ..asked.last.spec.clone() });
         let Some(spec) = specs.find(is_met) else { return };
         (asked.last.spec, asked.has_fallen_back) = (spec, true);
     }

@@ -2,8 +2,10 @@
 //!
 //! # Rules
 //!
-//! - A worker serves one lease at a time, and only leases of its own job. An actor without resource demands shares its worker with
-//!   others: per job there is one such host for each CPU of the node, and the next actor goes to the host with the fewest.
+//! - A worker serves one lease at a time, and only leases of its own job with the variables that it was started with.
+//! - An actor without resource demands has a worker of its own, up to a budget of the node. The next actor gets that worker once
+//!   nothing of the former one is left there. Beyond the budget, or on request, such actors share workers: per job there is one for
+//!   each CPU of the node, and the next actor goes to the one with the fewest.
 //! - An idle worker is used before a new one is started. One worker is started for each waiting lease, and some in advance when a
 //!   job arrives.
 //! - A worker that hosted an actor with resource demands gets no further lease. It ends once no other process needs its objects. The
@@ -20,6 +22,7 @@
 //! - The workers of a job end with the job. The job of a detached actor has no end: the pool forgets it when it has no workers.
 //! - An executable is reported as unused when neither a job nor a detached actor needs it.
 
+mod assignment;
 pub mod exits;
 mod fetch;
 
@@ -30,10 +33,12 @@ use std::{
 
 use actinic_gcs::{JobId, Millis, NodeId, WorkerId};
 
+pub use self::assignment::Need;
 use self::fetch::{Fetch, KeptExecutable};
 use crate::{
     node::settings::IDLE_WORKER_TIMEOUT,
-    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseFor, LeaseId},
+    options::Variables,
+    protocol::{ExecutableHash, JobCode, LeaseEnd, LeaseId},
     recent::Recent,
 };
 
@@ -88,6 +93,10 @@ enum WorkerPhase {
     Serving(LeaseId),
     /// Hosts one actor, and ends with it.
     Hosting(LeaseId),
+    /// Hosts one actor without resource demands.
+    Alone(LeaseId),
+    /// That actor has ended. Its code may still run, or other processes may need its objects.
+    Clearing,
     /// Hosts actors without resource demands; empty since this time.
     Sharing(BTreeSet<LeaseId>, Millis),
     /// Its actor has ended, or the owner of its tasks was lost. It was last asked at this time whether it may exit.
@@ -97,6 +106,8 @@ enum WorkerPhase {
 struct Worker {
     job: JobId,
     phase: WorkerPhase,
+    /// In addition to those of the job.
+    variables: Variables,
     /// Whether it has served a lease. Other processes may need objects that it owns.
     used: bool,
     /// The number of the unanswered question whether it may exit.
@@ -105,7 +116,7 @@ struct Worker {
 
 struct Job {
     code: JobCode,
-    waiting: VecDeque<(LeaseId, LeaseFor)>,
+    waiting: VecDeque<(LeaseId, Need)>,
     failures: u32,
     /// Consecutive times that the job got no workers for a while.
     rounds: u32,
@@ -134,6 +145,8 @@ pub struct WorkerPoolCore {
     next: u32,
     questions: u64,
     hosts_max: usize,
+    /// The budget of workers for single actors without resource demands.
+    alone_max: usize,
     /// An idle worker is asked whether it may exit after this time.
     idle_ms_max: u64,
     fetches: BTreeMap<ExecutableHash, Fetch>,
@@ -159,6 +172,7 @@ impl WorkerPoolCore {
             next: 0,
             questions: 0,
             hosts_max: 1,
+            alone_max: 0,
             idle_ms_max: IDLE_WORKER_TIMEOUT.as_millis() as u64,
             fetches,
             keeps,
@@ -180,6 +194,13 @@ impl WorkerPoolCore {
     #[must_use]
     pub fn with_hosts_max(mut self, hosts: usize) -> Self {
         self.hosts_max = hosts.max(1);
+        self
+    }
+
+    /// Sets how many actors without resource demands get a worker of their own.
+    #[must_use]
+    pub fn with_alone_max(mut self, workers: usize) -> Self {
+        self.alone_max = workers;
         self
     }
 
@@ -212,7 +233,14 @@ impl WorkerPoolCore {
     }
 
     /// A lease needs a worker.
-    pub fn on_need(&mut self, lease: LeaseId, purpose: LeaseFor, code: &JobCode, effects: &mut Vec<WorkerPoolEffect>) {
+    pub fn on_need(
+        &mut self,
+        lease: LeaseId,
+        need: impl Into<Need>,
+        code: &JobCode,
+        effects: &mut Vec<WorkerPoolEffect>,
+    ) {
+        let need = need.into();
         if self.ended.contains(&code.job) && !code.driver.is_manager() {
             // The demand of a worker that ends with its job.
             return effects.push(WorkerPoolEffect::NoWorker(lease, JOB_ENDED.to_owned()));
@@ -222,12 +250,11 @@ impl WorkerPoolCore {
         if let Some((reason, _)) = &job.suspended {
             return effects.push(WorkerPoolEffect::NoWorker(lease, reason.clone()));
         }
-        if let Some(id) = self.find(code.job, purpose) {
-            self.take(id, lease, purpose);
+        if let Some(id) = self.assign(code.job, lease, &need) {
             return effects.push(WorkerPoolEffect::Assign(lease, id));
         }
         if let Some(job) = self.jobs.get_mut(&code.job) {
-            job.waiting.push_back((lease, purpose));
+            job.waiting.push_back((lease, need));
         }
         self.start_missing(code.job, effects);
     }
@@ -250,9 +277,9 @@ impl WorkerPoolCore {
     pub fn on_ended(&mut self, now: Millis, lease: LeaseId, end: LeaseEnd, effects: &mut Vec<WorkerPoolEffect>) {
         self.jobs.values_mut().for_each(|job| job.waiting.retain(|(waiting, _)| *waiting != lease));
         let serves = |phase: &WorkerPhase| match phase {
-            WorkerPhase::Serving(own) | WorkerPhase::Hosting(own) => *own == lease,
+            WorkerPhase::Serving(own) | WorkerPhase::Hosting(own) | WorkerPhase::Alone(own) => *own == lease,
             WorkerPhase::Sharing(leases, _) => leases.contains(&lease),
-            WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Retired(_) => false,
+            WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Clearing | WorkerPhase::Retired(_) => false,
         };
         let Some((id, worker)) = self.workers.iter_mut().find(|(_, worker)| serves(&worker.phase)) else { return };
         let (id, job) = (*id, worker.job);
@@ -269,6 +296,10 @@ impl WorkerPoolCore {
                 self.questions += 1;
                 worker.asked = Some(self.questions);
                 effects.push(WorkerPoolEffect::AskRetiredToExit(id, self.questions));
+            }
+            WorkerPhase::Alone(_) => {
+                worker.phase = WorkerPhase::Clearing;
+                self.ask_to_exit(id, effects);
             }
             WorkerPhase::Sharing(leases, since) => {
                 leases.remove(&lease);
@@ -370,21 +401,34 @@ impl WorkerPoolCore {
             let since = match &worker.phase {
                 WorkerPhase::Idle(since) => *since,
                 WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since,
+                WorkerPhase::Clearing => {
+                    ended.push(*id);
+                    continue;
+                }
                 _ => continue,
             };
             let keep = self.jobs.get(&worker.job).map_or(0, |job| self.kept(job));
             let kept = kept.entry(worker.job).or_insert(0);
-            *kept += 1;
-            if *kept > keep && (self.is_draining || now.0 >= since.0.saturating_add(self.idle_ms_max)) {
+            *kept += usize::from(worker.variables.is_empty());
+            if (*kept > keep || !worker.variables.is_empty())
+                && (self.is_draining || now.0 >= since.0.saturating_add(self.idle_ms_max))
+            {
                 ended.push(*id);
             }
         }
-        for id in ended {
-            let Some(worker) = self.workers.get_mut(&id).filter(|worker| worker.asked.is_none()) else { continue };
-            self.questions += 1;
-            worker.asked = Some(self.questions);
-            effects.push(WorkerPoolEffect::AskToExit(id, self.questions));
+        ended.into_iter().for_each(|id| self.ask_to_exit(id, effects));
+        // The budget may have changed since a lease began to wait.
+        for job in self.jobs.iter().filter(|(_, job)| !job.waiting.is_empty()).map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.serve(job, effects);
+            self.start_missing(job, effects);
         }
+    }
+
+    fn ask_to_exit(&mut self, id: WorkerId, effects: &mut Vec<WorkerPoolEffect>) {
+        let Some(worker) = self.workers.get_mut(&id).filter(|worker| worker.asked.is_none()) else { return };
+        self.questions += 1;
+        worker.asked = Some(self.questions);
+        effects.push(WorkerPoolEffect::AskToExit(id, self.questions));
     }
 
     fn ask_retired(&mut self, now: Millis, effects: &mut Vec<WorkerPoolEffect>) {
@@ -422,99 +466,17 @@ impl WorkerPoolCore {
             WorkerPhase::Idle(since) => *since = now,
             WorkerPhase::Sharing(leases, since) if leases.is_empty() => *since = now,
             WorkerPhase::Retired(since) => *since = now,
+            WorkerPhase::Clearing if may && !self.is_draining => {
+                worker.phase = WorkerPhase::Sharing(BTreeSet::new(), now);
+                let job = worker.job;
+                return self.serve(job, effects);
+            }
+            WorkerPhase::Clearing => {}
             _ => return,
         }
         if may {
             self.workers.remove(&id);
             effects.push(WorkerPoolEffect::Stop(id));
-        }
-    }
-
-    // --- decisions -------------------------------------------------------------------------------------------------
-
-    /// Assigns suitable workers to the waiting leases of a job, the oldest lease first.
-    fn serve(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(of) = self.jobs.get_mut(&job) else { return };
-        let (mut waiting, mut left) = (std::mem::take(&mut of.waiting), VecDeque::new());
-        let (mut no_idle, mut no_new, mut no_host) = (false, false, false);
-        while let Some((lease, purpose)) = (!(no_idle && no_new && no_host)).then(|| waiting.pop_front()).flatten() {
-            let none = match purpose {
-                LeaseFor::Tasks => &mut no_idle,
-                LeaseFor::Actor => &mut no_new,
-                LeaseFor::LightActor => &mut no_host,
-            };
-            match (!*none).then(|| self.find(job, purpose)).flatten() {
-                Some(id) => {
-                    self.take(id, lease, purpose);
-                    effects.push(WorkerPoolEffect::Assign(lease, id));
-                }
-                None => {
-                    *none = true;
-                    left.push_back((lease, purpose));
-                }
-            }
-        }
-        left.append(&mut waiting);
-        if let Some(of) = self.jobs.get_mut(&job) {
-            of.waiting = left;
-        }
-    }
-
-    /// A worker that can serve a lease now.
-    fn find(&self, job: JobId, purpose: LeaseFor) -> Option<WorkerId> {
-        let of_job = || self.workers.iter().filter(|(_, worker)| worker.job == job);
-        let all_idle = || of_job().filter(|(_, worker)| matches!(worker.phase, WorkerPhase::Idle(_)));
-        let idle_that_is = |used: bool| all_idle().find(|(_, worker)| worker.used == used).map(|(id, _)| *id);
-        let idle = || idle_that_is(true).or_else(|| idle_that_is(false));
-        match purpose {
-            LeaseFor::Tasks => return idle(),
-            // The worker will end with the actor, so it must not own objects that others need.
-            LeaseFor::Actor => return idle_that_is(false),
-            LeaseFor::LightActor => {}
-        }
-        let sharing = || {
-            of_job().filter_map(|(id, worker)| match &worker.phase {
-                WorkerPhase::Sharing(leases, _) => Some((leases.len(), *id)),
-                _ => None,
-            })
-        };
-        let emptiest = || sharing().min().map(|(_, id)| id);
-        if sharing().count() < self.hosts_max {
-            idle().or_else(emptiest)
-        } else {
-            emptiest()
-        }
-    }
-
-    fn take(&mut self, id: WorkerId, lease: LeaseId, purpose: LeaseFor) {
-        let Some(worker) = self.workers.get_mut(&id) else { return };
-        (worker.asked, worker.used) = (None, true);
-        match (purpose, &mut worker.phase) {
-            (LeaseFor::Tasks, phase) => *phase = WorkerPhase::Serving(lease),
-            (LeaseFor::Actor, phase) => *phase = WorkerPhase::Hosting(lease),
-            (LeaseFor::LightActor, WorkerPhase::Sharing(leases, _)) => drop(leases.insert(lease)),
-            (LeaseFor::LightActor, phase) => *phase = WorkerPhase::Sharing(BTreeSet::from([lease]), Millis(0)),
-        }
-    }
-
-    fn start_missing(&mut self, job: JobId, effects: &mut Vec<WorkerPoolEffect>) {
-        let Some(of) = self.jobs.get(&job) else { return };
-        if of.suspended.is_some() {
-            return;
-        }
-        let of_job = || self.workers.values().filter(|worker| worker.job == job);
-        let all = of_job().filter(|worker| !matches!(worker.phase, WorkerPhase::Retired(_))).count();
-        let starting = of_job().filter(|worker| worker.phase == WorkerPhase::Starting).count();
-        let sharing = of_job().filter(|worker| matches!(worker.phase, WorkerPhase::Sharing(..))).count();
-        // Actors without resource demands need only `hosts_max` workers.
-        let light = of.waiting.iter().filter(|(_, purpose)| *purpose == LeaseFor::LightActor).count();
-        let needed = of.waiting.len() - light + light.min(self.hosts_max.saturating_sub(sharing));
-        let missing = needed.saturating_sub(starting).max(self.kept(of).saturating_sub(all));
-        let code = of.code.clone();
-        for _ in 0..missing.min((STARTING_MAX * self.hosts_max).saturating_sub(starting)) {
-            let worker = self.number();
-            self.workers.insert(worker, Worker { job, phase: WorkerPhase::Starting, used: false, asked: None });
-            effects.push(WorkerPoolEffect::Start(worker, Box::new(code.clone())));
         }
     }
 
@@ -536,6 +498,12 @@ impl WorkerPoolCore {
         self.workers.get(&worker).and_then(|worker| self.jobs.get(&worker.job)).map(|job| &job.code)
     }
 
+    /// The variables of a worker, in addition to those of its job.
+    #[must_use]
+    pub fn variables_of(&self, worker: WorkerId) -> Variables {
+        self.workers.get(&worker).map(|worker| worker.variables.clone()).unwrap_or_default()
+    }
+
     /// Number of workers.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -554,9 +522,11 @@ impl WorkerPoolCore {
     /// If an invariant does not hold.
     pub fn sanity_check(&self) {
         let leases = |phase: &WorkerPhase| match phase {
-            WorkerPhase::Serving(lease) | WorkerPhase::Hosting(lease) => vec![*lease],
+            WorkerPhase::Serving(lease) | WorkerPhase::Alone(lease) | WorkerPhase::Hosting(lease) => vec![*lease],
             WorkerPhase::Sharing(leases, _) => leases.iter().copied().collect(),
-            WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Retired(_) => Vec::new(),
+            WorkerPhase::Starting | WorkerPhase::Idle(_) | WorkerPhase::Clearing | WorkerPhase::Retired(_) => {
+                Vec::new()
+            }
         };
         let mut serving: Vec<LeaseId> = self.workers.values().flat_map(|worker| leases(&worker.phase)).collect();
         serving.sort_unstable();

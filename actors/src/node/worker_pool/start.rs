@@ -23,6 +23,7 @@ use tokio::{
 use super::output::Writer;
 use crate::{
     node::NodeShared,
+    options::Variables,
     protocol::{JobCode, ProcessId},
     runtime::log_label::LogLabel,
 };
@@ -52,7 +53,12 @@ pub enum Role {
     },
 }
 
-pub(super) fn start(shared: &NodeShared, worker: WorkerId, code: &JobCode) -> io::Result<(Child, Option<LogLabel>)> {
+pub(super) fn start(
+    shared: &NodeShared,
+    worker: WorkerId,
+    code: &JobCode,
+    variables: &Variables,
+) -> io::Result<(Child, Option<LogLabel>)> {
     let log_label = LogLabel::make(&shared.folder.socket(), worker).inspect_err(
         |error| tracing::warn!(%error, "output of a worker cannot be labelled with the names of its tasks"),
     );
@@ -67,6 +73,7 @@ pub(super) fn start(shared: &NodeShared, worker: WorkerId, code: &JobCode) -> io
     }
     command
         .envs(code.env.iter().cloned())
+        .envs(variables)
         .env(ROLE, serde_json::to_string(&role).map_err(io::Error::other)?)
         .env_remove("ACTINIC_ADDRESS")
         // For `ps`, because the file name is a hash.

@@ -189,6 +189,10 @@ pub trait AnyActor: Timed {
     fn ends_in_order(&self) -> bool;
     /// Whether the current life must start no further call: it has crashed, or is being restarted or ended. It takes no lock.
     fn is_taken_down(&self) -> bool;
+    /// Whether [`AnyActor::crash`] has ended the latest life.
+    fn is_restarted(&self) -> bool;
+    /// The calls that run, or the constructor.
+    fn running_calls(&self) -> Vec<TaskId>;
     /// No further call starts, since the actor is about to end.
     fn refuse_calls(&self);
     /// Ends the actor now, whatever its restart policy.

@@ -281,7 +281,7 @@ impl World {
                         SCHEDULING,
                         PROCESSES,
                         when,
-                        Event::Pool(at, WorkerPoolEvent::Need(lease, purpose, code)),
+                        Event::Pool(at, WorkerPoolEvent::Need(lease, purpose.into(), code)),
                     );
                 }
                 LocalSchedulerEffect::Ended(lease, end) => {

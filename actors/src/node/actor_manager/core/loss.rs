@@ -37,6 +37,11 @@ impl ActorManagerCore {
         self.lost(now, actors, &|other| other == process, reason, effects);
     }
 
+    /// The host of an actor is about to end, to complete a restart.
+    pub fn on_stuck(&mut self, actor: ActorId, lease: LeaseId) {
+        self.held(actor, lease).into_iter().for_each(|record| record.ties.is_stuck = true);
+    }
+
     /// Another node connected.
     pub fn on_node(&mut self, node: NodeId) {
         self.lost_nodes.remove(&node);
@@ -133,6 +138,11 @@ impl ActorManagerCore {
             let exit = Exit::Failed(message.clone());
             return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
         }
+        let is_building = matches!(&record.phase, HostingPhase::Held(held) if held.is_building);
+        if std::mem::take(&mut record.ties.is_stuck) && is_building {
+            // This restart is decided and counted already.
+            return self.place_again(actor, now, reason, effects);
+        }
         record.on_exit(
             ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false },
             effects,
@@ -148,7 +158,7 @@ impl ActorManagerCore {
             return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
         }
         let lost_at = Duration::from_millis(now.0);
-        if matches!(&record.phase, HostingPhase::Held(held) if held.is_building) {
+        if is_building {
             // The actor has not run, so this does not reset the back-off. Otherwise a constructor that ends its worker would run again
             // without any pause.
             record.streak.started(lost_at);
@@ -163,6 +173,11 @@ impl ActorManagerCore {
         if record.saved.journal.is_some() && record.host().is_some_and(|host| !self.gone.contains(&host)) {
             until = until.max(now.after(ORPHANED_MS_MAX));
         }
+        self.place_again(actor, until, reason, effects);
+    }
+
+    fn place_again(&mut self, actor: ActorId, until: Millis, reason: &str, effects: &mut Vec<ActorManagerEffect>) {
+        let Some(record) = self.actors.get_mut(&actor) else { return };
         self.phases.turn(actor, record, HostingPhase::BackOff(until));
         record.save(|_| (), effects);
         for watcher in &record.watchers {

@@ -25,6 +25,7 @@ impl ActorManagerCore {
             ActorRequest::CannotStart { actor, reason } => self.on_cannot_start(actor, &reason, effects),
             ActorRequest::Watch(actor) => self.on_watch(now, actor, from, effects),
             ActorRequest::End { actor, reason, drain } => self.on_end(actor, &reason, drain, effects),
+            ActorRequest::Stuck(actor, lease) => self.on_stuck(actor, lease),
             ActorRequest::Stopping(actor) => self.on_stopping(actor),
             ActorRequest::Restart(actor, reason) => self.on_restart_request(actor, reason, effects),
             ActorRequest::Up(actor, lease) => self.on_up(actor, lease, effects),

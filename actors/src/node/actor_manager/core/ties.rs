@@ -39,6 +39,8 @@ pub(super) struct Ties {
     failures: VecDeque<Failure>,
     /// Whether a life has ended, and the next one has not begun.
     pub(super) is_down: bool,
+    /// Whether its host ends in order to stop a call of the former life.
+    pub(super) is_stuck: bool,
     /// Whether the actor was told to stop after its accepted calls.
     pub(super) is_stopping: bool,
     /// Whether its state has left one host, and has not reached the next.

@@ -5,7 +5,12 @@ use std::collections::BTreeSet;
 use actinic_gcs::{resources::GPU, JobId, Millis, ResourceSet};
 
 use super::{bundles::group_of, ClassDemand, DemandKey, GrantedLease, LeaseId, LocalSchedulerCore, NodeLoad, Served};
-use crate::protocol::node::Contention;
+use crate::{
+    gpus,
+    node::worker_pool::core::Need,
+    options::RunSettings,
+    protocol::{node::Contention, LeaseFor},
+};
 
 /// Number of jobs for which a load report includes the reason of failed starts. For further jobs it reports the failure only.
 const UNFIT_TOLD_MAX: usize = 32;
@@ -13,6 +18,22 @@ const UNFIT_TOLD_MAX: usize = 32;
 const UNSERVED_MAX: usize = 64;
 
 impl LocalSchedulerCore {
+    /// The kind of worker for a new lease. `devices` are the names of the node's GPUs.
+    #[must_use]
+    pub fn need_of(&self, lease: LeaseId, purpose: LeaseFor, devices: &[String]) -> Need {
+        let Some(granted) = self.leases.get(&lease.number) else { return purpose.into() };
+        let Some(wanted) = self.wanted.get(&granted.key) else { return purpose.into() };
+        let RunSettings { mut variables, max_calls, shares_process, .. } = RunSettings::of(&wanted.spec.labels);
+        let indices: Vec<u32> = granted.rest.devices(GPU).iter().map(|share| share.index).collect();
+        let is_set_by_job = wanted.code.env.iter().any(|(name, _)| name == gpus::VISIBLE_DEVICES);
+        if let Some(visible) = gpus::visible(&indices, devices).filter(|_| !is_set_by_job) {
+            variables.entry(gpus::VISIBLE_DEVICES.to_owned()).or_insert(visible);
+        }
+        // As for an actor with resources, the worker is new and ends with the lease.
+        let purpose = if max_calls.is_some() { LeaseFor::Actor } else { purpose };
+        Need { purpose, variables, shares: shares_process }
+    }
+
     /// The load of the node, for global schedulers.
     #[must_use]
     pub fn load(&self, now: Millis, workers: u32, revision: u64) -> NodeLoad {

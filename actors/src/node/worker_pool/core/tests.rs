@@ -3,7 +3,7 @@
 use actinic_gcs::NodeId;
 
 use super::*;
-use crate::protocol::{ExecutableHash, ProcessId};
+use crate::protocol::{ExecutableHash, LeaseFor, ProcessId};
 
 /// How long a worker may be idle.
 const IDLE_MS: u64 = 10_000;

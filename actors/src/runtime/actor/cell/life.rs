@@ -24,10 +24,10 @@ use crate::{
             user_actor::Crashed,
             TimerHandle,
         },
-        blocking, context,
+        context,
         engine::Engine,
         task::{Object, Task, TaskHead, TaskKind, TaskState},
-        task_registry,
+        task_registry, wait,
     },
     text::{shortened, REASON_BYTES_MAX},
 };
@@ -73,6 +73,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.drop_state();
         {
             let inner = self.inner.lock();
+            self.signals.is_restarted.store(false, Ordering::SeqCst);
             // The supervisor may have stopped the actor again.
             self.signals.set_taken_down(inner.core.phase() != ActorPhase::Creating || inner.core.is_killed());
         }
@@ -362,11 +363,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if batches.len() > 1 {
             return;
         }
-        let node = Arc::downgrade(&self.node);
-        self.node.io.spawn(async move {
-            tokio::time::sleep(BATCH_WAIT).await;
-            node.upgrade().inspect(|node| node.call_back("the calls of a dead actor", fail_dead_batches));
-        });
+        self.node.call_back_after(BATCH_WAIT, "the calls of a dead actor", fail_dead_batches);
     }
 
     /// Reports the end of a life to the `UserActor`. A dead actor has none.
@@ -561,10 +558,13 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             let mut inner = self.inner.lock();
             // The life that is starting continues, and keeps its hook `stopping`.
             let is_starting = inner.core.phase() == ActorPhase::Creating;
-            (!is_starting && self.end_life(&mut inner), inner.core.wants_turn())
+            let was_alive = !is_starting && self.end_life(&mut inner);
+            self.signals.is_restarted.fetch_or(was_alive, Ordering::SeqCst);
+            (was_alive, inner.core.wants_turn())
         };
         if was_alive {
             self.report_crash(&reason);
+            wait::interrupt(&self.node, || self.running.ids());
         }
         if let Some(cell) = self.myself.upgrade().filter(|_| wake) {
             cell.queue_turn(None);
@@ -594,7 +594,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             self.fail_dead(call.as_ref(), reason);
         }
         self.running.abandon(reason);
-        blocking::on_actor_died(&self.node, || self.running.ids().into_iter().chain([self.head.id]).collect());
+        wait::interrupt(&self.node, || self.running.ids());
         // Returns resources that are granted only now.
         self.head.request_cancel();
         self.head.finish();
@@ -662,6 +662,14 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
 
     fn is_taken_down(&self) -> bool {
         self.signals.is_taken_down()
+    }
+
+    fn is_restarted(&self) -> bool {
+        self.signals.is_restarted.load(Ordering::SeqCst)
+    }
+
+    fn running_calls(&self) -> Vec<TaskId> {
+        self.running.ids()
     }
 
     fn refuse_calls(&self) {

@@ -131,6 +131,8 @@ pub(super) struct TurnSignals {
     pub(super) skips_stopping: AtomicBool,
     /// Whether a life of the actor has begun.
     pub(super) has_begun: AtomicBool,
+    /// Whether a request for a restart has ended the latest life.
+    pub(super) is_restarted: AtomicBool,
 }
 
 impl TurnSignals {

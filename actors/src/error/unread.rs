@@ -1,0 +1,50 @@
+//! Logs the error of a task or call if no code has read it when its last copy is dropped.
+
+use std::{
+    io::Write as _,
+    sync::{atomic::Ordering, LazyLock},
+    time::{Duration, Instant},
+};
+
+use super::{Failure, TaskError, TaskErrorKind};
+use crate::{
+    log_rate::LogRateLimit,
+    text::{shortened, REASON_BYTES_MAX},
+};
+
+static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
+
+impl TaskError {
+    /// The error becomes a result at its owner. A cancel and a shutdown are no failures, and watchers report the end of an actor.
+    #[doc(hidden)]
+    pub fn mark_unread(&self) {
+        use TaskErrorKind as K;
+        let is_exempt = self.is_cancelled()
+            || matches!(self.kind(), K::NoRuntime { .. } | K::ActorDied { .. } | K::ActorUnavailable { .. });
+        self.0.is_unread.store(!is_exempt, Ordering::Relaxed);
+    }
+
+    pub(crate) fn mark_read(&self) {
+        self.0.is_unread.store(false, Ordering::Relaxed);
+    }
+
+    /// A copy for a reader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read(&self) -> Self {
+        self.mark_read();
+        self.clone()
+    }
+}
+
+impl Drop for Failure {
+    fn drop(&mut self) {
+        let Some(omitted) = self.is_unread.get_mut().then(|| LINES.on_event(Instant::now())).flatten() else { return };
+        let error = shortened(&self.kind.to_string(), REASON_BYTES_MAX);
+        if tracing::enabled!(tracing::Level::ERROR) {
+            return tracing::error!(error, omitted, "unread error");
+        }
+        let more = if omitted > 0 { format!(" ({omitted} earlier ones are not shown)") } else { String::new() };
+        let _ = writeln!(std::io::stderr(), "actinic: unread error{more}: {error}");
+    }
+}

@@ -1,0 +1,100 @@
+//! `RunSettings`: the options that concern the process of a task or actor, and its children.
+//!
+//! The records of options, demands and stored actors have fixed fields. All of them contain a label selector, so the settings travel
+//! there, as one condition that every node meets.
+
+use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+
+use actinic_gcs::{
+    spec::{LabelMatch, LabelSelector},
+    PlacementGroupId,
+};
+use serde::{Deserialize, Serialize};
+
+use super::SchedulingStrategy;
+
+const KEY: &str = "actinic.settings";
+/// The size limit of all names and values of variables. Linux refuses a single one of 128 KiB.
+const VARIABLES_BYTES_MAX: usize = 64 << 10;
+
+/// Environment variables by name.
+pub type Variables = BTreeMap<String, String>;
+
+/// Records of detached actors contain it, so its names never change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RunSettings {
+    pub variables: Variables,
+    /// The number of tasks after which their process ends.
+    pub max_calls: Option<NonZeroU32>,
+    /// The longest time for one attempt of a task.
+    pub time_limit: Option<Duration>,
+    /// Whether an actor needs no process of its own.
+    pub shares_process: bool,
+    /// Whether children run in the same placement group.
+    pub captures: bool,
+}
+
+impl RunSettings {
+    #[must_use]
+    pub fn of(labels: &LabelSelector) -> Self {
+        let Some(LabelMatch::NotIn(texts)) = labels.0.get(KEY) else { return Self::default() };
+        texts.first().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    pub fn change(labels: &mut LabelSelector, change: impl FnOnce(&mut Self)) {
+        let mut settings = Self::of(labels);
+        change(&mut settings);
+        *labels = settings.with_conditions(labels);
+    }
+
+    /// A selector with these settings, and with the conditions of `labels` on nodes.
+    #[must_use]
+    pub fn with_conditions(&self, labels: &LabelSelector) -> LabelSelector {
+        let mut labels = Self::conditions(labels);
+        if *self != Self::default() {
+            let text = serde_json::to_string(self).expect("invariant: texts and numbers can be encoded");
+            labels.0.insert(KEY.to_owned(), LabelMatch::NotIn(vec![text]));
+        }
+        labels
+    }
+
+    /// The conditions on nodes alone. Only these may be printed, since a variable can be a secret.
+    #[must_use]
+    pub fn conditions(labels: &LabelSelector) -> LabelSelector {
+        let mut labels = labels.clone();
+        labels.0.remove(KEY);
+        labels
+    }
+
+    /// Why the variables cannot be set. `has_process`: the work runs in a worker of a cluster.
+    #[must_use]
+    pub fn refusal(&self, has_process: bool) -> Option<String> {
+        let is_invalid =
+            |(name, value): &(&String, &String)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
+        if self.variables.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > VARIABLES_BYTES_MAX {
+            return Some(format!("its variables exceed {VARIABLES_BYTES_MAX} bytes"));
+        }
+        if let Some((name, _)) = self.variables.iter().find(is_invalid) {
+            return Some(format!("the variable {name:?} has an empty name, a '=' in its name, or a zero byte"));
+        }
+        let advice = "`env_var` needs a worker process; connect to a cluster, such as `Cluster::local(1)`";
+        (!has_process && !self.variables.is_empty()).then(|| advice.to_owned())
+    }
+}
+
+/// The placement group in which a task or actor runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupContext {
+    pub id: PlacementGroupId,
+    /// See [`RunSettings::captures`].
+    pub captures: bool,
+}
+
+impl GroupContext {
+    #[must_use]
+    pub fn of(strategy: &SchedulingStrategy, labels: &LabelSelector) -> Option<Self> {
+        Some(Self { id: strategy.group()?, captures: RunSettings::of(labels).captures })
+    }
+}

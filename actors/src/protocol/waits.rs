@@ -1,0 +1,37 @@
+//! The part of the wait graph that one process reports to another.
+
+use actinic_gcs::{ObjectId, TaskId};
+use serde::{Deserialize, Serialize};
+
+use super::ProcessId;
+
+/// What a task can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Awaited {
+    Task(TaskId),
+    Object(ObjectId),
+}
+
+/// A task in the process that runs it, or an object at its owner.
+pub type WaitPoint = (Awaited, ProcessId);
+
+/// Why a task has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hindrance {
+    None,
+    Arguments,
+    Resources,
+    Mailbox,
+    Get,
+    Await,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitVertex {
+    /// The name of the task. Empty for an object.
+    pub name: String,
+    pub hindrance: Hindrance,
+    /// Whether all of `next` must end first. Otherwise one may suffice.
+    pub needs_all: bool,
+    pub next: Vec<WaitPoint>,
+}

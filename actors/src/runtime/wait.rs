@@ -1,0 +1,212 @@
+//! The one wait of a task for objects. It ends when they are ready, at its deadline, in a deadlock, or by an *interruption*.
+//!
+//! A task is interrupted if it is cancelled, its stream is dropped, or its actor is killed or restarted. It can then wait only for
+//! what it submits afterwards, to clean up. A method of an ended life cannot wait at all, since it keeps the resources of its actor.
+//!
+//! Invariant: a task checks for an interruption after it has entered the [wait graph](super::wait_graph), and [`interrupt`] follows
+//! the change that causes one. So no interruption is missed.
+
+use std::{
+    cell::Cell,
+    sync::{atomic::AtomicU32, Arc, OnceLock, Weak},
+    task::Waker,
+    time::Instant,
+};
+
+use actinic_gcs::{ActorId, TaskId};
+
+use super::{
+    actor, blocking, cancel, context,
+    engine::Engine,
+    slot::Latch,
+    task::{Object, Task, TaskKind},
+    wait_chain,
+    wait_graph::Search,
+};
+use crate::{
+    error::{TaskError, TaskErrorKind},
+    panics,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitKind {
+    /// A thread needs all objects.
+    Get,
+    /// A thread needs some of them.
+    Some,
+    /// A thread needs the next of many. Only one of them is listed.
+    Next,
+    /// A future needs one. Its task may have others.
+    Await,
+}
+
+enum Sleeper {
+    Thread(Arc<Latch>),
+    Future(Waker),
+}
+
+pub(super) struct Wait {
+    pub(super) kind: WaitKind,
+    pub(super) objects: Vec<Arc<dyn Object>>,
+    /// The methods and constructors that wait, with their actors.
+    pub(super) calls: Vec<(TaskId, ActorId)>,
+    /// The number of searches for deadlocks since its start.
+    pub(super) age: AtomicU32,
+    /// The innermost task.
+    task: Option<Weak<dyn Task>>,
+    sleeper: Sleeper,
+    error: OnceLock<TaskError>,
+}
+
+impl Wait {
+    /// A `get` of one object.
+    #[cfg(test)]
+    pub(super) fn of(object: Arc<dyn Object>) -> Arc<Self> {
+        let sleeper = Sleeper::Thread(Latch::after(1));
+        Arc::new(Self {
+            kind: WaitKind::Get,
+            objects: vec![object],
+            calls: Vec::new(),
+            age: AtomicU32::new(0),
+            task: None,
+            sleeper,
+            error: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn fail(&self, error: TaskError) {
+        let _ = self.error.set(error);
+        match &self.sleeper {
+            Sleeper::Thread(latch) => latch.release(),
+            Sleeper::Future(waker) => panics::contain("a waker", || waker.wake_by_ref()),
+        }
+    }
+
+    fn end_if_interrupted(&self) {
+        let Some(task) = self.task.as_ref().and_then(Weak::upgrade).filter(|task| is_interrupted(&**task)) else {
+            return;
+        };
+        let is_cleanup = |child: Arc<dyn Task>| child.head().is_cleanup() && child.head().parent == task.head().id;
+        let mut missing = self.objects.iter().filter(|object| !object.is_ready());
+        if has_life_ended(&*task) || !missing.all(|object| object.clone().producer().is_some_and(is_cleanup)) {
+            self.fail(task.head().cancelled_error());
+        }
+    }
+}
+
+fn has_life_ended(task: &dyn Task) -> bool {
+    task.head().kind() != TaskKind::Function
+        && (task.is_abandoned() || task.local_actor().is_some_and(|actor| actor.is_restarted()))
+}
+
+#[must_use]
+pub fn is_interrupted(task: &dyn Task) -> bool {
+    task.head().is_cancelled() || task.is_abandoned() || has_life_ended(task)
+}
+
+/// Ends the waits of those of these tasks that are interrupted. They are listed under the lock of the graph.
+pub fn interrupt<T: IntoIterator<Item = TaskId>>(engine: &Engine, tasks: impl FnOnce() -> T) {
+    let graph = engine.waits.lock();
+    let waits: Vec<_> = tasks().into_iter().filter_map(|task| Some(graph.of(task).next()?.1.clone())).collect();
+    drop(graph);
+    waits.iter().for_each(|wait| wait.end_if_interrupted());
+}
+
+thread_local! {
+    /// The depth of the task that is within [`uninterrupted`].
+    static SHIELDED: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Runs `f`, and lets no interruption end its waits. For an answer that is certain to come, and must not be lost.
+pub fn uninterrupted<R>(f: impl FnOnce() -> R) -> R {
+    struct Restore(usize);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            SHIELDED.set(self.0);
+        }
+    }
+    let _restore = Restore(SHIELDED.replace(context::depth()));
+    f()
+}
+
+/// A wait that is in the graph until this is dropped.
+pub struct OpenWait {
+    engine: Weak<Engine>,
+    frames: Vec<(TaskId, &'static str)>,
+    wait: Arc<Wait>,
+}
+
+impl OpenWait {
+    fn enter(
+        engine: &Arc<Engine>,
+        kind: WaitKind,
+        objects: Vec<Arc<dyn Object>>,
+        sleeper: Sleeper,
+    ) -> Result<Self, TaskError> {
+        let mut frames = context::frames();
+        if kind == WaitKind::Await {
+            // The tasks below a future continue when its poll returns.
+            frames.drain(..frames.len().saturating_sub(1));
+        }
+        // An interrupted future is dropped, and the drop of a state belongs to no task.
+        let is_exposed = kind != WaitKind::Await && SHIELDED.get() != frames.len() && actor::dropping_here().is_none();
+        let task = context::current_task().filter(|_| is_exposed).as_ref().map(Arc::downgrade);
+        let calls = context::calls();
+        let wait =
+            Arc::new(Wait { kind, objects, calls, age: AtomicU32::new(0), task, sleeper, error: OnceLock::new() });
+        let mut search = Search::default();
+        let mut graph = engine.waits.lock();
+        graph.enter(&frames, &wait, &mut search).map_err(|cycle| TaskErrorKind::Deadlock { cycle })?;
+        let is_first = !wait.calls.is_empty() && !std::mem::replace(&mut graph.is_watched, true);
+        drop(graph);
+        if is_first {
+            wait_chain::watch(engine);
+        }
+        wait.end_if_interrupted();
+        Ok(Self { engine: Arc::downgrade(engine), frames, wait })
+    }
+
+    /// A future waits for `object`. `None` outside of tasks.
+    #[must_use]
+    pub fn of_future(object: &Arc<dyn Object>, waker: &Waker) -> Option<Self> {
+        context::current_task()?;
+        let sleeper = Sleeper::Future(waker.clone());
+        context::with_thread(|thread| Self::enter(&thread.node, WaitKind::Await, vec![object.clone()], sleeper))
+            .ok()?
+            .ok()
+    }
+
+    /// The error that has ended the wait.
+    #[must_use]
+    pub fn error(&self) -> Option<TaskError> {
+        self.wait.error.get().cloned()
+    }
+}
+
+impl Drop for OpenWait {
+    fn drop(&mut self) {
+        if let Some(engine) = self.engine.upgrade() {
+            engine.waits.lock().leave(&self.frames, &self.wait);
+        }
+    }
+}
+
+/// Sleeps until the objects, with which the caller has registered, count `latch` down. Returns `false` at the deadline.
+///
+/// # Errors
+/// `Cancelled` after an interruption, or `Deadlock`.
+pub fn sleep(
+    engine: &Arc<Engine>,
+    kind: WaitKind,
+    objects: impl FnOnce() -> Vec<Arc<dyn Object>>,
+    latch: &Arc<Latch>,
+    deadline: Option<Instant>,
+) -> Result<bool, TaskError> {
+    if matches!(context::depth(), 0 | usize::MAX) {
+        return Ok(blocking::sleep_on(engine, latch, deadline));
+    }
+    let open = OpenWait::enter(engine, kind, objects(), Sleeper::Thread(latch.clone()))?;
+    cancel::on_wait(&open.wait.objects);
+    let is_reached = blocking::sleep_on(engine, latch, deadline);
+    open.error().map_or(Ok(is_reached), Err)
+}

@@ -1,0 +1,233 @@
+//! Follows waits through mailboxes, futures and other processes, to explain them and to find deadlocks.
+//!
+//! This costs requests to other processes, so it is done only for a call that has waited for a while and keeps others in the mailbox.
+//! The processes answer at different times. So a cycle counts only if two searches in a row find it.
+
+pub mod core;
+
+use std::{
+    collections::BTreeSet,
+    sync::{atomic::Ordering, Arc, Weak},
+    time::Duration,
+};
+
+use actinic_gcs::{ActorId, TaskId};
+
+use self::core::{cycle_to_break, Chains};
+use super::{
+    engine::Engine,
+    task::{CallsBefore, Object, Task, TaskKind, TaskState},
+    wait::{Wait, WaitKind},
+};
+use crate::{
+    error::TaskErrorKind,
+    protocol::waits::{Awaited, Hindrance, WaitPoint, WaitVertex},
+};
+
+/// The interval between searches.
+const SEARCH_EVERY: Duration = Duration::from_millis(500);
+/// A wait is examined at each doubling of its age, and later after this many intervals.
+const AGE_STEP_MAX: u32 = 16;
+/// The maximum number of calls that one search examines.
+const CALLS_MAX: usize = 8;
+/// The maximum number of vertices from one process, and of edges of one vertex.
+const VERTICES_MAX: usize = 1_024;
+/// The maximum number of requests to other processes for one call.
+const REQUESTS_MAX: usize = 64;
+/// The maximum number of tasks in an explanation.
+const EXPLAINED_MAX: usize = 16;
+
+/// Collects the vertices of this process.
+struct Walk<'a> {
+    engine: &'a Engine,
+    open: Vec<(TaskId, Option<Arc<dyn Task>>)>,
+}
+
+impl Walk<'_> {
+    fn task(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitPoint {
+        self.open.push((id, task));
+        (Awaited::Task(id), self.engine.process())
+    }
+
+    /// `None` if the object is ready, or no task computes it.
+    fn object(&mut self, object: &Arc<dyn Object>) -> Option<WaitPoint> {
+        if object.is_ready() {
+            return None;
+        }
+        if let Some(borrowed) = object.borrowed() {
+            return Some((Awaited::Object(object.id()), borrowed.wire().owner));
+        }
+        let task = object.clone().producer()?;
+        let id = task.head().id;
+        Some(match self.engine.config.cluster.as_ref().and_then(|cluster| cluster.runner_of(task.head())) {
+            Some(runner) if runner != self.engine.process() => (Awaited::Task(id), runner),
+            Some(_) => self.task(id, None),
+            None => self.task(id, Some(task)),
+        })
+    }
+
+    fn waiting(
+        &mut self,
+        name: &str,
+        hindrance: Hindrance,
+        needs_all: bool,
+        objects: &[Arc<dyn Object>],
+    ) -> WaitVertex {
+        let mut next: Vec<_> = objects.iter().filter_map(|object| self.object(object)).take(VERTICES_MAX).collect();
+        if !needs_all && next.len() < objects.len() {
+            next.clear();
+        }
+        WaitVertex { name: name.to_owned(), hindrance, needs_all, next }
+    }
+
+    fn unstarted(&mut self, task: &dyn Task) -> WaitVertex {
+        let head = task.head();
+        if head.state() == TaskState::Waiting {
+            let mut arguments = Vec::new();
+            task.each_dependency(&mut |object| arguments.push(object));
+            return self.waiting(head.name(), Hindrance::Arguments, true, &arguments);
+        }
+        let (needs_all, calls) = match task.calls_before() {
+            CallsBefore::Each(calls) => (true, calls),
+            CallsBefore::Any(calls) => (false, calls),
+        };
+        let hindrance = if head.kind() == TaskKind::Function { Hindrance::Resources } else { Hindrance::Mailbox };
+        let next = calls.into_iter().map(|call| self.task(call, None)).collect();
+        WaitVertex { name: head.name().to_owned(), hindrance, needs_all, next }
+    }
+
+    fn vertex(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitVertex {
+        let task = task.or_else(|| self.engine.config.cluster.as_ref()?.received(id));
+        let is_unstarted = |task: &&dyn Task| {
+            matches!(task.head().state(), TaskState::Waiting | TaskState::Queued) && !task.head().is_inflight()
+        };
+        if let Some(task) = task.as_deref().filter(is_unstarted) {
+            return self.unstarted(task);
+        }
+        let waits: Vec<_> = self.engine.waits.lock().of(id).take(VERTICES_MAX + 1).cloned().collect();
+        match waits.first() {
+            None => self.waiting(
+                task.as_ref().map_or("an earlier call", |task| task.head().name()),
+                Hindrance::None,
+                true,
+                &[],
+            ),
+            Some((name, wait)) if wait.kind == WaitKind::Next => self.waiting(name, Hindrance::Get, false, &[]),
+            Some((name, wait)) if wait.kind != WaitKind::Await => {
+                self.waiting(name, Hindrance::Get, wait.kind == WaitKind::Get, &wait.objects)
+            }
+            // The futures may be those of a `select`.
+            Some((name, _)) => {
+                let objects: Vec<_> = waits.iter().flat_map(|(_, wait)| wait.objects.clone()).collect();
+                self.waiting(name, Hindrance::Await, false, &objects)
+            }
+        }
+    }
+}
+
+/// All within this process that `start` waits for. `object` is the object that it names.
+#[must_use]
+pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
+    let mut walk = Walk { engine, open: Vec::new() };
+    let mut chains = Chains::new();
+    match start {
+        Awaited::Task(id) => _ = walk.task(id, None),
+        Awaited::Object(_) => {
+            _ = chains.insert((start, engine.process()), walk.waiting("", Hindrance::None, true, object.as_slice()))
+        }
+    }
+    while let Some((id, task)) = walk.open.pop().filter(|_| chains.len() < VERTICES_MAX) {
+        chains.entry((Awaited::Task(id), engine.process())).or_insert_with(|| walk.vertex(id, task));
+    }
+    chains
+}
+
+/// As [`local_chains`], in all processes of the job. It blocks.
+fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
+    let mut chains = local_chains(engine, start, object);
+    let Some(cluster) = &engine.config.cluster else { return chains };
+    let mut silent = BTreeSet::new();
+    for _ in 0..REQUESTS_MAX {
+        let mut edges = chains.values().flat_map(|vertex| &vertex.next);
+        let Some(&next) = edges.find(|next| !chains.contains_key(next) && !silent.contains(&next.1)) else { break };
+        match cluster.clone().chains_at(next) {
+            // The owner of an unsent task knows more about it than a lookup by its id.
+            Some(more) => more.into_iter().for_each(|(at, vertex)| _ = chains.entry(at).or_insert(vertex)),
+            None => _ = silent.insert(next.1),
+        }
+    }
+    chains
+}
+
+/// One sentence for each task in a chain of waits that begins with the task of `object`.
+pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String> {
+    let start = Awaited::Object(object.id());
+    let mut chains = all_chains(engine, start, Some(object.clone()));
+    let first = chains.remove(&(start, engine.process()));
+    let chain = std::iter::successors(first, |vertex| chains.remove(vertex.next.first()?));
+    let sentence = |vertex: WaitVertex| {
+        let does = match vertex.hindrance {
+            Hindrance::None => "runs",
+            Hindrance::Arguments => "waits for an argument",
+            Hindrance::Resources => "waits for resources",
+            Hindrance::Mailbox => "waits in the mailbox",
+            Hindrance::Get => "waits in a get",
+            Hindrance::Await => "waits at an await",
+        };
+        format!("`{}` {does}", vertex.name)
+    };
+    chain.filter(|vertex| !vertex.name.is_empty()).take(EXPLAINED_MAX).map(sentence).collect()
+}
+
+/// Searches for deadlocks at intervals, as long as any method waits.
+pub(super) fn watch(engine: &Arc<Engine>) {
+    engine.call_back_after(SEARCH_EVERY, "the search for deadlocks", |engine| {
+        let mut graph = engine.waits.lock();
+        let mut calls: Vec<(TaskId, ActorId, Weak<Wait>)> = Vec::new();
+        for (task, wait) in graph.all() {
+            calls.extend(
+                wait.calls
+                    .iter()
+                    .find(|(call, _)| *call == task)
+                    .map(|(_, actor)| (task, *actor, Arc::downgrade(wait))),
+            );
+        }
+        graph.is_watched = !calls.is_empty();
+        drop(graph);
+        if calls.is_empty() {
+            return;
+        }
+        calls.dedup_by_key(|(call, ..)| *call);
+        search(engine, &calls);
+        watch(engine);
+    });
+}
+
+fn search(engine: &Engine, calls: &[(TaskId, ActorId, Weak<Wait>)]) {
+    let mut examined = 0;
+    let mut aged = Vec::new();
+    for (call, actor, wait) in calls {
+        let Some(age) = wait.upgrade().map(|wait| wait.age.load(Ordering::Relaxed)) else { continue };
+        let is_due = age > 0 && (age.is_power_of_two() || age % AGE_STEP_MAX == 0);
+        if is_due && engine.actors.get(*actor).is_some_and(|actor| actor.load().0 > 0) {
+            // It stays due.
+            if examined == CALLS_MAX {
+                continue;
+            }
+            examined += 1;
+            examine(engine, *call, wait);
+        }
+        aged.push((wait, age + 1));
+    }
+    // Only now, since several calls on one thread share a wait.
+    aged.into_iter().for_each(|(wait, age)| _ = wait.upgrade().inspect(|wait| wait.age.store(age, Ordering::Relaxed)));
+}
+
+fn examine(engine: &Engine, call: TaskId, wait: &Weak<Wait>) {
+    let start = Awaited::Task(call);
+    let find = || cycle_to_break(all_chains(engine, start, None), (start, engine.process()));
+    if let Some((cycle, wait)) = find().filter(|cycle| find().as_ref() == Some(cycle)).zip(wait.upgrade()) {
+        let cycle = cycle.into_iter().map(|(_, name)| name).filter(|name| !name.is_empty()).collect();
+        wait.fail(TaskErrorKind::Deadlock { cycle }.into());
+    }
+}

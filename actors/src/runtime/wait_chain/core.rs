@@ -1,0 +1,99 @@
+//! Decides whether a call is in a deadlock, and which call of that deadlock fails. A core.
+//!
+//! A vertex is *stuck* if it remains after all that can end are removed. Whatever is unknown can end. Each process that examines a
+//! deadlock selects the same call: the least of those that block a mailbox.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::protocol::waits::{Hindrance, WaitPoint, WaitVertex};
+
+pub type Chains = BTreeMap<WaitPoint, WaitVertex>;
+
+fn stuck(mut chains: Chains) -> Chains {
+    loop {
+        let can_end = |vertex: &WaitVertex| {
+            let ended = vertex.next.iter().filter(|next| !chains.contains_key(next)).count();
+            ended == vertex.next.len() || (ended > 0 && !vertex.needs_all)
+        };
+        let ending: Vec<WaitPoint> = chains.iter().filter(|(_, vertex)| can_end(vertex)).map(|(at, _)| *at).collect();
+        if ending.is_empty() {
+            return chains;
+        }
+        ending.iter().for_each(|at| _ = chains.remove(at));
+    }
+}
+
+/// The vertices that `from` waits for, directly or not, each with the one before it on a shortest path.
+fn reached(chains: &Chains, from: WaitPoint) -> BTreeMap<WaitPoint, WaitPoint> {
+    let mut before = BTreeMap::new();
+    let mut open = VecDeque::from([from]);
+    while let Some(at) = open.pop_front() {
+        for next in chains.get(&at).into_iter().flat_map(|vertex| &vertex.next).filter(|next| chains.contains_key(next))
+        {
+            before.entry(*next).or_insert_with(|| {
+                open.push_back(*next);
+                at
+            });
+        }
+    }
+    before
+}
+
+/// The cycle from `call` back to it, with the names, if it is the call that must fail.
+#[must_use]
+pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint, String)>> {
+    let chains = stuck(chains);
+    let before = reached(&chains, call);
+    let last = *before.get(&call)?;
+    let queued = before.keys().map(|at| &chains[at]).filter(|vertex| vertex.hindrance == Hindrance::Mailbox);
+    let mut blockers: Vec<WaitPoint> = queued.flat_map(|vertex| vertex.next.clone()).collect();
+    blockers.sort_unstable();
+    blockers.dedup();
+    blockers.into_iter().find(|at| reached(&chains, *at).contains_key(&call)).filter(|least| *least == call)?;
+    let mut cycle = vec![call];
+    cycle.extend(std::iter::successors(Some(last), |at| (*at != call).then(|| before[at])));
+    Some(cycle.into_iter().rev().map(|at| (at, chains[&at].name.clone())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use actinic_gcs::{NodeId, TaskId};
+
+    use super::*;
+    use crate::protocol::{waits::Awaited, ProcessId};
+
+    fn point(id: u128) -> WaitPoint {
+        (Awaited::Task(TaskId(id)), ProcessId::manager(NodeId(1)))
+    }
+
+    /// The calls that fail. Ids from 10 on are those of queued calls.
+    fn failing(edges: &[(u128, bool, &[u128])]) -> Vec<u128> {
+        let vertex = |&(id, needs_all, next): &(u128, bool, &[u128])| {
+            let hindrance = if id < 10 { Hindrance::Get } else { Hindrance::Mailbox };
+            (
+                point(id),
+                WaitVertex {
+                    name: id.to_string(),
+                    hindrance,
+                    needs_all,
+                    next: next.iter().copied().map(point).collect(),
+                },
+            )
+        };
+        (0..10).filter(|id| cycle_to_break(edges.iter().map(vertex).collect(), point(*id)).is_some()).collect()
+    }
+
+    #[test]
+    fn one_call_of_a_cycle_fails_and_none_before_it() {
+        assert_eq!(
+            failing(&[(1, true, &[12]), (2, true, &[13, 7]), (3, true, &[12]), (12, true, &[2]), (13, true, &[3])]),
+            [2]
+        );
+    }
+
+    #[test]
+    fn a_cycle_with_a_way_out_is_no_deadlock() {
+        assert!(failing(&[(1, true, &[10]), (2, true, &[]), (10, false, &[1, 2])]).is_empty());
+        assert_eq!(failing(&[(1, true, &[10]), (2, true, &[10]), (10, false, &[1, 2])]), [1]);
+    }
+}

@@ -1,0 +1,239 @@
+//! The forms in which `get` and `cancel` take references: one, a list, or a tuple.
+
+use std::{sync::Arc, time::Instant};
+
+use actinic_actors::{
+    core_worker::{force_at_worker, CoreWorker},
+    runtime::{blocking, cancel, context, task::Object},
+};
+
+#[cfg(doc)]
+use super::Runtime;
+use crate::{
+    data::Data,
+    error::{TaskError, TaskErrorKind},
+    object_ref::{borrowed, ObjectRef},
+};
+
+/// One or several references, for [`Runtime::get`]: an [`ObjectRef`], a vector, slice or array of them, or a tuple of up to six.
+/// They can be given by value or borrowed.
+pub trait Get {
+    /// The type of the values.
+    type Value;
+    /// Waits for the values.
+    ///
+    /// # Errors
+    /// The error of a reference, as soon as any has one.
+    fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError>;
+
+    /// Visits the object of each reference, or `None` if it has a value.
+    #[doc(hidden)]
+    fn each_open(&self, _visit: Visit<'_>) {}
+}
+
+type Visit<'a> = &'a mut dyn FnMut(Option<Arc<dyn Object>>);
+
+/// Waits until all references are ready, or one has failed. A single one and a timeout are left to the reads that follow.
+fn wait_all(refs: &impl Get, deadline: Option<Instant>) -> Result<(), TaskError> {
+    let mut open = Vec::new();
+    refs.each_open(&mut |object| open.extend(object));
+    if open.len() < 2 {
+        return Ok(());
+    }
+    match context::with_thread(|thread| blocking::wait_all(&thread.node, &open, deadline)) {
+        Ok(Err(error)) if deadline.is_none() || !matches!(error.kind(), TaskErrorKind::TimedOut { .. }) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+impl<T: Data> Get for &ObjectRef<T> {
+    type Value = T;
+
+    fn each_open(&self, visit: Visit<'_>) {
+        visit(self.unless_succeeded());
+    }
+
+    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
+        ObjectRef::get_until(self, deadline)
+    }
+}
+
+/// For closures over iterators of references, such as that of `filter`.
+impl<T: Data> Get for &&ObjectRef<T> {
+    type Value = T;
+
+    fn each_open(&self, visit: Visit<'_>) {
+        visit(self.unless_succeeded());
+    }
+
+    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
+        ObjectRef::get_until(self, deadline)
+    }
+}
+
+impl<T: Data> Get for &[ObjectRef<T>] {
+    type Value = Vec<T>;
+
+    fn each_open(&self, visit: Visit<'_>) {
+        self.iter().for_each(|object| visit(object.unless_succeeded()));
+    }
+
+    fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
+        wait_all(&self, deadline)?;
+        ObjectRef::get_all(self, deadline)
+    }
+}
+
+impl<T: Data> Get for ObjectRef<T> {
+    type Value = T;
+
+    fn each_open(&self, visit: Visit<'_>) {
+        visit(self.unless_succeeded());
+    }
+
+    fn get_until(self, deadline: Option<Instant>) -> Result<T, TaskError> {
+        Get::get_until(&self, deadline)
+    }
+}
+
+macro_rules! get_list {
+    ($([$($of:tt)*] $refs:ty;)*) => {
+        $(impl<T: Data $($of)*> Get for $refs {
+            type Value = Vec<T>;
+
+            fn each_open(&self, visit: Visit<'_>) {
+                self.as_slice().each_open(visit);
+            }
+
+            fn get_until(self, deadline: Option<Instant>) -> Result<Vec<T>, TaskError> {
+                self.as_slice().get_until(deadline)
+            }
+        })*
+    };
+}
+
+get_list! {
+    [] Vec<ObjectRef<T>>;
+    [] &Vec<ObjectRef<T>>;
+    [, const N: usize] [ObjectRef<T>; N];
+    [, const N: usize] &[ObjectRef<T>; N];
+}
+
+macro_rules! get_tuple {
+    ($($name:ident $at:tt),+) => {
+        impl<$($name: Get),+> Get for ($($name,)+) {
+            type Value = ($($name::Value,)+);
+
+            fn each_open(&self, visit: Visit<'_>) {
+                $(self.$at.each_open(visit));+;
+            }
+
+            fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError> {
+                wait_all(&self, deadline)?;
+                Ok(($(self.$at.get_until(deadline)?,)+))
+            }
+        }
+
+        impl<$($name: Data),+> Get for &($(ObjectRef<$name>,)+) {
+            type Value = ($($name,)+);
+
+            fn each_open(&self, visit: Visit<'_>) {
+                $(self.$at.each_open(visit));+;
+            }
+
+            fn get_until(self, deadline: Option<Instant>) -> Result<Self::Value, TaskError> {
+                wait_all(&self, deadline)?;
+                Ok(($(Get::get_until(&self.$at, deadline)?,)+))
+            }
+        }
+    };
+}
+
+get_tuple!(A 0, B 1);
+get_tuple!(A 0, B 1, C 2);
+get_tuple!(A 0, B 1, C 2, D 3);
+get_tuple!(A 0, B 1, C 2, D 3, E 4);
+get_tuple!(A 0, B 1, C 2, D 3, E 4, F 5);
+
+/// A reference or several references, for [`Runtime::cancel`].
+pub trait Cancel {
+    /// Cancels their tasks. Returns whether there was a task to cancel.
+    fn cancel(self) -> bool;
+
+    /// See [`Runtime::force_cancel`].
+    #[doc(hidden)]
+    fn force(self) -> bool
+    where
+        Self: Sized,
+    {
+        self.cancel()
+    }
+}
+
+fn cancel_object(object: &Arc<dyn Object>, is_forced: bool) -> bool {
+    if let Some(task) = object.clone().producer() {
+        // A result is visible before its task counts as ended.
+        let had_result = object.is_ready();
+        let cancel = if is_forced { cancel::force } else { cancel::cancel };
+        return cancel(&task) && !had_result;
+    }
+    // One of several results leaves its task at the first cancel.
+    if is_forced && object.error().is_some() {
+        let _ = context::with_thread(|thread| {
+            CoreWorker::of(&thread.node).map(|core| force_at_worker(&core, object.id().task))
+        });
+    }
+    object.cancel_children();
+    borrowed::cancel(&**object, is_forced)
+}
+
+impl<T: Data> Cancel for &ObjectRef<T> {
+    fn cancel(self) -> bool {
+        cancel_object(&self.as_object(), false)
+    }
+
+    fn force(self) -> bool {
+        cancel_object(&self.as_object(), true)
+    }
+}
+
+impl<T: Data> Cancel for &[ObjectRef<T>] {
+    fn cancel(self) -> bool {
+        // `count` visits every reference, also after the first task that was cancelled.
+        self.iter().filter(|object| Cancel::cancel(*object)).count() > 0
+    }
+
+    fn force(self) -> bool {
+        self.iter().filter(|object| Cancel::force(*object)).count() > 0
+    }
+}
+
+impl<T: Data> Cancel for &Vec<ObjectRef<T>> {
+    fn cancel(self) -> bool {
+        self.as_slice().cancel()
+    }
+
+    fn force(self) -> bool {
+        self.as_slice().force()
+    }
+}
+
+impl<T: Data, const N: usize> Cancel for &[ObjectRef<T>; N] {
+    fn cancel(self) -> bool {
+        self.as_slice().cancel()
+    }
+
+    fn force(self) -> bool {
+        self.as_slice().force()
+    }
+}
+
+impl<C: Cancel + Copy> Cancel for &C {
+    fn cancel(self) -> bool {
+        (*self).cancel()
+    }
+
+    fn force(self) -> bool {
+        (*self).force()
+    }
+}
