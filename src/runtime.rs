@@ -11,7 +11,7 @@ use std::{borrow::Cow, collections::BTreeMap, marker::PhantomData, sync::Arc, ti
 
 use actinic_actors::{
     core_worker::CoreWorker,
-    protocol::NodeStatus,
+    protocol::{CancelMode, NodeStatus},
     runtime::{
         blocking,
         context::{self, Entered},
@@ -388,7 +388,13 @@ impl Runtime {
     ///
     /// A running method gets the result `Cancelled`, but only `kill` or `restart` of its actor ends it by force.
     pub fn force_cancel<C: Cancel>(&self, refs: C) -> bool {
-        refs.force()
+        refs.cancel_as(CancelMode::Force)
+    }
+
+    /// As [`Runtime::cancel`], but a running function has its result only when it has ended, and that is what it returns. Use it for the
+    /// best value of a search so far, or to wait until a task has cleaned up.
+    pub fn interrupt<C: Cancel>(&self, refs: C) -> bool {
+        refs.cancel_as(CancelMode::Interrupt)
     }
 
     /// The dynamic task graph: all living tasks, and those of the whole run if

@@ -49,7 +49,7 @@ pub use self::{
         SpilledDemand,
     },
     output::WorkerOutput,
-    query::{DrainStep, Query, QueryResult, WorkReport},
+    query::{CancelMode, DrainStep, Query, QueryResult, WorkReport},
     trace::TraceContext,
     value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };

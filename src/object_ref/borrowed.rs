@@ -15,7 +15,7 @@ use std::{
 use actinic_actors::{
     core_worker::CoreWorker,
     error::TaskError,
-    protocol::{Query, QueryResult},
+    protocol::{CancelMode, Query, QueryResult},
     runtime::{
         references::BorrowedRef,
         slot::{Latch, ResultSlot, Stored, Waiter, WaiterKey},
@@ -196,8 +196,9 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
 }
 
 /// Requests the owner of an object to cancel its task. Returns whether there was one.
-pub(crate) fn cancel(object: &dyn Object, is_forced: bool) -> bool {
-    let answer = ask(object, if is_forced { Query::ForceCancel } else { Query::Cancel });
+pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
+    let answer =
+        ask(object, |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) });
     // Without an answer the owner is lost, and a recovery would run the task.
     if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
         borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.cancel_origin(borrowed.wire().id));
@@ -219,7 +220,7 @@ pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
 }
 
 /// Sends a query to the owner of an object that is not ready. `None` if there is no query to send.
-fn ask(object: &dyn Object, query: fn(ObjectId) -> Query) -> Option<Option<QueryResult>> {
+fn ask(object: &dyn Object, query: impl FnOnce(ObjectId) -> Query) -> Option<Option<QueryResult>> {
     let borrowed = object.borrowed().filter(|_| !object.is_ready())?;
     let wire = borrowed.wire();
     borrowed.core().and_then(CoreWorker::from_port)?.query(&[(wire.owner, query(wire.id))]).pop()

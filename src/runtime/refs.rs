@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use actinic_actors::{
     core_worker::{force_at_worker, CoreWorker},
+    protocol::CancelMode,
     runtime::{blocking, cancel, context, task::Object},
 };
 
@@ -160,9 +161,9 @@ pub trait Cancel {
     /// Cancels their tasks. Returns whether there was a task to cancel.
     fn cancel(self) -> bool;
 
-    /// See [`Runtime::force_cancel`].
+    /// For [`Runtime::force_cancel`] and [`Runtime::interrupt`].
     #[doc(hidden)]
-    fn force(self) -> bool
+    fn cancel_as(self, _mode: CancelMode) -> bool
     where
         Self: Sized,
     {
@@ -170,41 +171,40 @@ pub trait Cancel {
     }
 }
 
-fn cancel_object(object: &Arc<dyn Object>, is_forced: bool) -> bool {
+fn cancel_object(object: &Arc<dyn Object>, mode: CancelMode) -> bool {
     if let Some(task) = object.clone().producer() {
         // A result is visible before its task counts as ended.
         let had_result = object.is_ready();
-        let cancel = if is_forced { cancel::force } else { cancel::cancel };
-        return cancel(&task) && !had_result;
+        return cancel::cancel_as(&task, mode) && !had_result;
     }
     // One of several results leaves its task at the first cancel.
-    if is_forced && object.error().is_some() {
+    if mode == CancelMode::Force && object.error().is_some() {
         let _ = context::with_thread(|thread| {
             CoreWorker::of(&thread.node).map(|core| force_at_worker(&core, object.id().task))
         });
     }
     object.cancel_children();
-    borrowed::cancel(&**object, is_forced)
+    borrowed::cancel(&**object, mode)
 }
 
 impl<T: Data> Cancel for &ObjectRef<T> {
     fn cancel(self) -> bool {
-        cancel_object(&self.as_object(), false)
+        cancel_object(&self.as_object(), CancelMode::Settle)
     }
 
-    fn force(self) -> bool {
-        cancel_object(&self.as_object(), true)
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        cancel_object(&self.as_object(), mode)
     }
 }
 
 impl<T: Data> Cancel for &[ObjectRef<T>] {
     fn cancel(self) -> bool {
-        // `count` visits every reference, also after the first task that was cancelled.
-        self.iter().filter(|object| Cancel::cancel(*object)).count() > 0
+        self.cancel_as(CancelMode::Settle)
     }
 
-    fn force(self) -> bool {
-        self.iter().filter(|object| Cancel::force(*object)).count() > 0
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        // `count` visits every reference, also after the first task that was cancelled.
+        self.iter().filter(|object| Cancel::cancel_as(*object, mode)).count() > 0
     }
 }
 
@@ -213,8 +213,8 @@ impl<T: Data> Cancel for &Vec<ObjectRef<T>> {
         self.as_slice().cancel()
     }
 
-    fn force(self) -> bool {
-        self.as_slice().force()
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        self.as_slice().cancel_as(mode)
     }
 }
 
@@ -223,8 +223,8 @@ impl<T: Data, const N: usize> Cancel for &[ObjectRef<T>; N] {
         self.as_slice().cancel()
     }
 
-    fn force(self) -> bool {
-        self.as_slice().force()
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        self.as_slice().cancel_as(mode)
     }
 }
 
@@ -233,7 +233,7 @@ impl<C: Cancel + Copy> Cancel for &C {
         (*self).cancel()
     }
 
-    fn force(self) -> bool {
-        (*self).force()
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        (*self).cancel_as(mode)
     }
 }

@@ -346,15 +346,10 @@ impl<K: Invoke> TaskCell<K> {
         TaskErrorKind::ActorUnavailable { actor, method: self.head.function().to_string(), reason }.into()
     }
 
-    /// Whether it is a cancelled function. Its value may be partial.
-    fn is_cut_short(&self) -> bool {
-        self.head.is_cancelled() && self.head.kind() == TaskKind::Function
-    }
-
     /// Stores the result of user code.
     fn fill(&self, node: &Arc<Engine>, given: Given<<K::Out as Output>::Value>) -> Result<(), TaskError> {
         match given {
-            Ok(_) if self.is_cut_short() => Err(self.head.cancelled_error()),
+            Ok(_) if self.head.is_overruled() => Err(self.head.cancelled_error()),
             Ok(value) => self.out.fill(node, self.head.id, value),
             Err(error) => Err(self.failed(node, error)),
         }
@@ -378,7 +373,7 @@ impl<K: Invoke> TaskCell<K> {
     ) -> Result<(), TaskError> {
         let mut filled = pin!(async {
             match future.await {
-                Ok(_) if self.is_cut_short() => Err(self.head.cancelled_error()),
+                Ok(_) if self.head.is_overruled() => Err(self.head.cancelled_error()),
                 Ok(value) => self.out.fill_async(node, self.head.id, value).await,
                 Err(error) => Err(self.failed(node, error)),
             }
@@ -704,7 +699,9 @@ impl<K: Invoke> Task for TaskCell<K> {
             return;
         }
         group::cancel_unplaced(&self.head);
-        if let Some(cluster) = self.cluster().filter(|_| self.head.is_forced() && self.is_cut_short()) {
+        if let Some(cluster) =
+            self.cluster().filter(|_| self.head.is_forced() && self.head.kind() == TaskKind::Function)
+        {
             actinic_actors::core_worker::end_task_if_stuck(&cluster, &(self.clone() as _));
         }
         // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.

@@ -477,7 +477,7 @@ both! {
         let queue = Queue::new(1);
         let task = uses_a_queue_late.remote(&queue);
         queue.get().unwrap();
-        rt.cancel(&task);
+        rt.interrupt(&task);
         assert_eq!(rt.get_timeout(task, crate::processes::PATIENCE).unwrap(), [false, true, false]);
     }
 
@@ -492,7 +492,7 @@ both! {
             let queue = Queue::new(bound);
             let (added, is_last_added) = produce.remote(&queue);
             assert_eq!([(); 3].map(|()| queue.get().unwrap()), [0, 1, 2]);
-            rt.cancel(&added);
+            rt.interrupt(&added);
             let count = added.get().unwrap() + usize::from(is_last_added.get().unwrap());
             let items: Vec<_> = std::iter::from_fn(|| queue.get_timeout(Duration::ZERO).ok()).collect();
             assert_eq!(items, Vec::from_iter(3..count));

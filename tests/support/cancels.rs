@@ -87,7 +87,7 @@ pub(crate) fn a_task_that_a_cancelled_one_submits_is_cancelled(rt: &Runtime) {
     let folder = tempfile::tempdir().unwrap();
     let parent = submits_late.remote(folder.path().to_owned());
     wait_for_files(folder.path(), "started");
-    assert!(rt.cancel(&parent));
+    assert!(rt.interrupt(&parent));
     match rt.get_timeout(&parent, PATIENCE) {
         Ok(was_cancelled) => assert!(was_cancelled),
         Err(error) => assert!(error.is_cancelled(), "{error}"),
@@ -156,14 +156,14 @@ pub(crate) fn a_cancelled_task_does_not_wait_for_a_call(rt: &Runtime) {
             _ => completes_a_call.remote(desk, folder.path().to_owned()),
         };
         wait_until("the task has started", || folder.path().join("started").exists());
-        assert!(rt.cancel(&task));
+        assert!(rt.interrupt(&task));
         assert!(rt.get_timeout(&task, PATIENCE).unwrap_err().is_cancelled());
     }
     // What it calls afterwards is not cancelled, however often the task is.
     let folder = tempfile::tempdir().unwrap();
     let task = cleans_up_when_cancelled.remote(Desk::remote(), folder.path().to_owned());
     wait_until("the task has started", || folder.path().join("started").exists());
-    wait_until("the task ends", || !rt.cancel(&task));
+    wait_until("the task ends", || !rt.interrupt(&task));
     assert_eq!(rt.get_timeout(&task, PATIENCE).unwrap(), ["clean"]);
 }
 

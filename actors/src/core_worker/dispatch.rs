@@ -35,8 +35,8 @@ use crate::{
     },
     panics,
     protocol::{
-        ActorRequest, ActorStatus, Caller, ClassId, Hello, LeaseEnd, LeaseId, NodeToWorker, ProcessId, RunTask,
-        StateMessage, WireOutcome, WorkerToNode, WorkerToWorker,
+        ActorRequest, ActorStatus, Caller, CancelMode, ClassId, Hello, LeaseEnd, LeaseId, NodeToWorker, ProcessId,
+        RunTask, StateMessage, WireOutcome, WorkerToNode, WorkerToWorker,
     },
     runtime::{
         cancel, context,
@@ -87,11 +87,9 @@ impl CoreWorker {
             WorkerToWorker::Done { lease, task, ran_us, outcomes } => self.done(from, lease, task, ran_us, outcomes),
             WorkerToWorker::Credit(task, credit) => self.on_credit(from, task, credit),
             WorkerToWorker::Item { task, index, outcome } => self.on_item(from, task, index, outcome),
-            WorkerToWorker::Cancel(task) => self.cancel_here(task),
-            WorkerToWorker::ForceCancel(task) => {
-                self.receiver.executions(task).iter().for_each(|task| task.head().mark_forced());
-                self.cancel_here(task);
-            }
+            // The owner has settled the result, if that is due.
+            WorkerToWorker::Cancel(task) => self.cancel_here(task, CancelMode::Interrupt),
+            WorkerToWorker::ForceCancel(task) => self.cancel_here(task, CancelMode::Force),
             WorkerToWorker::NotStarted(actor, calls) => {
                 _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))
             }
@@ -286,10 +284,10 @@ impl CoreWorker {
         });
     }
 
-    fn cancel_here(&self, task: TaskId) {
+    fn cancel_here(&self, task: TaskId, mode: CancelMode) {
         // Together with all tasks that they have submitted, in any process.
         for task in self.receiver.executions(task) {
-            cancel::cancel(&task);
+            cancel::cancel_as(&task, mode);
         }
         self.cancel_children_here(task);
     }

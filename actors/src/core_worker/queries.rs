@@ -22,7 +22,7 @@ use crate::{
         waits::{Awaited, WaitPoint},
         ActorStatus,
     },
-    protocol::{DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
+    protocol::{CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
     runtime::{
         blocking, cancel,
         explain::explain,
@@ -40,7 +40,7 @@ fn time_limit(query: Query) -> Duration {
             Duration::from_secs(2)
         }
         // Without the answer, the caller would get a wrong result.
-        Query::Cancel(_) | Query::ForceCancel(_) | Query::HoldActor { .. } | Query::FindActor(_) => {
+        Query::Cancel(_) | Query::CancelAs(..) | Query::HoldActor { .. } | Query::FindActor(_) => {
             Duration::from_millis(DELAY_MS_MAX)
         }
     }
@@ -231,13 +231,13 @@ impl CoreWorker {
     /// Answers a request about an object of this process.
     pub(super) fn answer_query(self: &Arc<Self>, from: ProcessId, number: u64, query: Query) {
         let object = |id| self.references.object(id);
+        let cancel = |id, mode| {
+            object(id).and_then(|object| object.producer()).is_some_and(|task| cancel::cancel_as(&task, mode))
+        };
         let result = match query {
             Query::Ready => QueryResult::Ready,
-            Query::Cancel(id) | Query::ForceCancel(id) => {
-                let cancel = if query == Query::Cancel(id) { cancel::cancel } else { cancel::force };
-                let task = object(id).and_then(|object| object.producer());
-                QueryResult::Cancelled(task.is_some_and(|task| cancel(&task)))
-            }
+            Query::Cancel(id) => QueryResult::Cancelled(cancel(id, CancelMode::Settle)),
+            Query::CancelAs(id, mode) => QueryResult::Cancelled(cancel(id, mode)),
             Query::HoldActor { actor, has_lent } => QueryResult::HeldActor(self.hold_actor_for(from, actor, has_lent)),
             Query::FindActor(actor) => QueryResult::HeldActor(self.find_actor_for(from, actor)),
             Query::Work(job, step) => QueryResult::Work(self.work_for(job, step)),

@@ -26,10 +26,21 @@ pub enum Query {
     Work(JobId, Option<DrainStep>),
     /// To the host of an actor: whether the actor has ended there, or will.
     HasEnded(ActorId),
-    /// As [`Query::Cancel`], with force.
-    ForceCancel(ObjectId),
+    /// As [`Query::Cancel`], in another mode than its `Settle`.
+    CancelAs(ObjectId, CancelMode),
     /// What a task or object waits for within the receiver. Only for processes of the same job.
     Waits(waits::Awaited),
+}
+
+/// What a cancel does to a task that runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CancelMode {
+    /// It is interrupted, and what it returns is its result.
+    Interrupt,
+    /// Also, the result of a function is `Cancelled` at once. The answer of a method tells what it has done to its actor.
+    Settle,
+    /// Also, a function that does not end loses its process, and the result of a method is `Cancelled`.
+    Force,
 }
 
 /// The steps of `Runtime::drain` in which workers take part.

@@ -15,20 +15,19 @@ use crate::runtime::{
     task_registry::Children,
     wait,
 };
-use crate::{error::TaskErrorKind, options::RunSettings};
+use crate::{error::TaskErrorKind, options::RunSettings, protocol::CancelMode};
 
 /// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is [interrupted](wait).
 /// Returns `false` if `task` had already ended.
 pub fn cancel(task: &Arc<dyn Task>) -> bool {
-    let found = cancel_one(task);
-    cancel_below(vec![task.clone()]);
-    found
+    cancel_as(task, CancelMode::Settle)
 }
 
-/// As [`cancel`]. On a cluster, a function that does not end loses its process, and so do its children.
-pub fn force(task: &Arc<dyn Task>) -> bool {
-    task.head().mark_forced();
-    cancel(task)
+/// As [`cancel`], in any mode. The children are settled, or forced with their parent.
+pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
+    let found = cancel_one(task, mode);
+    cancel_below(vec![task.clone()]);
+    found
 }
 
 /// An attempt of a task starts, in any process. If it has a time limit, this ends it then.
@@ -47,7 +46,7 @@ pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
         let what = format!("the time limit of task `{}`, in milliseconds", task.head().name());
         let limit = usize::try_from(limit.as_millis()).unwrap_or(usize::MAX);
         task.fail_results(TaskErrorKind::LimitExceeded { what, limit }.into());
-        force(&task);
+        cancel_as(&task, CancelMode::Force);
     });
 }
 
@@ -80,13 +79,13 @@ fn cancel_children(
     cancelled: &mut Vec<Arc<dyn Task>>,
 ) {
     for child in children.of(parent) {
-        match child.head().kind() {
-            TaskKind::Function if is_forced => child.head().mark_forced(),
-            TaskKind::Function => {}
-            _ if may_wait && child.is_awaited() => {}
+        let mode = match child.head().kind() {
+            TaskKind::Function if is_forced => CancelMode::Force,
+            TaskKind::Function => CancelMode::Settle,
+            _ if may_wait && child.is_awaited() => CancelMode::Interrupt,
             _ => continue,
-        }
-        cancel_one(&child);
+        };
+        cancel_one(&child, mode);
         cancelled.push(child);
     }
 }
@@ -108,14 +107,20 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
     }
 }
 
-fn cancel_one(task: &Arc<dyn Task>) -> bool {
+fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     let head = task.head();
+    if mode == CancelMode::Force {
+        head.mark_forced();
+    }
+    if mode == CancelMode::Force || (mode == CancelMode::Settle && head.kind() == TaskKind::Function) {
+        head.overrule();
+    }
     let is_done = head.state() == TaskState::Done;
     if !is_done && head.cancel_before_start() {
         task.fail(head.cancelled_error());
         leave_queue(head);
-    } else if !is_done && !head.is_kept_here() && (head.kind() == TaskKind::Function || head.is_forced()) {
-        // A worker answers only when its code has ended, and the answer of a method tells what it has done to its actor.
+    } else if !is_done && !head.is_kept_here() && head.is_overruled() {
+        // A worker answers only when its code has ended.
         task.fail_results(head.cancelled_error());
     }
     // Whatever its state: it may have left children in another process.

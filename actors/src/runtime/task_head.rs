@@ -116,6 +116,8 @@ enum Flag {
     Counted = 1 << 11,
     /// Its cancel may end its process.
     Forced = 1 << 12,
+    /// Its cancel is its result, whatever it returns.
+    Overruled = 1 << 13,
 }
 
 /// Identity, state and edges of a task.
@@ -429,6 +431,17 @@ impl TaskHead {
     #[must_use]
     pub fn is_cleanup(&self) -> bool {
         self.has(Flag::Cleanup)
+    }
+
+    /// The cancel that follows becomes the result.
+    pub fn overrule(&self) {
+        self.set(Flag::Overruled);
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn is_overruled(&self) -> bool {
+        self.has(Flag::Overruled)
     }
 
     /// The cancel that follows may end the process of the task.

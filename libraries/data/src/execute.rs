@@ -153,9 +153,7 @@ impl Blocks {
         let chains: Vec<Chain> = self.started.drain(..).flatten().collect();
         for chain in &chains {
             self.rt.cancel(&chain.mapped);
-            // A cancelled task has its result before it ends. So the last one, which may write, is left to end or to lose its input.
-            let spared = usize::from(self.plan.last.is_some());
-            self.rt.cancel(&chain.stats[..chain.stats.len().saturating_sub(spared)]);
+            self.rt.interrupt(&chain.stats);
         }
         // No file is written after its run has returned.
         if self.plan.last.is_some() {

@@ -63,7 +63,7 @@ fn a_running_task_sees_its_cancellation() {
         let gate = Gate::new();
         let task = until_cancelled.remote(gate);
         wait_for_start(&rt, &task, gate, 1);
-        assert!(rt.cancel(&task));
+        assert!(rt.interrupt(&task));
         assert_eq!(gate.wait_for_log(1), ["saw it"]);
         // It ended by itself, so its value counts.
         assert!(rt.get_timeout(&task, PATIENCE).unwrap());
@@ -97,7 +97,7 @@ fn cancelling_a_task_cancels_what_it_submitted() {
         let gate = Gate::new();
         let parent = with_children.remote(gate);
         wait_for_start(&rt, &parent, gate, 2);
-        assert!(rt.cancel(&parent));
+        assert!(rt.interrupt(&parent));
         assert_eq!(rt.get_timeout(&parent, PATIENCE).unwrap(), -1);
         eventually("nothing is left", || {
             gate.log().len() == 3 && rt.graph().tasks.iter().all(|task| task.state == "Done")

@@ -397,14 +397,14 @@ fn a_cancelled_stream_ends_with_an_error_even_while_blocked() {
         let gate = Gate::new();
         let parent = last_of_endless.remote(gate);
         wait_for_start(&rt, &parent, gate, 10);
-        assert!(rt.cancel(&parent));
+        assert!(rt.interrupt(&parent));
         let last = rt.get_timeout(&parent, PATIENCE).unwrap();
         assert!(last.contains("was cancelled"), "{last}");
 
         let gate = Gate::new();
         let parent = leave_endless.remote(gate);
         wait_for_start(&rt, &parent, gate, 2);
-        assert!(rt.cancel(&parent));
+        assert!(rt.interrupt(&parent));
         eventually("its task has ended", || {
             rt.graph().tasks.iter().all(|task| !task.name.ends_with("numbers") || task.state == "Done")
         });
@@ -446,7 +446,7 @@ fn a_stream_that_ends_at_its_cancel_is_not_complete() {
         let (rt, gate) = (runtime(2), Gate::new());
         let parent = read_until_cancel.remote(gate);
         wait_for_start(&rt, &parent, gate, 1);
-        assert!(rt.cancel(&parent));
+        assert!(rt.interrupt(&parent));
         assert!(rt.get_timeout(&parent, PATIENCE).unwrap().unwrap().is_cancelled());
     });
 }
@@ -458,7 +458,7 @@ fn a_stream_that_is_always_ready_can_be_cancelled() {
         let gate = Gate::new();
         let parent = read_always_ready.remote(gate);
         wait_for_start(&rt, &parent, gate, 1_000);
-        assert!(rt.cancel(&parent));
+        assert!(rt.interrupt(&parent));
         let last = rt.get_timeout(&parent, PATIENCE).unwrap().unwrap();
         assert!(last.is_cancelled(), "{last}");
     });

@@ -357,7 +357,7 @@ pub(crate) fn cancels_of_stages(count: u64) -> Vec<ObjectRef<u64>> {
         (0..20).for_each(|item| input.put(item).unwrap());
         let task = stage.remote(&input, &output);
         (0..3).for_each(|_| _ = output.get().unwrap());
-        Runtime::current().unwrap().cancel(&task);
+        Runtime::current().unwrap().interrupt(&task);
         let refused = task.get().unwrap();
         let left = input.len().unwrap() + output.len().unwrap();
         let is_right = refused <= bound && left + refused == 17;
