@@ -147,7 +147,7 @@ pub use self::{
     object_ref::ObjectRef,
     runtime::accepted_work::AcceptedWork,
     runtime::cancel_on_drop::CancelOnDrop,
-    runtime::group::{PlacementGroup, PlacementStrategy},
+    runtime::group::{GroupError, PlacementGroup, PlacementStrategy},
     runtime::{Cancel, EnterGuard, FreeResources, Get, Runtime, Waited},
     stream::ObjectRefStream,
     task::reply::Reply,

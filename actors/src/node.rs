@@ -189,6 +189,10 @@ impl NodeShared {
     /// Delivers a message about a placement group to the component that handles it.
     pub fn group_frame(&self, from: NodeId, frame: PlacementGroupMessage) {
         match frame {
+            PlacementGroupMessage::Gone(group) if from != self.spec.id => {
+                self.global(GlobalSchedulerEvent::GroupGone(group));
+                self.local(LocalSchedulerEvent::Group(from, Box::new(frame)));
+            }
             PlacementGroupMessage::Prepared { group, round, taken } => {
                 self.global(GlobalSchedulerEvent::GroupPrepared { from, group, round, taken });
             }

@@ -14,6 +14,7 @@ pub mod groups;
 pub mod node;
 mod plan;
 mod queue;
+mod search;
 pub mod starvation;
 
 #[cfg(test)]
@@ -28,4 +29,8 @@ pub use self::{
     groups::{GroupRequest, PlacementEffect, PlacementStrategy},
     node::{check_demand, Allocation, Device, DeviceShare, NodeResources},
     plan::plan_bundles,
+};
+pub(crate) use self::{
+    groups::{misfit, Misfit},
+    plan::check_fit,
 };

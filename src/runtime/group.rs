@@ -1,12 +1,15 @@
 //! Placement groups: bundles of resources that are reserved together.
 
+mod directory;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    fmt,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
-pub use actinic_actors::placement::PlacementStrategy;
+pub use actinic_actors::placement::{GroupError, PlacementStrategy};
 use actinic_actors::{
     core_worker::CoreWorker,
     options::SchedulingStrategy,
@@ -22,10 +25,12 @@ use actinic_actors::{
 };
 use actinic_gcs::{spec, ActorId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::Mutex;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     error::{Result, TaskError, TaskErrorKind},
     object_ref::{ObjectCell, ObjectRef},
+    remote,
     runtime::services::Services,
     runtime::Runtime,
 };
@@ -35,15 +40,44 @@ use crate::{
 /// It also ends with the process that has created it, and if the function that has created it fails. A constructor or method that runs
 /// again replaces its earlier groups. So a retry finds their resources free. An actor loses its groups if it is killed or fails for good.
 /// It keeps those of a failed or cancelled method, and after a normal end: remove them in `stopping`, or in the `Drop` of a guard.
+///
+/// This value can be an argument or a result. Each process of the cluster can use the group, wait for it and remove it.
 #[derive(Clone)]
 pub struct PlacementGroup {
     id: PlacementGroupId,
-    creator: TaskId,
-    ready: ObjectRef<()>,
-    bundles: Arc<[ResourceSet]>,
+    ready: OnceLock<ObjectRef<()>>,
+    bundles: OnceLock<Arc<[ResourceSet]>>,
 }
 
+impl Serialize for PlacementGroup {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.id, self.bundles.get()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for PlacementGroup {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (id, bundles): (_, Option<Arc<[ResourceSet]>>) = Deserialize::deserialize(deserializer)?;
+        Ok(Self { bundles: bundles.map(OnceLock::from).unwrap_or_default(), ..Self::of_id(id) })
+    }
+}
+
+impl fmt::Debug for PlacementGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PlacementGroup({})", self.id)
+    }
+}
+
+/// Like any task in a group, it starts once the group is placed, and fails if the group is removed.
+#[remote]
+fn placement_group_ready() {}
+
 impl PlacementGroup {
+    /// A handle for a group of any process. Creating it sends no message.
+    pub(crate) fn of_id(id: PlacementGroupId) -> Self {
+        Self { id, ready: OnceLock::new(), bundles: OnceLock::new() }
+    }
+
     /// The id of the group.
     #[must_use]
     pub fn id(&self) -> PlacementGroupId {
@@ -51,30 +85,36 @@ impl PlacementGroup {
     }
 
     /// The resources of each bundle.
+    ///
+    /// The handle of a task's current group reads them from the control store. The list is empty if that fails.
     #[must_use]
     pub fn bundles(&self) -> &[ResourceSet] {
-        &self.bundles
+        let read = || directory::bundles_of(self.id).map(|bundles| self.bundles.get_or_init(|| bundles.into()));
+        self.bundles.get().or_else(read).map_or(&[], |bundles| &bundles[..])
     }
 
     /// Returns an object that is ready when all bundles are reserved.
+    ///
+    /// A handle that was looked up, or came from another process, runs an empty task without resources in the group for this.
     #[must_use]
     pub fn ready(&self) -> ObjectRef<()> {
-        self.ready.clone()
+        let submit = || placement_group_ready.options().num_cpus(0).placement_group(self, None).remote();
+        self.ready.get_or_init(submit).clone()
     }
 
     /// Waits until all bundles are reserved. Returns `false` after the timeout.
     ///
     /// # Errors
-    /// If the runtime ends.
+    /// If [`PlacementGroup::ready`] fails: the group was removed, or the runtime has ended.
     pub fn wait(&self, timeout: Duration) -> Result<bool, TaskError> {
-        match self.ready.get_timeout(timeout) {
+        match self.ready().get_timeout(timeout) {
             Ok(()) => Ok(true),
             Err(error) if error.is_timeout() => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// The strategy that places a task or actor in this group. `None` means any bundle.
+    /// The strategy that places a task or actor in this group. `None` means the bundle that fits best, of those with room.
     ///
     /// It is valid in this cluster only. In another cluster, the task waits for ever.
     #[must_use]
@@ -102,8 +142,8 @@ impl Drop for Placed {
 impl Runtime {
     /// Reserves `bundles` together, as `strategy` requires. They may have to wait for resources: see [`PlacementGroup::ready`].
     ///
-    /// A later group can be placed before an earlier one, so use groups as they become ready. Bundles are placed
-    /// greedily, the largest first, so uneven ones that fit only tightly may never be placed.
+    /// A later group can be placed before an earlier one, so use groups as they become ready. The search for a tight fit
+    /// is limited, so it can miss one among many uneven bundles. A warning or the error then states that.
     ///
     /// The processes of one node can have 4,096 groups; the `ready` of a further one gives `Infeasible`. While
     /// thousands wait, each placement takes about a millisecond of that node's time.
@@ -111,15 +151,25 @@ impl Runtime {
     /// # Errors
     /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.
     pub fn placement_group(&self, bundles: Vec<ResourceSet>, strategy: PlacementStrategy) -> Result<PlacementGroup> {
+        self.create_group(None, bundles, strategy)
+    }
+
+    fn create_group(
+        &self,
+        name: Option<Arc<str>>,
+        bundles: Vec<ResourceSet>,
+        strategy: PlacementStrategy,
+    ) -> Result<PlacementGroup> {
         let id = context::next_group(&self.node);
         let (_, object) = context::next_put(&self.node);
         let ready = ObjectCell::<()>::pending(object);
         let ours = Placed(ready.clone());
         let lifetime = spec::Lifetime::Job(self.node.config.job);
-        let recorded = spec::PlacementGroupSpec { id, name: None, strategy, bundles: bundles.clone(), lifetime };
+        let recorded = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
         if let Some(cluster) = CoreWorker::of(&self.node) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
             request.check()?;
+            Services::of(&self.node).groups.forget_ended(&cluster);
             let creator = enter(&self.node, id, &ready);
             let on_placed = move |placed| ours.set(placed);
             cluster.create_group(recorded, request, Box::new(on_placed));
@@ -147,12 +197,12 @@ impl Runtime {
     /// Removes a group. Its actors end, and its resources are free once its tasks have ended. On a cluster, its running tasks are
     /// ended after 100 ms.
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
-        remove(&self.node, group.creator, group.id);
+        remove(&self.node, group.id);
     }
 }
 
-fn remove(node: &Arc<Engine>, creator: TaskId, group: PlacementGroupId) {
-    Services::of(node).groups.all.lock().remove(&(creator, group));
+fn remove(node: &Arc<Engine>, group: PlacementGroupId) {
+    Services::of(node).groups.all.lock().retain(|(_, own), _| *own != group);
     if let Some(cluster) = CoreWorker::of(node) {
         return cluster.remove_group(group);
     }
@@ -182,6 +232,11 @@ impl GroupsOfTasks {
         own.map(|((_, group), _)| *group).collect()
     }
 
+    /// Forgets the groups that other processes have removed. One that is not ready may still be in creation.
+    fn forget_ended(&self, cluster: &CoreWorker) {
+        self.all.lock().retain(|(_, group), own| !own.ready.is_ready() || cluster.owns_group(*group));
+    }
+
     /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.
     fn are_stale(&self, task: TaskId, life: u32) -> bool {
         let all = self.all.lock();
@@ -193,7 +248,7 @@ impl GroupsOfTasks {
 #[cold]
 pub(crate) fn remove_of_failed(node: &Arc<Engine>, task: TaskId) {
     for group in Services::of(node).groups.of(task) {
-        remove(node, task, group);
+        remove(node, group);
     }
 }
 
@@ -233,7 +288,7 @@ fn remove_at_failure(node: &Arc<Engine>, actor: ActorId) {
         if exit.is_abnormal() {
             let own: Vec<_> =
                 groups.all.lock().iter().filter(|(_, own)| own.actor == Some(actor)).map(|(key, _)| *key).collect();
-            own.into_iter().for_each(|(creator, group)| remove(&node, creator, group));
+            own.into_iter().for_each(|(_, group)| remove(&node, group));
         }
     };
     node.supervisor.watch(actor, Box::new(on_death));
@@ -252,9 +307,9 @@ fn created(
     context::current_task().iter().for_each(|task| cancel_unplaced(task.head()));
     if context::is_cancelled() && ready.error().is_some() {
         // The removal by the cancelling thread may have preceded the creation.
-        remove(node, creator, id);
+        remove(node, id);
     }
-    PlacementGroup { id, creator, ready: ObjectRef::of(ready), bundles: bundles.into() }
+    PlacementGroup { id, ready: OnceLock::from(ObjectRef::<()>::of(ready)), bundles: Arc::<[_]>::from(bundles).into() }
 }
 
 /// Removes the groups of a cancelled function that are not placed yet, so that it does not wait for them.
@@ -268,7 +323,7 @@ pub(crate) fn cancel_unplaced(task: &TaskHead) {
         let ready = groups.all.lock().get(&(task.id, group)).map(|own| own.ready.clone());
         if let Some(ready) = ready.filter(|ready| !ready.is_ready()) {
             ready.fill(Err(task.cancelled_error()));
-            remove(&node, task.id, group);
+            remove(&node, group);
         }
     }
 }

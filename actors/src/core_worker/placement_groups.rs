@@ -69,6 +69,12 @@ impl CoreWorker {
         self.to_node(&WorkerToNode::Group(PlacementGroupRequest::Create(request)));
     }
 
+    /// Whether this process has created a group that has not ended.
+    #[must_use]
+    pub fn owns_group(&self, group: PlacementGroupId) -> bool {
+        self.groups.contains(group)
+    }
+
     /// Removes a group. Everything that runs in it ends.
     pub fn remove_group(self: &Arc<Self>, group: PlacementGroupId) {
         let effects = self.submitter.on_group_removed(group);

@@ -58,6 +58,8 @@ pub enum GlobalSchedulerEvent {
         taken: bool,
     },
     JobEnded(JobId),
+    /// A placement group was removed on another node.
+    GroupGone(PlacementGroupId),
 }
 
 /// Requests the state of all nodes.
@@ -104,12 +106,19 @@ impl GlobalScheduler {
         }
     }
 
+    fn on_load(&mut self, node: NodeId, load: NodeLoad) {
+        if node != self.shared.spec.id && load.unserved.iter().any(|(owner, _)| owner.is_manager()) {
+            self.shared.local(LocalSchedulerEvent::Unserved(node, load.unserved.clone()));
+        }
+        self.core.on_load(node, load);
+    }
+
     fn on_group(&mut self, event: GlobalSchedulerEvent) {
         let (now, effects) = (self.shared.now(), &mut self.group_effects);
         match event {
             GlobalSchedulerEvent::GroupRequest(asker, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => self.groups.on_create(asker, request, effects),
-                PlacementGroupRequest::Remove(group) => self.groups.on_remove(group, effects),
+                PlacementGroupRequest::Remove(group) => self.groups.on_remove_request(asker.process, group, effects),
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {
                 self.groups.on_prepared(now, from, (group, round), taken, effects);
@@ -205,7 +214,7 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
             GlobalSchedulerEvent::Spilled(spilled) => self.core.on_spilled(self.shared.now(), *spilled),
             GlobalSchedulerEvent::Load(node, load) => {
                 self.has_more_room |= self.core.is_freer(node, &load);
-                self.core.on_load(node, load);
+                self.on_load(node, load);
             }
             GlobalSchedulerEvent::LoadsAfter { from, after } => {
                 return self.shared.router.to_node(from, &NodeToNode::Loads(self.core.loads_after(after)));
@@ -213,7 +222,7 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
             GlobalSchedulerEvent::Loads(loads) => {
                 for (node, load) in loads {
                     self.loads_after = node;
-                    self.core.on_load(node, load);
+                    self.on_load(node, load);
                 }
             }
             GlobalSchedulerEvent::Node(spec) => {
@@ -227,6 +236,12 @@ impl Handler<GlobalSchedulerEvent> for GlobalScheduler {
             GlobalSchedulerEvent::ProcessDied(process) => {
                 self.core.on_process_died(process);
                 self.groups.on_process_died(process, &mut self.group_effects);
+            }
+            GlobalSchedulerEvent::GroupGone(group) => {
+                self.groups.on_removed_by_other(group, &mut self.group_effects);
+                if self.group_effects.is_empty() {
+                    return;
+                }
             }
             event => self.on_group(event),
         }

@@ -23,7 +23,7 @@ use crate::{
     node::takeover::TakeoverEvent,
     placement::NodeResources,
     protocol::{
-        placement_groups::PlacementGroupMessage, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
+        placement_groups::PlacementGroupMessage, ClassId, Demand, JobCode, LeaseEnd, LeaseId, NodeLoad, NodeToNode,
         NodeToWorker, ProcessId, SpilledDemand,
     },
 };
@@ -45,6 +45,8 @@ pub enum LocalSchedulerEvent {
     Return(LeaseId, LeaseEnd),
     /// A message about a placement group.
     Group(NodeId, Box<PlacementGroupMessage>),
+    /// Another node reports that it has no room for these demands.
+    Unserved(NodeId, Vec<(ProcessId, ClassId)>),
     /// All tasks of a lease's worker are blocked.
     Blocked(LeaseId),
     /// The worker of a lease continues.
@@ -325,6 +327,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Place(placed) => self.core.on_place(now, *placed),
             LocalSchedulerEvent::Return(lease, end) => self.core.on_return(lease, end, &mut self.effects),
             LocalSchedulerEvent::Group(from, frame) => self.core.on_group(now, from, *frame, &mut self.effects),
+            LocalSchedulerEvent::Unserved(node, demands) => self.core.on_unserved(node, &demands),
             LocalSchedulerEvent::Vacated(worker) => self.core.on_vacated(worker),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),

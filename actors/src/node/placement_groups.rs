@@ -11,8 +11,7 @@
 //! If tasks occupy the resources of a group, their nodes are requested to make room for it, and notified that it waits ([`notices`]).
 //! Jobs of one priority take turns by their weights.
 //!
-//! A group ends with the process or the failed task attempt that created it. No value is left to remove it, and a retry
-//! would wait for its resources.
+//! A group ends with the process or the failed task attempt that created it. A retry would wait for its resources.
 //!
 //! Invariants:
 //! - A bundle is on at most one node.
@@ -30,7 +29,9 @@ use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, Quantity, ResourceSet
 
 use self::notices::JobNotices;
 use crate::{
-    placement::{explain::list_first, plan_bundles, GroupRequest, NodeResources, PlacementStrategy},
+    placement::{
+        check_fit, explain::list_first, plan_bundles, GroupInfeasible, GroupRequest, NodeResources, PlacementStrategy,
+    },
     protocol::{
         placement_groups::{GroupJob, PlacementGroupMessage, PlacementGroupUpdate, Requester, Site},
         JobShare, NodeLoad, ProcessId,
@@ -258,6 +259,23 @@ impl PlacementGroupCore {
         self.groups.insert(id, group);
     }
 
+    /// A process of this node removes a group, which any process may have created.
+    pub fn on_remove_request(&mut self, by: ProcessId, id: PlacementGroupId, effects: &mut Vec<PlacementGroupEffect>) {
+        match self.groups.get(&id).map(|group| group.asker.process == by) {
+            Some(true) => self.on_remove(id, effects),
+            Some(false) => self.on_removed_by_other(id, effects),
+            None => effects.push(PlacementGroupEffect::Broadcast(PlacementGroupMessage::Gone(id))),
+        }
+    }
+
+    /// Another process than its creator has removed a group. No effect unless this node places it.
+    pub fn on_removed_by_other(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementGroupEffect>) {
+        let Some(group) = self.groups.get(&id) else { return };
+        let update = PlacementGroupUpdate::Refused("another process has removed it".to_owned());
+        effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
+        self.on_remove(id, effects);
+    }
+
     /// A group is removed.
     pub fn on_remove(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementGroupEffect>) {
         let Some(mut group) = self.groups.remove(&id) else { return };
@@ -282,7 +300,7 @@ impl PlacementGroupCore {
         self.remove_all(|creator| creator.job.id == job, effects);
     }
 
-    /// A process has ended; its groups are removed, since no other process can remove them.
+    /// A process has ended; its groups are removed.
     pub fn on_process_died(&mut self, process: ProcessId, effects: &mut Vec<PlacementGroupEffect>) {
         if process.node == self.node {
             self.remove_all(|creator| creator.process == process, effects);
@@ -388,9 +406,10 @@ impl PlacementGroupCore {
                     effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
                 }
             }
-            if group.attempt.is_none() && group.is_check_due(now) && !fits_on_idle_nodes(group, &reported) {
+            if group.attempt.is_none() && group.is_check_due(now) {
+                let Some(why) = unplaceable(id, group, &reported) else { continue };
                 group.next_check = Check::Notified;
-                let update = PlacementGroupUpdate::Unplaceable(unplaceable(id, group, &reported));
+                let update = PlacementGroupUpdate::Unplaceable(why);
                 effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
             }
         }
@@ -510,22 +529,20 @@ fn try_group(
     group.attempt = Some(Attempt { round, at, unanswered, until: Millis(now.0 + ANSWER_MS_MAX) });
 }
 
-/// Whether the present nodes could hold the whole group if they were idle.
-fn fits_on_idle_nodes(group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> bool {
-    let mut idle = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.total.clone()))).collect();
-    let bundles: Vec<(usize, &ResourceSet)> = group.bundles.iter().enumerate().collect();
-    plan_bundles(&mut idle, group.strategy, &bundles, &[]).is_some()
-}
-
-/// The notification of the owner, for users.
-fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> String {
-    format!(
-        "placement group {id} ({}) waits for nodes: even idle, the present ones cannot hold its bundles; the bundles need: {}; the \
-         nodes have: {}; it is placed when suitable nodes join",
+/// The notification of the owner, if the group would not be placed even on idle nodes.
+fn unplaceable(id: PlacementGroupId, group: &Group, nodes: &BTreeMap<NodeId, ReportedResources>) -> Option<String> {
+    let idle = nodes.iter().map(|(node, known)| (*node, NodeResources::new(known.total.clone())));
+    let why = match check_fit(idle, group.strategy, group.bundles.iter()).err()? {
+        why @ GroupInfeasible::NoArrangementFound => why.to_string(),
+        _ => "even idle, the present ones cannot hold its bundles".to_owned(),
+    };
+    Some(format!(
+        "placement group {id} ({}) waits for nodes: {why}; the bundles need: {}; the nodes have: {}; it is placed when \
+         suitable nodes join",
         group.strategy,
         list_first(group.bundles.iter().map(ToString::to_string)),
         list_first(nodes.values().map(|known| known.total.to_string())),
-    )
+    ))
 }
 
 /// The notification of the owner that a group keeps some bundles, and waits for others.

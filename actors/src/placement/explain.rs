@@ -87,6 +87,9 @@ pub enum GroupInfeasible {
     /// Each bundle fits on a node, but not all of them in the way that the strategy requires.
     #[error("each bundle fits on some node, but not all of them together as {strategy} requires")]
     Together { strategy: PlacementStrategy },
+    /// The bundles fit tightly or not at all. The search does not try every arrangement.
+    #[error("a limited search found no arrangement of the bundles, though one may exist; use fewer different sizes")]
+    NoArrangementFound,
 }
 
 /// Why a placement group could not be created.
@@ -127,6 +130,9 @@ pub enum GroupError {
     /// The group does not fit on the present nodes, and the request would not wait for others.
     #[error(transparent)]
     Infeasible(#[from] GroupInfeasible),
+    /// Another group has this name.
+    #[error("there is a placement group named '{name}' in namespace '{namespace}' already")]
+    NameTaken { name: String, namespace: String },
 }
 
 crate::debug_as_sentence!(GroupError);

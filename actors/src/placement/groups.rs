@@ -12,13 +12,14 @@
 //! the remaining nodes stay there and can still be leased from.
 
 pub use actinic_gcs::spec::PlacementStrategy;
-use actinic_gcs::{NodeId, PlacementGroupId, ResourceSet};
+use actinic_gcs::{NodeId, PlacementGroupId, Quantity, ResourceSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
     core::{Lease, Origin, PlacementCore},
     explain::{GroupError, GroupInfeasible, Refusal},
     node::{check_demand, Allocation, NodeResources},
+    plan::size,
 };
 
 /// A request for a placement group.
@@ -58,6 +59,18 @@ impl GroupRequest {
             None => Ok(()),
         }
     }
+}
+
+/// How badly a bundle suits a demand: first the kinds of resources that the demand leaves unused, then the size of the bundle.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Misfit(usize, (Quantity, Quantity, u64));
+
+/// Work without a bundle index takes the bundle with the least misfit, since other work may fit only into the others.
+pub(crate) fn misfit(bundle: &ResourceSet, demand: &ResourceSet) -> Misfit {
+    if demand.is_empty() {
+        return Misfit::default();
+    }
+    Misfit(bundle.iter().filter(|(name, _)| demand.of(name).is_zero()).count(), size(bundle))
 }
 
 /// Changes of groups, to be reported by the shell.
@@ -110,6 +123,12 @@ impl Group {
         self.bundles.iter().all(|bundle| bundle.place.is_some())
     }
 
+    fn best_fit(&self, demand: &ResourceSet) -> Option<u32> {
+        let has_room = |bundle: &Bundle| bundle.place.as_ref().is_some_and(|place| place.pool.fits(demand));
+        let open = (0..).zip(&self.bundles).filter(|(_, bundle)| has_room(bundle));
+        open.min_by_key(|(_, bundle)| misfit(&bundle.demand, demand)).map(|(index, _)| index)
+    }
+
     pub(super) fn leases(&self) -> u32 {
         self.bundles.iter().filter_map(|bundle| bundle.place.as_ref()).map(|place| place.leases).sum()
     }
@@ -144,7 +163,7 @@ impl PlacementCore {
         Ok(self.try_newest(id, effects))
     }
 
-    /// Allocates `demand` from a bundle of a group. `None` means the first bundle with enough free resources.
+    /// Allocates `demand` from a bundle of a group. `None` means the one that fits best, of those with room.
     ///
     /// # Errors
     /// If the group or bundle does not exist, is not placed, is being removed, or has too few free resources.
@@ -159,7 +178,7 @@ impl PlacementCore {
             return Err(Refusal::Removing(id));
         }
         let bundles = group.bundles.len() as u32;
-        let range = match bundle {
+        let range = match bundle.or_else(|| group.best_fit(demand)) {
             Some(bundle) if bundle >= bundles => return Err(Refusal::UnknownBundle { group: id, bundle, bundles }),
             Some(bundle) => bundle as usize..bundle as usize + 1,
             None => 0..bundles as usize,

@@ -7,12 +7,12 @@
 //! | `StrictSpread` | a matching of bundles to different nodes (augmenting paths; Kuhn, 1955), if there is one      |
 //! | `Spread`       | as `StrictSpread`; if there is none, each bundle goes to the node with the fewest of the group |
 //!
-//! If `Spread` finds no placement, it falls back to `Pack`.
+//! If `Spread` finds no placement, it falls back to `Pack`. If that finds none, a bounded [search](super::search) follows.
 //!
 //! A reservation has two phases: each bundle is *prepared* (allocated on its node), then all are *committed*, or all are released.
 //!
-//! Larger bundles are tried first. `Pack`, `Spread` and the devices of `StrictPack` are heuristics for bin packing: they may miss a
-//! possible placement, but never return an invalid one.
+//! Larger bundles are tried first. A plan is never invalid, and bundles count as [impossible](NoPlan::Impossible) only if that is
+//! proven.
 
 use std::{
     cmp::Reverse,
@@ -26,8 +26,10 @@ use actinic_gcs::{
 
 use super::{
     core::Node,
+    explain::GroupInfeasible,
     groups::PlacementStrategy,
     node::{Allocation, NodeResources},
+    search::search,
 };
 
 pub(super) type Nodes = BTreeMap<NodeId, Node>;
@@ -50,27 +52,49 @@ pub(super) struct Wanted<'a> {
     pub(super) placed: Vec<NodeId>,
 }
 
+/// Why bundles were not reserved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NoPlan {
+    /// No arrangement fits.
+    Impossible,
+    /// Not all arrangements were tried.
+    Undecided,
+}
+
 /// Reserves all of `wanted`, or nothing.
-pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Option<Vec<Reserved>> {
+pub(super) fn reserve(nodes: &mut Nodes, wanted: &Wanted<'_>) -> Result<Vec<Reserved>, NoPlan> {
     let mut bundles = wanted.bundles.clone();
     bundles.sort_by_key(|(index, demand)| (Reverse(size(demand)), *index));
     let mut plan = Plan { nodes, prepared: Vec::new() };
     let whole = match wanted.strategy {
         PlacementStrategy::StrictPack => plan.strict_pack(&bundles, &wanted.placed),
-        PlacementStrategy::Pack => plan.pack(bundles, &wanted.placed),
+        PlacementStrategy::Pack => plan.pack(bundles.clone(), &wanted.placed),
         PlacementStrategy::StrictSpread => plan.strict_spread(&bundles, &wanted.placed),
         PlacementStrategy::Spread => {
             plan.strict_spread(&bundles, &wanted.placed) || plan.spread(&bundles, &wanted.placed) || {
                 plan.abort();
-                plan.pack(bundles, &wanted.placed)
+                plan.pack(bundles.clone(), &wanted.placed)
             }
         }
     };
-    if whole {
-        Some(plan.commit())
-    } else {
+    if !whole {
         plan.abort();
-        None
+        plan.tight(wanted.strategy, &bundles)?;
+    }
+    Ok(plan.commit())
+}
+
+/// Checks whether these pools can take all bundles together.
+pub(crate) fn check_fit<'a>(
+    pools: impl Iterator<Item = (NodeId, NodeResources)>,
+    strategy: PlacementStrategy,
+    bundles: impl Iterator<Item = &'a ResourceSet>,
+) -> Result<(), GroupInfeasible> {
+    let mut nodes: Nodes = pools.map(|(id, resources)| (id, Node { epoch: 0, resources })).collect();
+    match reserve(&mut nodes, &Wanted { strategy, bundles: bundles.enumerate().collect(), placed: Vec::new() }) {
+        Ok(_) => Ok(()),
+        Err(NoPlan::Impossible) => Err(GroupInfeasible::Together { strategy }),
+        Err(NoPlan::Undecided) => Err(GroupInfeasible::NoArrangementFound),
     }
 }
 
@@ -85,13 +109,13 @@ pub fn plan_bundles(
 ) -> Option<Vec<(usize, NodeId)>> {
     let mut trial: Nodes = nodes.iter().map(|(id, free)| (*id, Node { epoch: 0, resources: free.clone() })).collect();
     let wanted = Wanted { strategy, bundles: bundles.to_vec(), placed: placed.to_vec() };
-    let reserved = reserve(&mut trial, &wanted)?;
+    let reserved = reserve(&mut trial, &wanted).ok()?;
     *nodes = trial.into_iter().map(|(id, node)| (id, node.resources)).collect();
     Some(reserved.into_iter().map(|reserved| (reserved.bundle, reserved.node)).collect())
 }
 
 /// The sort key for trying larger bundles first: devices, then CPUs, then other resources.
-fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
+pub(super) fn size(demand: &ResourceSet) -> (Quantity, Quantity, u64) {
     let rest = demand.iter().fold(0_u64, |sum, (_, quantity)| sum.saturating_add(quantity.0));
     (demand.of(GPU), demand.of(CPU), rest)
 }
@@ -127,6 +151,41 @@ impl Plan<'_> {
             let node = self.nodes.get_mut(&reserved.node).expect("invariant: no node leaves during a plan");
             node.resources.release(reserved.allocation);
         }
+    }
+
+    /// Prepares all bundles or none, after the method of their strategy has failed.
+    fn tight(&mut self, strategy: PlacementStrategy, bundles: &[(usize, &ResourceSet)]) -> Result<(), NoPlan> {
+        // A matching misses nothing, and neither does any order of equal bundles.
+        let was_exact =
+            strategy == PlacementStrategy::StrictSpread || bundles.windows(2).all(|two| two[0].1 == two[1].1);
+        if was_exact || !self.has_enough(bundles) {
+            return Err(NoPlan::Impossible);
+        }
+        let found = match strategy {
+            PlacementStrategy::StrictPack => Err(NoPlan::Impossible),
+            _ => search(self.nodes, bundles),
+        };
+        let nodes = found.map_err(|why| if self.devices_matter(bundles) { NoPlan::Undecided } else { why })?;
+        for ((index, demand), node) in bundles.iter().zip(nodes) {
+            let is_prepared = self.prepare(*index, node, demand);
+            assert!(is_prepared, "invariant: the search has made the same allocations in copies of the pools");
+        }
+        Ok(())
+    }
+
+    /// Whether the free resources suffice in sum, and each bundle fits somewhere.
+    fn has_enough(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
+        let pools = || self.nodes.values().map(|node| &node.resources);
+        let mut free = ResourceSet::new();
+        pools().for_each(|pool| free.add(pool.free()));
+        bundles.iter().all(|(_, demand)| free.take(demand).is_ok() && pools().any(|pool| pool.fits(demand)))
+    }
+
+    /// Whether unequal fractions of GPUs might fit on other devices than those that their node chooses.
+    fn devices_matter(&self, bundles: &[(usize, &ResourceSet)]) -> bool {
+        let gpus = bundles.iter().map(|(_, demand)| demand.of(GPU));
+        let fractions: BTreeSet<_> = gpus.filter(|gpus| !gpus.is_zero() && *gpus < Quantity::ONE).collect();
+        fractions.len() > 1 && self.nodes.values().any(|node| node.resources.devices(GPU).len() > 1)
     }
 
     fn strict_pack(&mut self, bundles: &[(usize, &ResourceSet)], placed: &[NodeId]) -> bool {

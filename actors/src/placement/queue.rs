@@ -15,11 +15,11 @@ use std::ops::Bound;
 use actinic_gcs::{NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
-    core::{Node, PlacementCore},
+    core::PlacementCore,
     explain::{GroupInfeasible, GroupStatus, Refusal},
     groups::{Group, Place, PlacementEffect, PlacementStrategy},
     node::NodeResources,
-    plan::{reserve, Nodes, Wanted},
+    plan::{check_fit, reserve, Wanted},
 };
 
 impl PlacementCore {
@@ -58,7 +58,7 @@ impl PlacementCore {
 
     /// Reserves all missing bundles of a group, or none.
     fn place(&mut self, id: PlacementGroupId, effects: &mut Vec<PlacementEffect>) -> bool {
-        let Some(reserved) = reserve(&mut self.nodes, &wanted(&self.groups[&id])) else {
+        let Ok(reserved) = reserve(&mut self.nodes, &wanted(&self.groups[&id])) else {
             return false;
         };
         let epoch = self.next_epoch();
@@ -95,11 +95,8 @@ impl PlacementCore {
             let (bundles, nodes) = (bundles.len() as u32, self.nodes.len() as u32);
             return Err(GroupInfeasible::TooFewNodes { bundles, nodes });
         }
-        let emptied = |node: &Node| Node { epoch: node.epoch, resources: node.resources.emptied() };
-        let mut empty: Nodes = self.nodes.iter().map(|(id, node)| (*id, emptied(node))).collect();
-        let bundles = bundles.iter().copied().enumerate().collect();
-        let wanted = Wanted { strategy, bundles, placed: Vec::new() };
-        reserve(&mut empty, &wanted).map(|_| ()).ok_or(GroupInfeasible::Together { strategy })
+        let empty = self.nodes.iter().map(|(id, node)| (*id, node.resources.emptied()));
+        check_fit(empty, strategy, bundles.iter().copied())
     }
 
     /// Repeats this check for all waiting groups, after nodes have joined or left.
@@ -142,7 +139,7 @@ impl PlacementCore {
             }
         }
         // A plan allocates the bundles, so it is tried on a copy.
-        let fits = reserve(&mut self.nodes.clone(), &wanted).is_some();
+        let fits = reserve(&mut self.nodes.clone(), &wanted).is_ok();
         let strategy = group.strategy;
         Some(if fits { GroupStatus::WaitsForRetry } else { GroupStatus::WaitsToFitTogether { strategy } })
     }

@@ -15,7 +15,7 @@ pub struct NodeLoad {
     pub recallable: ResourceSet,
     /// Leases that were requested from it and not granted.
     pub waiting: u32,
-    /// Some placed demands for tasks that have waited long without any lease.
+    /// Some placed demands that have waited long without any lease: for tasks, and for actors in any bundle of a group.
     pub unserved: Vec<(super::ProcessId, super::ClassId)>,
     /// The largest demand for GPUs that fits, since free fractions of several do not add up. `None` if unknown.
     pub gpus_max: Option<actinic_gcs::Quantity>,

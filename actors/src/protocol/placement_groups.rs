@@ -39,7 +39,7 @@ pub enum PlacementGroupUpdate {
     Lost(NodeId),
     /// The group waits for further nodes, for this reason. Sent once for each time that the group waits.
     Unplaceable(String),
-    /// The group can never be placed, for this reason.
+    /// The group has ended or can never be placed, for this reason.
     Refused(String),
 }
 
@@ -103,7 +103,7 @@ pub enum PlacementGroupMessage {
     Release(PlacementGroupId, Vec<u32>),
     /// The current location of a group.
     Where(Site),
-    /// The group was removed.
+    /// The group was removed. Any node can send this; the node that places the group then releases its bundles.
     Gone(PlacementGroupId),
 }
 

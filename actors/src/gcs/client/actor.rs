@@ -232,6 +232,14 @@ impl GcsClient {
             // Another process has recorded the same, or the death of an actor that it has killed.
             (Waiter::None, Err(GcsError::Refused(TableError::IllegalTransition { from, to, .. })))
                 if from == to || from == ActorState::Dead => {}
+            // Another process has removed the group.
+            (
+                Waiter::None,
+                Err(GcsError::Refused(TableError::IllegalGroupTransition {
+                    from: actinic_gcs::spec::PlacementGroupState::Removed,
+                    ..
+                })),
+            ) => {}
             // The node is alive after all.
             (Waiter::None, Err(GcsError::Refused(TableError::LeaseRenewed { .. }))) => {}
             (Waiter::None | Waiter::Heartbeat | Waiter::Drop(_), Err(error)) => {

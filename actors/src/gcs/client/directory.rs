@@ -142,6 +142,14 @@ impl GcsPort {
         Ok((root, self.all_pages(|page| ActorRead::Parts(actor, page), page)?.into_iter().collect()))
     }
 
+    /// A node, also a dead one.
+    ///
+    /// # Errors
+    /// [`GcsError`].
+    pub fn node_info(&self, node: NodeId) -> Result<Option<NodeInfo>, GcsError> {
+        expect_reply!(self.read(NodeRead::Get(node))?, "get a node", Reply::Node(info) => info.map(|info| *info))
+    }
+
     /// All nodes, including dead ones.
     ///
     /// # Errors
@@ -156,6 +164,15 @@ impl GcsPort {
     /// [`GcsError`].
     pub fn jobs(&self) -> Result<Vec<JobInfo>, GcsError> {
         self.all_pages(JobRead::List, |reply| expect_reply!(reply, "list jobs", Reply::Jobs(page) => page))
+    }
+
+    /// A placement group, also a removed one while it is still listed.
+    ///
+    /// # Errors
+    /// [`GcsError`].
+    pub fn group(&self, group: PlacementGroupId) -> Result<Option<PlacementGroupInfo>, GcsError> {
+        let reply = self.read(GroupRead::Get(group))?;
+        expect_reply!(reply, "get a placement group", Reply::PlacementGroup(info) => info.map(|info| *info))
     }
 
     /// All placement groups, including the latest removed ones.

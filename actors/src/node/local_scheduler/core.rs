@@ -39,6 +39,7 @@
 //! - A process that has ended holds no lease and has no demand, even if a message from it arrives late.
 
 mod admission;
+mod bundle_choice;
 mod bundle_room;
 mod bundles;
 mod demands;
@@ -564,6 +565,7 @@ impl LocalSchedulerCore {
         self.recall_for_debts(now, effects);
         self.recall_from_fallbacks(now, effects);
         self.place_in_groups(now, effects);
+        self.groups.choices.on_pass(now, &self.wanted);
         self.check_waiting_groups(now);
         let mut shares = self.job_shares(now);
         self.recalls.pinned_patience.on_pass(now, shares.is_contested());

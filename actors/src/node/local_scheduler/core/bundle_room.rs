@@ -26,8 +26,10 @@ impl LocalSchedulerCore {
         due.sort_unstable_by_key(|(since, key, ..)| (*since, *key));
         let (mut leases, mut recalled) = (self.recallable_in_bundles(), Vec::new());
         for (since, key, begin, group, demand) in due {
-            let needed = |place| Some((place, self.leases_to_end(place, leases.get(&place)?, demand, begin)?));
-            let Some((place, needed)) = self.groups.places(group).find_map(needed) else { continue };
+            let needed = |(_, place)| Some((place, self.leases_to_end(place, leases.get(&place)?, demand, begin)?));
+            let Some((place, needed)) = self.groups.places(group, demand).into_iter().find_map(needed) else {
+                continue;
+            };
             leases.remove(&place);
             recalled.extend(needed.into_iter().filter(|number| self.recalls.candidates().contains(number)));
             self.groups.kept.insert(place, (key, since.after(starvation::next_change(now.since(since)))));

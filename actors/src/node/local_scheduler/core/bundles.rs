@@ -13,12 +13,13 @@ use actinic_gcs::{JobId, Millis, NodeId, PlacementGroupId, ResourceSet};
 
 use super::{
     admission::{Pinned, WaitingGroup},
+    bundle_choice::BundleChoices,
     room::{Claimant, RoomRequest},
     ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
 };
 use crate::{
     options::SchedulingStrategy,
-    placement::{GroupRequest, Lease, PlacementStrategy, GROUP_REMOVED},
+    placement::{misfit, GroupRequest, Misfit, PlacementStrategy, GROUP_REMOVED},
     protocol::{
         placement_groups::{GroupJob, Outlook, PlacementGroupMessage, Site},
         SpilledDemand,
@@ -49,7 +50,8 @@ pub(super) struct Groups {
     bundles: BTreeMap<(PlacementGroupId, u32), Bundle>,
     /// Released bundles that keep their resources until their leases have ended. `since` is the time of the release.
     released: Vec<Bundle>,
-    sites: BTreeMap<PlacementGroupId, Site>,
+    pub(super) choices: BundleChoices,
+    pub(super) sites: BTreeMap<PlacementGroupId, Site>,
     /// The latest removed groups.
     gone: Recent<PlacementGroupId, (), GONE_MAX>,
     /// Leases of removed groups, with the time at which their workers are ended.
@@ -63,13 +65,17 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// The ids in the placement core of one committed bundle of a group, or of all.
+    /// The ids in the placement core of one committed bundle of a group, or of all. The best one for `demand` is first.
     pub(super) fn places(
         &self,
         (group, bundle): (PlacementGroupId, Option<u32>),
-    ) -> impl Iterator<Item = PlacementGroupId> + '_ {
+        demand: &ResourceSet,
+    ) -> Vec<(Misfit, PlacementGroupId)> {
         let of_group = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
-        of_group.filter(|(_, held)| held.committed).map(|(_, held)| held.place)
+        let committed = of_group.filter(|(_, held)| held.committed);
+        let mut places: Vec<_> = committed.map(|(_, held)| (misfit(&held.resources, demand), held.place)).collect();
+        places.sort_by_key(|(misfit, _)| *misfit);
+        places
     }
 
     pub(super) fn pinned(&self) -> impl Iterator<Item = Pinned<'_>> {
@@ -248,23 +254,6 @@ impl LocalSchedulerCore {
         late.into_iter().for_each(|key| self.release_bundle(now, key));
     }
 
-    /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.
-    pub(super) fn allocate_in_bundle(
-        &mut self,
-        key: DemandKey,
-        group: (PlacementGroupId, Option<u32>),
-        demand: &ResourceSet,
-    ) -> Option<(PlacementGroupId, Lease)> {
-        let is_open =
-            |place: &PlacementGroupId| self.groups.kept.get(place).is_none_or(|(starving, _)| *starving == key);
-        let places = self.groups.places(group).filter(is_open);
-        let mut taken = places.map(|place| {
-            let lease = self.placement.allocate_in_group(place, Some(0), demand);
-            lease.map(|lease| (place, lease))
-        });
-        taken.find_map(Result::ok)
-    }
-
     /// Sends demands for placement groups to the nodes of their bundles.
     pub(super) fn place_in_groups(&mut self, now: Millis, effects: &mut Vec<LocalSchedulerEffect>) {
         let of_groups: Vec<DemandKey> = self
@@ -305,7 +294,7 @@ impl LocalSchedulerCore {
         }
     }
 
-    /// The number of leases to request from each node of the group.
+    /// The number of leases to request from each node of the group, in proportion to those that its bundles can hold.
     ///
     /// # Errors
     /// No bundle can ever serve the demand.
@@ -332,9 +321,15 @@ impl LocalSchedulerCore {
         if candidates.is_empty() {
             return Err("no bundle that it can use is large enough".to_owned());
         }
-        let nodes: BTreeSet<NodeId> = candidates.iter().filter_map(|(_, node)| *node).collect();
-        let each = wanted.want.div_ceil(nodes.len().max(1) as u32);
-        Ok(nodes.into_iter().map(|node| (node, each)).collect())
+        let mut capacities: BTreeMap<NodeId, u128> = BTreeMap::new();
+        for (bundle, node) in candidates {
+            let Some(node) = node else { continue };
+            let leases = wanted.spec.demand.iter().filter_map(|(name, asked)| bundle.of(name).0.checked_div(asked.0));
+            *capacities.entry(*node).or_default() += u128::from(leases.min().unwrap_or(1));
+        }
+        let total: u128 = capacities.values().sum();
+        let share = |capacity: u128| (u128::from(wanted.want) * capacity).div_ceil(total) as u32;
+        Ok(capacities.into_iter().map(|(node, capacity)| (node, share(capacity))).collect())
     }
 }
 

@@ -244,7 +244,9 @@ impl LocalSchedulerCore {
         let of_group = group.map(|(group, _)| group);
         let whole = match group {
             None => self.placement.allocate_on(self.node, &demand).ok().map(|lease| (None, lease)),
-            Some(group) => self.allocate_in_bundle(key, group, &demand).map(|(bundle, lease)| (Some(bundle), lease)),
+            Some(group) => {
+                self.allocate_in_bundle(now, key, group, &demand).map(|(bundle, lease)| (Some(bundle), lease))
+            }
         };
         let bundle = whole.as_ref().and_then(|(bundle, _)| *bundle);
         match whole {

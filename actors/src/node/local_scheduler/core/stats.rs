@@ -57,8 +57,9 @@ impl LocalSchedulerCore {
         let start_failures = self.start_failures.iter().enumerate().map(reason).collect();
         let (recallable, bandwidth) = (self.recallable(), self.peers.bandwidth());
         let draining = self.is_draining().then(Vec::new);
-        let unserved = self.wanted.active().filter(|(key, wanted)| {
-            wanted.is_unserved && key.placed && !key.owner.is_manager() && group_of(wanted).is_none()
+        let unserved = self.wanted.active().filter(|(key, wanted)| match key.owner.is_manager() {
+            true => key.placed && self.groups.choices.has_no_room(now, wanted),
+            false => key.placed && wanted.is_unserved && group_of(wanted).is_none(),
         });
         NodeLoad {
             unserved: unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect(),

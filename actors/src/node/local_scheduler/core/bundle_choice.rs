@@ -1,0 +1,87 @@
+//! Chooses the bundle for a demand without a bundle index: of those with room, the one with the least [`misfit`].
+//!
+//! All nodes with a suitable bundle get the demand. A task runs on any of them, but an actor keeps its bundle for life. So a node
+//! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. Loads can be late or
+//! incomplete, so this lasts for at most [`LOST_MS_MAX`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actinic_gcs::{Millis, NodeId, PlacementGroupId, ResourceSet};
+
+use super::{
+    bundles::group_of, demands::Demands, ClassDemand, DemandKey, LocalSchedulerCore, LOCALITY_MS, LOST_MS_MAX,
+};
+use crate::{
+    placement::{misfit, Lease, Misfit},
+    protocol::{ClassId, ProcessId},
+};
+
+/// The actors without a bundle index that wait or start on this node.
+#[derive(Default)]
+pub(super) struct BundleChoices {
+    /// The other nodes that have no room for an actor.
+    full: BTreeSet<(DemandKey, NodeId)>,
+    /// Actors with a new lease, and the time at which it got its worker. If another node was faster, the lease returns at once.
+    starting: BTreeMap<(PlacementGroupId, DemandKey), Option<Millis>>,
+}
+
+fn may_return(now: Millis, granted_at: Option<Millis>) -> bool {
+    granted_at.is_none_or(|at| now.since(at) < LOCALITY_MS)
+}
+
+impl BundleChoices {
+    pub(super) fn on_pass(&mut self, now: Millis, demands: &Demands) {
+        self.full.retain(|(key, _)| demands.get(key).is_some_and(|wanted| wanted.unmet() > 0));
+        self.starting.retain(|(_, key), granted_at| {
+            let Some(wanted) = demands.get(key) else { return false };
+            *granted_at = granted_at.or((wanted.awaited == 0).then_some(now));
+            may_return(now, *granted_at)
+        });
+    }
+
+    /// Whether an actor waits for any bundle, and no lease of its group is about to return.
+    pub(super) fn has_no_room(&self, now: Millis, wanted: &ClassDemand) -> bool {
+        let Some((group, None)) = group_of(wanted) else { return false };
+        wanted.unmet_since.is_some_and(|since| now.since(since) >= LOCALITY_MS)
+            && !self.starting.iter().any(|((of, _), granted_at)| *of == group && may_return(now, *granted_at))
+    }
+}
+
+impl LocalSchedulerCore {
+    /// Another node reports that it has no room for these demands.
+    pub fn on_unserved(&mut self, node: NodeId, demands: &[(ProcessId, ClassId)]) {
+        let keys = demands.iter().map(|&(owner, class)| (DemandKey { owner, class, placed: true }, node));
+        self.groups.choices.full.extend(keys);
+    }
+
+    /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.
+    pub(super) fn allocate_in_bundle(
+        &mut self,
+        now: Millis,
+        key: DemandKey,
+        (group, index): (PlacementGroupId, Option<u32>),
+        demand: &ResourceSet,
+    ) -> Option<(PlacementGroupId, Lease)> {
+        let compares_nodes = key.owner.is_manager() && index.is_none();
+        let limit = compares_nodes.then(|| self.best_elsewhere(now, key, group)).flatten();
+        let is_open = |place| self.groups.kept.get(&place).is_none_or(|(starving, _)| *starving == key);
+        let taken = (self.groups.places((group, index), demand).into_iter())
+            .filter(|(misfit, place)| limit.is_none_or(|limit| *misfit <= limit) && is_open(*place))
+            .find_map(|(_, place)| Some((place, self.placement.allocate_in_group(place, Some(0), demand).ok()?)))?;
+        if compares_nodes {
+            self.groups.choices.starting.insert((group, key), None);
+        }
+        Some(taken)
+    }
+
+    /// The least misfit on the other nodes that may have room for an actor.
+    fn best_elsewhere(&self, now: Millis, key: DemandKey, group: PlacementGroupId) -> Option<Misfit> {
+        let may_wait = |wanted: &&ClassDemand| wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
+        let demand = &self.wanted.get(&key).filter(may_wait)?.spec.demand;
+        // A demand from a third node can overtake the location of its group.
+        let Some(site) = self.groups.sites.get(&group) else { return Some(misfit(demand, demand)) };
+        let may_serve = |node| self.peers.is_connected(node) && !self.groups.choices.full.contains(&(key, node));
+        let others = site.bundles.iter().filter(|(bundle, node)| node.is_some_and(may_serve) && bundle.covers(demand));
+        others.map(|(bundle, _)| misfit(bundle, demand)).min()
+    }
+}

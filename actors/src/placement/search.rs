@@ -1,0 +1,54 @@
+//! A bounded backtracking search for the nodes of bundles that fit only tightly.
+//!
+//! Two symmetries keep it short: nodes in the same state are tried once, and equal bundles go to nodes in ascending order.
+
+use actinic_gcs::{NodeId, ResourceSet};
+
+use super::{
+    node::NodeResources,
+    plan::{NoPlan, Nodes},
+};
+
+/// How often one search examines a node. A waiting group is planned many times a second.
+const STEPS_MAX: usize = 10_000;
+
+/// Returns a node for each of `bundles`. They fit if they are allocated in this order.
+pub(super) fn search(nodes: &Nodes, bundles: &[(usize, &ResourceSet)]) -> Result<Vec<NodeId>, NoPlan> {
+    let (ids, pools): (Vec<_>, _) = nodes
+        .iter()
+        .filter(|(_, node)| bundles.iter().rev().any(|(_, demand)| node.resources.fits(demand)))
+        .map(|(id, node)| (*id, node.resources.clone()))
+        .unzip();
+    let mut search = Search { pools, chosen: Vec::new(), steps_left: STEPS_MAX };
+    search.place(bundles, 0)?;
+    Ok(search.chosen.iter().rev().map(|at| ids[*at]).collect())
+}
+
+struct Search {
+    pools: Vec<NodeResources>,
+    /// The pool of each bundle, from the last bundle to the first.
+    chosen: Vec<usize>,
+    steps_left: usize,
+}
+
+impl Search {
+    /// Places all bundles, the first one in pool `from` or a later one. The recursion is as deep as the number of bundles.
+    fn place(&mut self, bundles: &[(usize, &ResourceSet)], from: usize) -> Result<(), NoPlan> {
+        let Some(((_, demand), rest)) = bundles.split_first() else { return Ok(()) };
+        let is_repeated = rest.first().is_some_and(|(_, next)| next == demand);
+        let mut tried: Vec<usize> = Vec::new();
+        for at in from..self.pools.len() {
+            self.steps_left = self.steps_left.checked_sub(1).ok_or(NoPlan::Undecided)?;
+            if !self.pools[at].fits(demand) || tried.iter().any(|other| self.pools[*other] == self.pools[at]) {
+                continue;
+            }
+            let Ok(allocation) = self.pools[at].try_allocate(demand) else { continue };
+            match self.place(rest, if is_repeated { at } else { 0 }) {
+                Err(NoPlan::Impossible) => self.pools[at].release(allocation),
+                outcome => return outcome.map(|()| self.chosen.push(at)),
+            }
+            tried.push(at);
+        }
+        Err(NoPlan::Impossible)
+    }
+}

@@ -1,0 +1,131 @@
+//! Finds placement groups in the control store, by name or by id.
+//!
+//! A name is a key-value with a *claim*: the ids of a group and of the node that places it. The claim is void once either has ended,
+//! so no end of a group has to free its name. Each new claim deletes some void ones.
+
+use std::{
+    sync::{mpsc, Arc},
+    time::Duration,
+};
+
+use actinic_actors::{
+    gcs::client::{GcsError, GcsPort},
+    placement::GroupError,
+    runtime::{blocking::briefly_blocked, context},
+};
+use actinic_gcs::{
+    shard::Filter,
+    spec::{PlacementGroupSpec, PlacementGroupState},
+    tables::limits::NAME_BYTES_MAX,
+    NodeId, PlacementGroupId, ResourceSet,
+};
+
+use super::{PlacementGroup, PlacementStrategy};
+use crate::{
+    error::{Error, Result},
+    runtime::Runtime,
+};
+
+const NAMESPACE: &str = "_actinic_groups";
+/// The claims that each new one examines. With two, about half of all claims are void in the long run.
+const SWEPT: usize = 2;
+/// The timeout for the row of a new group, which its creator writes in the background.
+const ROW_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Runtime {
+    /// As [`Runtime::placement_group`], with a name for [`Runtime::get_placement_group`]. The name is free again when the group ends.
+    ///
+    /// # Errors
+    /// Also [`Error::PlacementGroup`] with `NameTaken` if a group in this [namespace](Runtime::namespace) has the name, and
+    /// [`Error::Setting`] unless the name has 1 to 255 bytes.
+    pub fn named_placement_group(
+        &self,
+        name: &str,
+        bundles: Vec<ResourceSet>,
+        strategy: PlacementStrategy,
+    ) -> Result<PlacementGroup> {
+        let key = self.group_key(name)?;
+        // The group comes first, so that its node ends it if this process dies after the claim.
+        let group = self.create_group(Some(name.into()), bundles, strategy)?;
+        let error = match briefly_blocked(&self.node, || claim(&self.node.gcs, &key, group.id, self.node_id())) {
+            Ok(true) => return Ok(group),
+            Ok(false) => GroupError::NameTaken { name: name.to_owned(), namespace: self.namespace().to_owned() }.into(),
+            Err(error) => error.into(),
+        };
+        self.remove_placement_group(&group);
+        Err(error)
+    }
+
+    /// The group with this name in this [namespace](Runtime::namespace), placed or not. Any job can have created it.
+    ///
+    /// # Errors
+    /// If the name is invalid, or the control store cannot be reached.
+    pub fn get_placement_group(&self, name: &str) -> Result<Option<PlacementGroup>> {
+        let key = self.group_key(name)?;
+        let gcs = &self.node.gcs;
+        let spec = briefly_blocked(&self.node, || holder(gcs, gcs.kv_get(NAMESPACE, key)?.as_deref()))?;
+        Ok(spec.map(|spec| PlacementGroup {
+            bundles: Arc::<[_]>::from(spec.bundles).into(),
+            ..PlacementGroup::of_id(spec.id)
+        }))
+    }
+
+    fn group_key(&self, name: &str) -> Result<String> {
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            let hint = format!("give the placement group a name of 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Error::Setting { name: "name", value: format!("'{name}'"), hint });
+        }
+        Ok(format!("{}/{}/{name}", self.namespace().len(), self.namespace()))
+    }
+}
+
+/// The group of a claim, unless the claim is void.
+fn holder(gcs: &GcsPort, claim: Option<&[u8]>) -> Result<Option<PlacementGroupSpec>, GcsError> {
+    let ([group, home], _) = claim.unwrap_or_default().as_chunks::<16>() else { return Ok(None) };
+    let info = gcs.group(PlacementGroupId(u128::from_be_bytes(*group)))?;
+    let Some(info) = info.filter(|info| info.state != PlacementGroupState::Removed) else { return Ok(None) };
+    let home = gcs.node_info(NodeId(u128::from_be_bytes(*home)))?;
+    Ok(home.is_some_and(|home| home.is_alive()).then_some(info.spec))
+}
+
+/// Gives a name to a group. Returns `false` if another group has it.
+fn claim(gcs: &GcsPort, key: &str, group: PlacementGroupId, home: NodeId) -> Result<bool, GcsError> {
+    let keys = gcs.kv_keys(NAMESPACE, "")?;
+    // The id is a hash, so each key has the same chance.
+    for other in keys.iter().cycle().skip(group.0 as usize % keys.len().max(1)).take(SWEPT) {
+        replace_void(gcs, other, None)?;
+    }
+    // The read waits for the row of the group, without which the claim would be void.
+    gcs.group(group)?;
+    replace_void(gcs, key.as_bytes(), Some([group.0, home.0].map(u128::to_be_bytes).as_flattened()))
+}
+
+/// Replaces a void or missing claim. Returns `false` if it is valid.
+fn replace_void(gcs: &GcsPort, key: &[u8], new: Option<&[u8]>) -> Result<bool, GcsError> {
+    loop {
+        let old = gcs.kv_get(NAMESPACE, key.to_vec())?;
+        if holder(gcs, old.as_deref())?.is_some() {
+            return Ok(false);
+        }
+        if gcs.kv_compare_and_swap(NAMESPACE, key.to_vec(), old, new.map(|new| new.to_vec().into()))? {
+            return Ok(true);
+        }
+    }
+}
+
+/// The bundles of a group. `None` if the control store does not list it, or cannot be reached.
+pub(super) fn bundles_of(group: PlacementGroupId) -> Option<Vec<ResourceSet>> {
+    let node = context::with_thread(|thread| thread.node.clone()).ok()?;
+    let (notify, changed) = mpsc::channel();
+    let subscription = node.gcs.subscribe(Filter::placement_group(group), move |_| {
+        let _ = notify.send(());
+    });
+    let info = briefly_blocked(&node, || {
+        node.gcs.group(group).ok()?.or_else(|| {
+            let _ = changed.recv_timeout(ROW_TIMEOUT);
+            node.gcs.group(group).ok()?
+        })
+    });
+    node.gcs.unsubscribe(subscription);
+    Some(info?.spec.bundles)
+}
