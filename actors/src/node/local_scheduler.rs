@@ -327,7 +327,7 @@ impl Handler<LocalSchedulerEvent> for LocalScheduler {
             LocalSchedulerEvent::Place(placed) => self.core.on_place(now, *placed),
             LocalSchedulerEvent::Return(lease, end) => self.core.on_return(lease, end, &mut self.effects),
             LocalSchedulerEvent::Group(from, frame) => self.core.on_group(now, from, *frame, &mut self.effects),
-            LocalSchedulerEvent::Unserved(node, demands) => self.core.on_unserved(node, &demands),
+            LocalSchedulerEvent::Unserved(node, demands) => self.core.on_unserved(now, node, &demands),
             LocalSchedulerEvent::Vacated(worker) => self.core.on_vacated(worker),
             LocalSchedulerEvent::Blocked(lease) => self.core.on_blocked(lease),
             LocalSchedulerEvent::Unblocked(lease) => self.core.on_unblocked(lease),

@@ -227,7 +227,7 @@ impl World {
             LocalSchedulerEvent::Expired(lease) => core.on_expired(now, lease, &mut effects),
             LocalSchedulerEvent::Expendable(lease) => core.on_expendable(lease, &mut effects),
             LocalSchedulerEvent::Transfer(bytes, took_us) => core.on_transfer(bytes, took_us),
-            LocalSchedulerEvent::Unserved(node, demands) => core.on_unserved(node, &demands),
+            LocalSchedulerEvent::Unserved(node, demands) => core.on_unserved(now, node, &demands),
             LocalSchedulerEvent::Group(from, frame) => core.on_group(now, from, *frame, &mut effects),
             LocalSchedulerEvent::Worker(lease, worker) => core.on_worker(lease, worker, &mut effects),
             LocalSchedulerEvent::NoWorker(lease, reason) => core.on_no_worker(lease, &reason, &mut effects),

@@ -1,8 +1,8 @@
 //! Chooses the bundle for a demand without a bundle index: of those with room, the one with the least [`misfit`].
 //!
 //! All nodes with a suitable bundle get the demand. A task runs on any of them, but an actor keeps its bundle for life. So a node
-//! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. Loads can be late or
-//! incomplete, so this lasts for at most [`LOST_MS_MAX`].
+//! leaves an actor to the nodes with better bundles, until each has listed it as unserved in its load. A node that starts a worker
+//! cannot tell yet, and lists [`undecided`]. A node that lists neither for [`LOST_MS_MAX`] counts as full: it may run an older release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,13 @@ pub(super) struct BundleChoices {
     full: BTreeSet<(DemandKey, NodeId)>,
     /// Actors with a new lease, and the time at which it got its worker. If another node was faster, the lease returns at once.
     starting: BTreeMap<(PlacementGroupId, DemandKey), Option<Millis>>,
+    /// When other nodes have last listed [`undecided`].
+    undecided_at: BTreeMap<NodeId, Millis>,
+}
+
+/// The entry among the unserved demands of a node while such actors start there. It names no demand.
+fn undecided(node: NodeId) -> (ProcessId, ClassId) {
+    (ProcessId::manager(node), ClassId(u32::MAX))
 }
 
 fn may_return(now: Millis, granted_at: Option<Millis>) -> bool {
@@ -31,12 +38,18 @@ fn may_return(now: Millis, granted_at: Option<Millis>) -> bool {
 
 impl BundleChoices {
     pub(super) fn on_pass(&mut self, now: Millis, demands: &Demands) {
+        self.undecided_at.retain(|_, at| now.since(*at) < LOST_MS_MAX);
         self.full.retain(|(key, _)| demands.get(key).is_some_and(|wanted| wanted.unmet() > 0));
         self.starting.retain(|(_, key), granted_at| {
             let Some(wanted) = demands.get(key) else { return false };
             *granted_at = granted_at.or((wanted.awaited == 0).then_some(now));
             may_return(now, *granted_at)
         });
+    }
+
+    /// The [`undecided`] entry of this node, if it applies.
+    pub(super) fn mark(&self, now: Millis, node: NodeId) -> Option<(ProcessId, ClassId)> {
+        self.starting.values().any(|granted_at| may_return(now, *granted_at)).then(|| undecided(node))
     }
 
     /// Whether an actor waits for any bundle, and no lease of its group is about to return.
@@ -49,9 +62,10 @@ impl BundleChoices {
 
 impl LocalSchedulerCore {
     /// Another node reports that it has no room for these demands.
-    pub fn on_unserved(&mut self, node: NodeId, demands: &[(ProcessId, ClassId)]) {
+    pub fn on_unserved(&mut self, now: Millis, node: NodeId, demands: &[(ProcessId, ClassId)]) {
         let keys = demands.iter().map(|&(owner, class)| (DemandKey { owner, class, placed: true }, node));
         self.groups.choices.full.extend(keys);
+        self.groups.choices.undecided_at.extend(demands.contains(&undecided(node)).then_some((node, now)));
     }
 
     /// Allocates resources from a bundle of this node. Also returns the bundle's id in the placement core.
@@ -76,11 +90,17 @@ impl LocalSchedulerCore {
 
     /// The least misfit on the other nodes that may have room for an actor.
     fn best_elsewhere(&self, now: Millis, key: DemandKey, group: PlacementGroupId) -> Option<Misfit> {
-        let may_wait = |wanted: &&ClassDemand| wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
-        let demand = &self.wanted.get(&key).filter(may_wait)?.spec.demand;
+        let wanted = self.wanted.get(&key)?;
+        let demand = &wanted.spec.demand;
+        let is_recent = wanted.unmet_since.is_none_or(|since| now.since(since) < LOST_MS_MAX);
         // A demand from a third node can overtake the location of its group.
-        let Some(site) = self.groups.sites.get(&group) else { return Some(misfit(demand, demand)) };
-        let may_serve = |node| self.peers.is_connected(node) && !self.groups.choices.full.contains(&(key, node));
+        let Some(site) = self.groups.sites.get(&group) else { return is_recent.then(|| misfit(demand, demand)) };
+        let BundleChoices { full, undecided_at, .. } = &self.groups.choices;
+        let may_serve = |node: NodeId| {
+            self.peers.is_connected(node)
+                && !full.contains(&(key, node))
+                && (is_recent || undecided_at.contains_key(&node))
+        };
         let others = site.bundles.iter().filter(|(bundle, node)| node.is_some_and(may_serve) && bundle.covers(demand));
         others.map(|(bundle, _)| misfit(bundle, demand)).min()
     }

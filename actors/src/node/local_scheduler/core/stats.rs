@@ -61,8 +61,9 @@ impl LocalSchedulerCore {
             true => key.placed && self.groups.choices.has_no_room(now, wanted),
             false => key.placed && wanted.is_unserved && group_of(wanted).is_none(),
         });
+        let unserved = unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class));
         NodeLoad {
-            unserved: unserved.take(UNSERVED_MAX).map(|(key, _)| (key.owner, key.class)).collect(),
+            unserved: unserved.chain(self.groups.choices.mark(now, self.node)).collect(),
             gpus_max: self.placement.node(self.node).and_then(|node| node.largest_free(GPU)),
             holders: self.holders(),
             pinned: self.pinned_by_job(),
