@@ -154,6 +154,12 @@ impl Runtime {
         self.create_group(None, bundles, strategy)
     }
 
+    /// The placement group in which the current task or actor runs.
+    #[must_use]
+    pub fn current_placement_group(&self) -> Option<PlacementGroup> {
+        Some(PlacementGroup::of_id(context::group::current()?.id))
+    }
+
     fn create_group(
         &self,
         name: Option<Arc<str>>,

@@ -233,3 +233,36 @@ fn jobs_of_one_namespace_share_a_named_group() {
         assert!(began.elapsed() < PATIENCE, "the name outlives its job");
     }
 }
+
+/// The group of a descendant. Tasks and actors alternate.
+#[remote]
+fn group_below(depth: u32) -> Result<Option<actinic::PlacementGroup>, TaskError> {
+    if depth == 0 {
+        return Ok(Runtime::current()?.current_placement_group());
+    }
+    Descendant::remote().ask(depth - 1).get()
+}
+
+#[remote]
+struct Descendant;
+
+#[remote]
+impl Descendant {
+    fn new() -> Self {
+        Self
+    }
+
+    fn ask(&self, depth: u32) -> Result<Option<actinic::PlacementGroup>, TaskError> {
+        group_below.remote(depth).get()
+    }
+}
+
+crate::both! {
+    fn a_group_captures_children_on_request(rt: Runtime) {
+        let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
+        for (captures, depth, is_inside) in [(false, 0, true), (false, 1, false), (true, 2, true)] {
+            let task = group_below.options().placement_group(&group, None).capture_child_tasks(captures).remote(depth);
+            assert_eq!(crate::result(task).unwrap().map(|found| found.id()), is_inside.then(|| group.id()));
+        }
+    }
+}

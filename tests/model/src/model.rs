@@ -11,7 +11,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::program::{Amount, Body, By, Expect, Gather, Method, New, Options, Step, Steps, Stream, Task, Var};
+use crate::program::{Amount, Body, By, Expect, Method, New, Options, Step, Steps, Stream, Task, Var};
 
 /// Where a program runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,8 +206,8 @@ impl Model {
                     let placed = env.values().any(|known| *known == Known::Group(Group::Placed));
                     env.insert(*out, Known::Group(if placed { Group::Pending } else { Group::Placed }));
                 }
-                Step::GetAll { out, of, how, expect } => {
-                    *expect = if loose { Expect::Any } else { gathered(of, *how, env) };
+                Step::GetAll { out, of, expect, .. } => {
+                    *expect = if loose { Expect::Any } else { gathered(of, env) };
                     env.insert(*out, Known::Number(if let Expect::Value(sum) = expect { *sum } else { 0 }));
                 }
                 Step::Ending { ending, expect } => {
@@ -424,7 +424,7 @@ impl Model {
 }
 
 /// The sum of several results, or their error.
-fn gathered(of: &[Var], how: Gather, env: &Env) -> Expect {
+fn gathered(of: &[Var], env: &Env) -> Expect {
     let known =
         of.iter().filter_map(|var| if let Some(Known::Object(known)) = env.get(var) { Some(known) } else { None });
     let (mut sum, mut errors, mut is_known) = (0_u64, Vec::new(), true);
@@ -438,9 +438,7 @@ fn gathered(of: &[Var], how: Gather, env: &Env) -> Expect {
     match errors.as_slice() {
         _ if !is_known => Expect::Any,
         [] => Expect::Value(sum),
-        [first, others @ ..] if how == Gather::List || others.iter().all(|kind| kind == first) => {
-            Expect::Fails((*first).clone())
-        }
+        [first, others @ ..] if others.iter().all(|kind| kind == first) => Expect::Fails((*first).clone()),
         _ => Expect::Fails(String::new()),
     }
 }
