@@ -70,6 +70,8 @@ pub trait ActorClass: Sized + Send + Sync + 'static {
     const IS_ENTITY: bool;
     /// Whether the constructor takes a [`Local`](crate::Local) value.
     const IS_IN_PROCESS: bool;
+    /// Whether each actor runs on an Actix arbiter of its own (option `arbiter`).
+    const HAS_ARBITER: bool = false;
     /// Its hooks.
     const HOOKS: Hooks<Self>;
     /// Properties of the methods in all its `impl` blocks.
@@ -347,38 +349,28 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// `stopping`. The result is ready when the state is dropped, and tells how the actor has ended. A panic in that hook is only logged.
     ///
     /// It restarts only after a failure, also that of a sibling or a linked actor, to complete the accepted calls.
-    /// Its timers end at once, so no call may wait for one of them.
+    /// The timers that it has set itself continue while one of these calls runs. Those from outside end at once.
     ///
     /// It does not wait for a [`Reply`](crate::Reply) that the actor has kept; answer those in `stopping`.
     ///
-    /// The earlier calls of this caller are accepted. An entity refuses no call: it is passivated as soon as none waits or runs.
+    /// The earlier calls of this caller are accepted, and so are the messages of this process's recipients.
+    /// An entity refuses no call: it is passivated as soon as none waits or runs.
     ///
     /// A stop waits for the start of the actor, and so for its resources; use `kill` if it may never start. A failure
     /// of the constructor or of `started` is then final. If the last accepted call panics, siblings may or may not
     /// restart. On a cluster, another caller's call that still waits for an argument is refused.
     pub fn stop(&self) -> ObjectRef<Exit> {
-        match self.place() {
-            Ok(Place::Here(cell)) => {
-                let exit = self.exit_after_drop(cell);
-                if !Services::of(cell.node()).local_actors.close(cell.id()) {
-                    cell.clone().stop();
-                }
-                exit
-            }
-            Ok(Place::There(remote)) => {
-                // The host reports the end after the drop of the state.
-                let (exit, has_calls) = (self.watch(), remote.load() != (0, 0));
-                remote.on_stop();
-                stop::send(remote);
-                if !has_calls && remote.is_unavailable() {
-                    // The request above would wait for the end of the back-off.
-                    remote.end("it was stopped", true);
-                }
-                exit
-            }
-            Ok(Place::Entity(entity)) => entity.passivate(),
-            Err(error) => ObjectRef::failed(error),
-        }
+        let exit = match self.place() {
+            Ok(Place::Here(cell)) => self.exit_after_drop(cell),
+            // The host reports the end after the drop of the state.
+            Ok(Place::There(_)) => self.watch(),
+            Ok(Place::Entity(entity)) => return entity.passivate(),
+            Err(error) => return ObjectRef::failed(error),
+        };
+        // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
+        let stop = Arc::new(stop::StopOnDrop(self.clone()));
+        let _ = self.engine().map(|node| Services::of(&node).forwarders.flush(self.id().ok(), stop));
+        exit
     }
 
     /// The stop in a drain. An actor without calls does not wait for its resources, since their holder may stop only after it.
@@ -449,6 +441,9 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 
     /// Death watch: returns an object that is ready when the actor is dead for ever. Its value tells how the actor ended. All clones
     /// of a handle return the same object. With [`Exit::Normal`], the hook `stopping` and the drop of the state have ended.
+    ///
+    /// For an entity, each watch ends with the present activation, or at once if there is none. The loss of its host gives
+    /// [`Exit::Failed`].
     #[must_use]
     pub fn watch(&self) -> ObjectRef<Exit> {
         if let Some(watched) = self.rare().and_then(|rare| rare.watched.get()) {
@@ -456,7 +451,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         }
         let watched = || {
             if let Place::Entity(entity) = self.place()? {
-                return Err(entity.unsupported("a watch"));
+                return entity.watch();
             }
             let (node, actor) = (self.engine()?, self.id()?);
             let object = ObjectCell::<Exit>::pending(context::next_put(&node).1);
@@ -572,6 +567,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         repeat: bool,
         tick: impl Fn(&Self) -> bool + Send + Sync + 'static,
     ) -> TimerHandle {
+        match self.place() {
+            Ok(Place::Here(cell)) if cell.runs_here() => return timers::start_own(cell, period, repeat, tick),
+            _ => {}
+        }
         let weak = self.downgrade();
         let tick = move || match weak.try_upgrade() {
             Ok(Some(handle)) => !handle.is_dead() && tick(&handle) && repeat,
@@ -608,10 +607,10 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
 }
 
 /// The result of a watch. If it is dropped before the actor has ended, its readers get an error.
-struct Watcher(Arc<ObjectCell<Exit>>);
+pub(crate) struct Watcher(pub(crate) Arc<ObjectCell<Exit>>);
 
 impl Watcher {
-    fn fill(self, exit: Exit) {
+    pub(crate) fn fill(self, exit: Exit) {
         self.0.fill(Ok(actinic_actors::runtime::slot::Stored::Live(exit)));
     }
 }

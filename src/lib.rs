@@ -45,6 +45,7 @@
 //! | `struct S`, with `#[remote] impl S` | `S::remote(..)`, `S::options()`, and `SHandle` with a method for each method of `S` |
 //!
 //! `#[remote(entity)]` and `#[remote(durable)]` on a type make a class of [entities](entity).
+//! `#[remote(arbiter)]` gives each actor a thread on which `actix::spawn`, `Actor::start` and futures without `Send` work.
 //! `docs/how-to/hooks-and-timers.md` describes hooks, traits, generics and [`Reply`].
 //!
 //! Put other attributes that rewrite a function, such as `#[tracing::instrument]`, above `#[remote]`.
@@ -306,6 +307,7 @@ pub mod __private {
         error::{ErrorOf, ErrorProbe, Portable, RegisteredError, TextOnly},
         options::{ActorOptions, RunSettings, TaskOptions},
         runtime::{
+            actor::arbiter::bound_to_thread,
             actor::cell::{CheckpointFns, Hooks, MethodInfo, StateLock},
             supervisor::restart_limit,
         },

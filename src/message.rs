@@ -24,12 +24,11 @@
 //! - A `ResponseFuture` outlasts a restart. A kill drops it, unless its message came from an `Addr` or a `Recipient`.
 //! - A panic in an `AtomicResponse` restarts the actor, and reaches the caller as `Lost`.
 
-pub(crate) mod delivery;
+mod delivery;
 pub(crate) mod forwarder;
 mod host;
 pub(crate) mod lives;
 pub(crate) mod open_responses;
-pub(crate) mod own_mailbox;
 mod pauses;
 pub(crate) mod proxy;
 pub(crate) mod reference;
@@ -53,7 +52,7 @@ use tokio::sync::oneshot;
 #[doc(hidden)]
 pub use self::proxy::RegisteredMessage;
 use self::{
-    delivery::{Delivery, Handled},
+    delivery::{Claim, Delivery, Handled},
     host::Hosting,
 };
 pub use self::{
@@ -117,6 +116,16 @@ pub enum AskError {
     /// The message or its result cannot be encoded for an actor from a value, or the runtime has refused it.
     #[error(transparent)]
     Task(TaskError),
+    /// The factory, `restarting` or `started` has panicked. The message did not run. The actor restarts by its policy.
+    #[error("`{message}` did not run: {reason}")]
+    NotStarted {
+        /// The type of the actor.
+        actor: &'static str,
+        /// The type of the message.
+        message: &'static str,
+        /// The place and the message of the panic.
+        reason: String,
+    },
 }
 
 actinic_actors::debug_as_sentence!(AskError);
@@ -127,7 +136,7 @@ impl AskError {
     pub fn is_safe_to_retry(&self) -> bool {
         match self {
             Self::Task(error) => error.is_safe_to_retry(),
-            _ => matches!(self, Self::Gone { .. } | Self::Full { .. }),
+            _ => matches!(self, Self::Gone { .. } | Self::Full { .. } | Self::NotStarted { .. }),
         }
     }
 }
@@ -138,6 +147,8 @@ pub struct Guarded<A, M> {
     hosting: Arc<Hosting<A>>,
     /// Set if the proxy waits for the handler.
     completion: Option<Handled>,
+    /// Set if a failed start withdraws the message.
+    claim: Option<Claim>,
     trace: Option<Box<TraceContext>>,
 }
 
@@ -154,10 +165,16 @@ where
 {
     /// Handles the message and catches a panic. Called by the code that `#[remote_message]` generates.
     pub fn handle(self, actor: &mut A, ctx: &mut Context<A>) -> GuardedReply<A, M> {
-        let Self { message, hosting, completion, trace } = self;
+        let Self { message, hosting, completion, claim, trace } = self;
+        let is_withdrawn = claim.is_some_and(|claim| !claim.take());
         completion.iter().for_each(Handled::on_taken);
         let life = hosting.restarts();
+        // The failed start answers a withdrawn message.
+        let completion = completion.filter(|_| !is_withdrawn);
         let handled = panics::catch(|| {
+            if is_withdrawn {
+                return None;
+            }
             let mut response = Some(within(trace.as_deref(), || run_handler(actor, message, ctx))?);
             // Futures are polled by this module, so that their panics are caught with their text.
             let any: &mut dyn Any = &mut response;
@@ -319,7 +336,7 @@ where
         let Self { reply, hosting, life, completion } = self;
         hosting.on_answer_begun();
         let thread = hosting.keep_thread();
-        let proxy = || completion.as_ref().map(|handled| Asker::Proxy(handled.delivery().clone()));
+        let proxy = || completion.as_ref().map(|handled| Asker::Proxy(handled.0.clone()));
         let answer = Answer::<A, M> { asker: sender.map(Asker::Actix).or_else(proxy), hosting, life };
         match reply {
             Reply::Panicked(panic) => {

@@ -2,6 +2,8 @@
 //!
 //! A process-wide panic hook precedes that of the program. While user code runs in [`catch`], the hook records the location and
 //! prints nothing, since every `get` returns the error. It passes any other panic to the previous hook.
+//!
+//! If the program replaces the hook, it is installed again in front of the new one, which then gets every panic.
 
 use std::{
     any::Any,
@@ -25,20 +27,42 @@ thread_local! {
     static LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
+/// How the panics of Tokio and Actix begin on a thread without an arbiter.
+const NO_ARBITER: [&str; 3] = ["`spawn_local` called from outside", "System is not running", "Arbiter is not running"];
+
 static HOOK: Once = Once::new();
 
 /// Installs the hook, once for each process.
 pub fn install_hook() {
-    HOOK.call_once(|| {
-        let former = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if GUARDED.try_with(Cell::get).unwrap_or(0) == 0 {
-                return former(info);
-            }
+    HOOK.call_once(|| precede_hook(false));
+}
+
+/// Part of the hook. `set_hook` drops the former hook after it has released its lock.
+struct Reinstall;
+
+impl Drop for Reinstall {
+    fn drop(&mut self) {
+        // A thread that panics must not change the hook.
+        if !std::thread::panicking() {
+            precede_hook(true);
+        }
+    }
+}
+
+fn precede_hook(passes_all: bool) {
+    let former = panic::take_hook();
+    let reinstall = Reinstall;
+    panic::set_hook(Box::new(move |info| {
+        let _owned = &reinstall;
+        let is_guarded = GUARDED.try_with(Cell::get).unwrap_or(0) > 0;
+        if is_guarded {
             let location = info.location().map(|at| format!("{}:{}:{}", at.file(), at.line(), at.column()));
             let _ = LOCATION.try_with(|kept| kept.replace(location));
-        }));
-    });
+        }
+        if passes_all || !is_guarded {
+            former(info);
+        }
+    }));
 }
 
 /// Runs `f` and catches a panic.
@@ -61,7 +85,10 @@ pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
 
 #[cold]
 fn describe(payload: Box<dyn Any + Send>) -> Panic {
-    let message = message_of(payload.as_ref());
+    let mut message = message_of(payload.as_ref());
+    if NO_ARBITER.iter().any(|text| message.starts_with(text)) {
+        message.push_str("; Actix needs an arbiter: run this code in an actor with `#[remote(arbiter)]` on its type");
+    }
     let location = LOCATION.try_with(RefCell::take).ok().flatten();
     // The payload may be of a user's type, and its drop may panic again.
     if let Err(second) = panic::catch_unwind(AssertUnwindSafe(|| drop(payload))) {

@@ -38,13 +38,11 @@ pub(crate) fn state(
     }
     let (set, entity) = if is_entity {
         let of_durable = if is_durable { OF_DURABLE } else { &[] };
-        arguments.calls(&[&["entity", "durable"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
-        (
-            Some(arguments.calls_of(OF_ACTIVATIONS)),
-            Some(entity(arguments, name, is_durable, has_skipped_fields(state))?),
-        )
+        arguments.calls(&[&["entity", "durable", "arbiter"], OF_ENTITIES, of_durable, OF_ACTIVATIONS].concat())?;
+        (arguments.calls_of(OF_ACTIVATIONS), Some(entity(arguments, name, is_durable, has_skipped_fields(state))?))
     } else {
-        (arguments.calls(OF_ACTORS)?, None)
+        arguments.calls(&[OF_ACTORS, &["arbiter"]].concat())?;
+        (arguments.calls_of(OF_ACTORS), None)
     };
     let (handle, options, sender) = (handle_name(name), options_name(name), sender_name(name));
     let (_, types, _) = generics.split_for_impl();
@@ -56,7 +54,8 @@ pub(crate) fn state(
     let (params, _, bounds) = generics.split_for_impl();
     let about_handle = format!("A handle to an actor of class [`{name}`]: each method gives a reference at once.");
     let about_options = format!("Options of an actor of class [`{name}`].");
-    let (traits, skips) = (handle_traits(&handle, &generics), has_skipped_fields(state));
+    let traits = handle_traits(&handle, &generics);
+    let properties = properties(is_entity, has_skipped_fields(state), arguments.find("arbiter").is_some());
     Ok(quote! {
         #state
 
@@ -67,10 +66,7 @@ pub(crate) fn state(
         #traits
 
         impl #params #handle #types #bounds {
-            #[allow(dead_code)]
-            const __IS_ENTITY: bool = #is_entity;
-            #[allow(dead_code)]
-            const __HAS_SKIPPED_FIELDS: bool = #skips;
+            #properties
         }
 
         #[doc = #about_options]
@@ -97,6 +93,30 @@ pub(crate) fn state(
 
         #entity
     })
+}
+
+/// The items of the handle through which the `impl` blocks learn the options of the type.
+fn properties(is_entity: bool, skips: bool, has_arbiter: bool) -> TokenStream {
+    let (bound, boxed) = match has_arbiter {
+        true => (quote!(), quote!(::actinic::__private::bound_to_thread(::std::boxed::Box::pin(__future)))),
+        false => (quote!(+ ::std::marker::Send), quote!(::std::boxed::Box::pin(__future))),
+    };
+    quote! {
+        #[allow(dead_code)]
+        const __IS_ENTITY: bool = #is_entity;
+        #[allow(dead_code)]
+        const __HAS_SKIPPED_FIELDS: bool = #skips;
+        #[allow(dead_code)]
+        const __HAS_ARBITER: bool = #has_arbiter;
+
+        // The compiler shows this name if the future of a method is not `Send`.
+        #[allow(dead_code)]
+        fn __send_unless_the_class_has_the_option_arbiter<__Value: 'static>(
+            __future: impl ::std::future::Future<Output = __Value> #bound + 'static,
+        ) -> ::actinic::__private::BoxFuture<'static, __Value> {
+            #boxed
+        }
+    }
 }
 
 /// `Clone`, `Debug`, `Eq` and `Hash`. A derive would require them of the type parameters.

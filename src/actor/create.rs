@@ -229,7 +229,7 @@ fn create_here<A: ActorClass>(
         return Ok(found);
     }
     let factory = factory::<A>(args, is_built_once(&options));
-    let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, None));
+    let (has_async_readers, extras) = (A::methods().has_async_readers, Extras::of(A::HOOKS, A::HAS_ARBITER, None));
     let parts = ActorParts { head, options, factory, dependencies, checkpoints, has_async_readers, extras };
     let cell = ActorCell::new(node, parts);
     let handle = ActorHandle::here(cell.clone());

@@ -421,7 +421,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
         dependencies,
         checkpoints,
         has_async_readers: A::methods().has_async_readers,
-        extras: Extras::of(A::HOOKS, None),
+        extras: Extras::of(A::HOOKS, A::HAS_ARBITER, None),
     };
     context::with_thread(|thread| {
         let cell = ActorCell::new(&thread.node, parts);

@@ -1,6 +1,6 @@
-//! The request to stop an actor in another process.
+//! The request to stop an actor.
 //!
-//! It travels as a call, so it arrives after the earlier calls of its caller. It takes effect on arrival, and never enters the mailbox.
+//! To another process it travels as a call, so it arrives after the earlier calls of its caller. It takes effect on arrival, and never enters the mailbox.
 
 use std::sync::Arc;
 
@@ -17,9 +17,36 @@ use futures::future::{self, BoxFuture};
 
 use crate::{
     actor::method::{call_there, Method},
+    actor::{ActorHandle, Place},
+    runtime::services::Services,
     task::output::Single,
     task::task_cell::{Body, Given},
 };
+
+/// Its drop requests the stop.
+pub(super) struct StopOnDrop<A: Send + Sync + 'static>(pub(super) ActorHandle<A>);
+
+impl<A: Send + Sync + 'static> Drop for StopOnDrop<A> {
+    fn drop(&mut self) {
+        match self.0.place() {
+            Ok(Place::Here(cell)) => {
+                if !Services::of(cell.node()).local_actors.close(cell.id()) {
+                    cell.clone().stop();
+                }
+            }
+            Ok(Place::There(remote)) => {
+                let has_calls = remote.load() != (0, 0);
+                remote.on_stop();
+                send(remote);
+                if !has_calls && remote.is_unavailable() {
+                    // The request above would wait for the end of the back-off.
+                    remote.end("it was stopped", true);
+                }
+            }
+            Ok(Place::Entity(_)) | Err(_) => {}
+        }
+    }
+}
 
 pub(crate) struct Stop;
 

@@ -1,16 +1,35 @@
-//! Timers by name, which can be cancelled and set anew.
+//! The timers that an actor sets for itself, and timers by name, which can be cancelled and set anew.
 
 use std::{
     collections::HashMap,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use actinic_actors::runtime::{
-    actor::TimerHandle,
+    actor::{ActorCell, AnyActor, TimerHandle},
     task::{Task, TaskState},
 };
 use actinic_gcs::ActorId;
 use parking_lot::Mutex;
+
+use super::ActorHandle;
+
+/// As [`ActorHandle::timer`], within the actor. The timer needs no handle, since an accepted call may wait for it.
+pub(super) fn start_own<A: Send + Sync + 'static>(
+    cell: &Arc<ActorCell<A>>,
+    period: Duration,
+    repeat: bool,
+    tick: impl Fn(&ActorHandle<A>) -> bool + Send + Sync + 'static,
+) -> TimerHandle {
+    let weak = Arc::downgrade(cell);
+    let own_tick = move || {
+        let Some(cell) = weak.upgrade() else { return false };
+        let is_skipped = cell.is_taken_down() && cell.node().has_ended(&*cell);
+        is_skipped || cell.run_own_tick(false, &|| ActorHandle::to(&cell, true).is_some_and(|own| tick(&own) && repeat))
+    };
+    cell.clone().start_timer(period, repeat, Box::new(own_tick))
+}
 
 /// The latest call of a named timer.
 #[derive(Default)]

@@ -36,9 +36,12 @@ use super::{
     rows::PARTITIONS,
     short_bytes::ShortBytes,
     system,
-    wire::{to_stored_key, Action, Message},
+    wire::{to_stored_key, Action, Input, Message, WATCH},
 };
-use crate::object_ref::ObjectRef;
+use crate::{
+    actor::Watcher,
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
+};
 
 /// The maximum size of an encoded key.
 const KEY_BYTES_MAX: usize = 512;
@@ -291,12 +294,16 @@ impl EntityRef {
         self.address.id()
     }
 
-    /// The tick of a repeating timer. It is skipped while the entity must stop, which needs an empty mailbox. On a cluster, it is also
-    /// skipped while an earlier call has no answer.
+    /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox. On a
+    /// cluster, a tick is also skipped while an earlier call has no answer.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
-        let must_stop = move || local_activation(&entity).is_some_and(|own| own.must_stop.load(Ordering::Relaxed));
-        let tick = Box::new(move || must_stop() || tick());
+        let is_own = self.own_activation().is_some();
+        let tick =
+            Box::new(move || match local_activation(&entity).filter(|own| own.must_stop.load(Ordering::Relaxed)) {
+                Some(own) => !is_own || own.cell.run_own_tick(true, &tick),
+                None => tick(),
+            });
         match context::with_thread(|thread| thread.node.config.cluster.is_some()) {
             Ok(true) => actor_timers::skipping(self.id(), self.class.concurrency(), tick),
             _ => tick,
@@ -327,6 +334,28 @@ impl EntityRef {
 
     pub(crate) fn passivate(&self) -> ObjectRef<Exit> {
         system::request(Message { to: self.address.clone(), action: Action::Passivate }, "stop", Exit::Normal)
+    }
+
+    /// The host answers at once with a reference to the end of the activation. So a watch delays no move and no drain.
+    pub(crate) fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        let input = Input::Live(Opaque::of(&())?);
+        let action = Action::Call { method: WATCH.to_owned(), input, version: 0, trace: None };
+        let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
+        let exit = async move {
+            let Some(gone) = answer.await?.pop() else { return Ok(Exit::Normal) };
+            let gone: ObjectRef<()> = gone.decode()?;
+            Ok(gone.await.map_or_else(|error| Exit::Failed(format!("its host was lost: {error}")), |()| Exit::Normal))
+        };
+        let object = ObjectCell::pending(context::next_put(&node).1);
+        let watcher = Watcher(object.clone());
+        node.io.spawn(async move {
+            match exit.await {
+                Ok(exit) => watcher.fill(exit),
+                Err(error) => watcher.0.fill(Err(error)),
+            }
+        });
+        Ok(ObjectRef::of(object))
     }
 
     pub(crate) fn unsupported(&self, what: &str) -> TaskError {

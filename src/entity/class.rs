@@ -395,7 +395,7 @@ fn create_cell<A: EntityClass>(
         dependencies,
         checkpoints: None,
         has_async_readers: A::methods().has_async_readers,
-        extras: Extras::of(A::HOOKS, Some(activation)),
+        extras: Extras::of(A::HOOKS, A::HAS_ARBITER, Some(activation)),
     };
     let cell = ActorCell::new(&thread.node, parts);
     (cell.clone(), Box::new(cell))

@@ -43,9 +43,10 @@ use super::{
     passivation::core::{Cause, PassivationCore},
     rows::PARTITIONS,
     tenure::{warn, Tenure, Transaction, EARLY},
-    wire::{Action, Delivery, Message, OnOutcome, Outcome},
+    wire::{Action, Delivery, Message, OnOutcome, Outcome, WATCH},
 };
 use crate::{
+    object_ref::{opaque::Opaque, ObjectRef},
     runtime::running,
     storage::{Role, Storage, StorageError, StorageUrl},
 };
@@ -361,6 +362,11 @@ impl Host {
     /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage.
     pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         let accepted = context::with_thread(|thread| match message.action {
+            Action::Call { method, .. } if method == WATCH => {
+                let gone = self.find(&message.to).map(|activation| ObjectRef::<()>::of(activation.gone.clone()));
+                delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
+                Ok(())
+            }
             Action::Call { method, input, version, trace } => {
                 let unknown = || {
                     TaskErrorKind::codec(

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     data::Data,
     error::Result,
-    object_ref::{ObjectCell, ObjectRef},
+    object_ref::{opaque::Opaque, ObjectCell, ObjectRef},
     runtime::services::Services,
     storage::{StorageUrl, DEFAULT_FOLDER},
 };
@@ -141,6 +141,15 @@ pub(crate) fn each_entity(node: &Arc<Engine>, visit: &mut dyn FnMut(EntityRow)) 
 
 /// Sends a message without results. The object gets `value` when the message has taken effect.
 pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -> ObjectRef<T> {
+    request_with(message, name, |_| value)
+}
+
+/// As [`request`]. `value` gets the results, and must not run user code.
+pub(super) fn request_with<T: Data>(
+    message: Message,
+    name: &'static str,
+    value: impl FnOnce(Vec<Opaque>) -> T + Send + 'static,
+) -> ObjectRef<T> {
     let requested = context::with_thread(|thread| {
         let (parent, id) = context::next_put(&thread.node);
         if thread.is_refused_by_drain(parent) {
@@ -149,7 +158,7 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
         let (object, to) = (ObjectCell::pending(id), message.to.clone());
         let filled = object.clone();
         let on_outcome =
-            move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(|_| Stored::Live(value)));
+            move |outcome: Outcome| filled.fill(outcome.into_answer(&to, name).map(value).map(Stored::Live));
         let access = access(&thread.node)?;
         // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
         let origin =
@@ -165,7 +174,7 @@ pub(super) fn request<T: Data>(message: Message, name: &'static str, value: T) -
                 host.wait_for_room();
                 host.accept(message, delivery);
             }
-            Access::Cluster(client) if matches!(message.action, Action::Passivate) => {
+            Access::Cluster(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
                 submit_in_order(client, thread.caller(parent), message, delivery);
             }
             Access::Cluster(client) => drop(client.submit(message, delivery, true)),

@@ -22,6 +22,9 @@ use super::{
 };
 use crate::object_ref::opaque::Opaque;
 
+/// The method of an [`Action::Call`] that watches an activation. A host of an older build answers that it has no such method.
+pub(super) const WATCH: &str = "(watch)";
+
 /// The arguments of a call.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Input {

@@ -1,35 +1,53 @@
 //! The messages that a [proxy](super::proxy) has passed to a plain actor from a value.
 //!
-//! A life of the actor can end before it takes such a message, for example by a panic in a timer. The next life then receives it.
+//! They wait in the mailbox of the host, so the next life receives those that a crashed one has not taken.
 //!
 //! Invariants:
-//! - A message is passed on again only if no life has taken it.
 //! - A stop waits for such a message, unless the actor fails to start.
 //! - The sender of a message that no life takes learns that it did not run.
 
 use std::{
     any::Any,
-    collections::{BTreeMap, VecDeque},
     sync::{
         atomic::{AtomicBool, Ordering},
         mpsc, Arc, Weak,
     },
 };
 
-use actinic_actors::runtime::{actor::AnyActor, engine::Engine};
-use actinic_gcs::ActorId;
+use actinic_actors::runtime::actor::AnyActor;
 use parking_lot::Mutex;
 
 use super::{
     proxy::{Answer, MessageCodec, Unanswered},
     AskError,
 };
-use crate::{object_ref::opaque::Opaque, runtime::services::Services, Reply};
+use crate::Reply;
 
-/// An encoded message with its reply.
+/// Decides whether the handler gets the message of a `send`, or a failed start withdraws it.
+#[derive(Clone, Default)]
+pub(super) struct Claim(Arc<AtomicBool>);
+
+impl Claim {
+    /// Returns `true` once.
+    pub(super) fn take(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
+    }
+}
+
+/// Ends the wait of the proxy for a message.
+#[derive(PartialEq, Eq)]
+pub(super) enum HandlerEvent {
+    /// The handler has returned, and has begun a `ctx.wait`.
+    Waits,
+    /// The present life does nothing more for the message.
+    Ended,
+}
+
+/// The way back to the sender of a message.
 pub(super) struct Delivery {
-    pub(super) codec: MessageCodec,
-    pub(super) message: Opaque,
+    codec: MessageCodec,
+    pub(super) claim: Option<Claim>,
+    events: mpsc::Sender<HandlerEvent>,
     /// `None` after the answer.
     reply: Mutex<Option<Reply<Answer>>>,
     is_taken: AtomicBool,
@@ -38,17 +56,25 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(codec: MessageCodec, message: Opaque, reply: Reply<Answer>) -> Arc<Self> {
-        Arc::new(Self {
-            codec,
-            message,
-            reply: Mutex::new(Some(reply)),
-            is_taken: AtomicBool::new(false),
-            delayed: Mutex::default(),
-        })
+    pub(super) fn new(
+        codec: MessageCodec,
+        claim: Option<Claim>,
+        reply: Reply<Answer>,
+        events: mpsc::Sender<HandlerEvent>,
+    ) -> Arc<Self> {
+        let reply = Mutex::new(Some(reply));
+        Arc::new(Self { codec, claim, events, reply, is_taken: AtomicBool::new(false), delayed: Mutex::default() })
     }
 
-    /// Returns the reply once. The message is not passed on again.
+    /// A life has crashed before it has taken the message. `failed_start` is the reason if it has not started.
+    pub(super) fn on_crash(&self, failed_start: Option<&str>) {
+        if let Some(reason) = failed_start.filter(|_| self.claim.as_ref().is_some_and(Claim::take)) {
+            self.take_reply().into_iter().for_each(|reply| reply.fail(reason));
+        }
+        let _ = self.events.send(HandlerEvent::Ended);
+    }
+
+    /// Returns the reply once.
     pub(super) fn take_reply(&self) -> Option<Reply<Answer>> {
         self.on_taken();
         self.reply.lock().take()
@@ -96,54 +122,22 @@ impl Drop for Delivery {
 }
 
 /// Travels with a message. It is dropped when the handler and its `ctx.wait` have ended, or with the mailbox.
-pub(super) struct Handled {
-    delivery: Arc<Delivery>,
-    alive: mpsc::Sender<()>,
+pub(super) struct Handled(pub(super) Arc<Delivery>);
+
+impl Drop for Handled {
+    fn drop(&mut self) {
+        let _ = self.0.events.send(HandlerEvent::Ended);
+    }
 }
 
 impl Handled {
-    /// The receiver disconnects at the drop.
-    pub(super) fn of(delivery: &Arc<Delivery>) -> (Self, mpsc::Receiver<()>) {
-        let (alive, dropped) = mpsc::channel();
-        (Self { delivery: delivery.clone(), alive }, dropped)
-    }
-
     /// The handler is about to run.
     pub(super) fn on_taken(&self) {
-        self.delivery.on_taken();
+        self.0.on_taken();
     }
 
     /// The handler has returned, and has begun a `ctx.wait`.
     pub(super) fn on_wait(&self) {
-        let _ = self.alive.send(());
-    }
-
-    pub(super) fn delivery(&self) -> &Arc<Delivery> {
-        &self.delivery
-    }
-}
-
-/// Messages in their order.
-pub(super) type Backlog = VecDeque<Arc<Delivery>>;
-
-/// The messages that wait for the next life of their actor.
-#[derive(Default)]
-pub(crate) struct Backlogs(Mutex<BTreeMap<ActorId, Backlog>>);
-
-impl Backlogs {
-    /// Keeps messages until the next life of `proxy`, or its end.
-    pub(super) fn keep(node: &Arc<Engine>, proxy: &dyn AnyActor, backlog: Backlog) {
-        let (id, weak) = (proxy.id(), Arc::downgrade(node));
-        if Services::of(node).backlogs.0.lock().insert(id, backlog).is_none() {
-            proxy.after_drop(Box::new(move || {
-                // Dropped without the lock, since that answers the messages.
-                drop(weak.upgrade().and_then(|node| Services::of(&node).backlogs.0.lock().remove(&id)));
-            }));
-        }
-    }
-
-    /// Removes the messages of an actor.
-    pub(super) fn take(&self, actor: ActorId) -> Backlog {
-        self.0.lock().get_mut(&actor).map(std::mem::take).unwrap_or_default()
+        let _ = self.0.events.send(HandlerEvent::Waits);
     }
 }

@@ -1,4 +1,5 @@
-//! `Forwarder`: the Actix actor behind a `Recipient` of a plain actor from a value. Only the mailbox of an Actix actor can be a `Recipient`.
+//! `Forwarder`: the Actix actor behind a `Recipient` of a class actor, or of a plain actor from a value.
+//! Only the mailbox of an Actix actor can be a `Recipient`.
 //!
 //! Invariants:
 //! - It passes on all accepted messages in their order, also after the drop of its last recipient.
@@ -9,41 +10,90 @@ use std::{
     collections::BTreeMap,
     future::{Future, IntoFuture},
     marker::PhantomData,
-    pin::{pin, Pin},
+    pin::pin,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{context, engine::Engine, shutdown::wait_until};
+use actinic_actors::{
+    panics,
+    runtime::{actor::AnyActor, context, engine::Engine, shutdown::wait_until},
+};
 use actinic_gcs::{ActorId, TaskId};
 use actix::{
     dev::{MessageResponse, OneshotSender},
     prelude::*,
 };
 use futures::{
-    future::{self, AbortHandle, Either},
-    FutureExt,
+    future::{self, AbortHandle, Either, LocalBoxFuture},
+    FutureExt, TryFutureExt,
 };
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-use super::{host::Place, reference::gone, ActorRef, AskError, Guarded};
-use crate::runtime::services::Services;
+use super::host::Place;
+use crate::{
+    actor::{ActorClass, Place as ActorPlace},
+    runtime::services::Services,
+    ActorHandle, Data, Handle, ObjectRef,
+};
 
 /// The interval of the checks for room. An answer causes one, too.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// After this pause one more message leaves, since those without an answer may wait for it.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
+impl<A: ActorClass> ActorHandle<A> {
+    /// A recipient for Actix code, as in `counter.recipient(|counter, Add(by)| counter.add(by))`. `call` turns each message into a
+    /// call, and must not block. If that call fails, the sender gets `MailboxError::Closed`.
+    ///
+    /// The recipient counts as a handle, and closes when the actor ends. It passes on its messages in order, from a buffer of 16,
+    /// so a direct call can overtake them. While the mailbox is full, ten messages a second leave the buffer.
+    ///
+    /// # Errors
+    /// If the actor could not be created, or no runtime is running.
+    pub fn recipient<M>(
+        &self,
+        call: impl Fn(&A::Handle, M) -> ObjectRef<M::Result> + Send + 'static,
+    ) -> crate::Result<Recipient<M>>
+    where
+        M: Message<Result: Data> + Send + 'static,
+    {
+        let handle = A::Handle::from_raw(self.clone());
+        start(self, move |message| context::with_essential_calls(|| call(&handle, message)).cancel_on_drop())
+    }
+
+    /// Whether the mailbox counts as full in this process.
+    pub(super) fn is_full(&self) -> bool {
+        match self.place() {
+            Ok(ActorPlace::Here(cell)) => cell.load().0 >= cell.options().max_pending_calls,
+            Ok(ActorPlace::There(remote)) => {
+                let (waiting, under_way) = remote.load();
+                waiting + under_way > remote.wire().max_pending_calls
+            }
+            _ => false,
+        }
+    }
+}
+
 /// Starts a forwarder to `actor`.
-pub(super) fn start<A, M>(actor: &ActorRef<A>) -> crate::Result<Recipient<M>>
+pub(super) fn start<A, M, F, E>(
+    actor: &ActorHandle<A>,
+    send: impl Fn(M) -> F + Send + 'static,
+) -> crate::Result<Recipient<M>>
 where
+    A: ActorClass,
     M: Message<Result: Send> + Send + 'static,
-    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
+    F: Future<Output = Result<M::Result, E>> + 'static,
+    E: ToString + 'static,
 {
-    let (node, id) = (actor.handle().engine()?, actor.proxy.id()?);
+    let (node, id) = (actor.engine()?, actor.id()?);
     let (place, key) = (Place::new(&node, false, None)?, (id, context::next_child(&node).1));
-    let (exit, watch) = future::abortable(actor.proxy.watch().into_future());
+    let (exit, watch) = future::abortable(match A::IS_ENTITY {
+        // The next message activates an entity again.
+        true => Either::Left(future::pending()),
+        false => Either::Right(actor.watch().into_future()),
+    });
     let forwarder = Forwarder {
         actor: actor.clone(),
         key,
@@ -51,7 +101,7 @@ where
         last_flush: None,
         answered: Arc::default(),
         watch,
-        message: PhantomData::<fn(M)>,
+        send: Box::new(move |message| Forwarded::<M>(send(message).map_err(|error| error.to_string()).boxed_local())),
     };
     let address = Forwarder::start_in_arbiter(&place.arbiter, |_| forwarder);
     // Unlike a weak address, it reaches a mailbox that has only messages left.
@@ -90,7 +140,7 @@ impl Forwarders {
     }
 
     /// Drops `guard` once the forwarders of an actor, or all of them, have passed on their messages. Those of one actor end then.
-    pub(super) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
+    pub(crate) fn flush(&self, actor: Option<ActorId>, guard: Guard) {
         let (first, last) = actor.map_or((ActorId(0), ActorId(u128::MAX)), |actor| (actor, actor));
         let keys = (first, TaskId(0))..=(last, TaskId(u128::MAX));
         let chosen: Vec<_> = self.0.lock().range(keys).map(|(_, flush)| flush.clone()).collect();
@@ -98,9 +148,9 @@ impl Forwarders {
     }
 }
 
-struct Forwarder<A: Actor<Context = Context<A>>, M> {
-    message: PhantomData<fn(M)>,
-    actor: ActorRef<A>,
+struct Forwarder<A: ActorClass, M: Message> {
+    send: Box<dyn Fn(M) -> Forwarded<M> + Send>,
+    actor: ActorHandle<A>,
     key: (ActorId, TaskId),
     node: Weak<Engine>,
     /// The guard of the [`Flush`] that follows the messages of the last recipient.
@@ -110,14 +160,14 @@ struct Forwarder<A: Actor<Context = Context<A>>, M> {
     watch: AbortHandle,
 }
 
-impl<A: Actor<Context = Context<A>>, M> Drop for Forwarder<A, M> {
+impl<A: ActorClass, M: Message> Drop for Forwarder<A, M> {
     fn drop(&mut self) {
         self.watch.abort();
         self.node.upgrade().map(|node| Services::of(&node).forwarders.0.lock().remove(&self.key));
     }
 }
 
-impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
+impl<A: ActorClass, M: Message + 'static> Actor for Forwarder<A, M> {
     type Context = Context<Self>;
 
     /// Actix stops an actor without addresses even if messages are waiting.
@@ -134,7 +184,7 @@ impl<A: Actor<Context = Context<A>>, M: 'static> Actor for Forwarder<A, M> {
     }
 }
 
-impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder<A, M> {
+impl<A: ActorClass, M: Message + 'static> Handler<Flush<M>> for Forwarder<A, M> {
     type Result = ();
 
     fn handle(&mut self, flush: Flush<M>, ctx: &mut Context<Self>) {
@@ -144,20 +194,24 @@ impl<A: Actor<Context = Context<A>>, M: 'static> Handler<Flush<M>> for Forwarder
     }
 }
 
-struct Forwarded<M: Message>(Pin<Box<dyn Future<Output = Result<M::Result, AskError>>>>);
+struct Forwarded<M: Message>(LocalBoxFuture<'static, Result<M::Result, String>>);
 
 impl<A, M> Handler<M> for Forwarder<A, M>
 where
     M: Message<Result: Send> + Send + 'static,
-    A: Actor<Context = Context<A>> + Handler<M> + Handler<Guarded<A, M>>,
+    A: ActorClass,
 {
     type Result = Forwarded<M>;
 
     fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Forwarded<M> {
-        let sent = self.node.upgrade().and_then(|node| node.actors.port.unless_ending(|| self.actor.send(message)));
-        let Some(answer) = sent else {
-            ctx.stop();
-            return Forwarded(Box::pin(future::err(gone::<A, M>())));
+        let send = || panics::catch(|| (self.send)(message));
+        let answer = match self.node.upgrade().and_then(|node| node.actors.port.unless_ending(send)) {
+            Some(Ok(Forwarded(answer))) => answer,
+            Some(Err(panic)) => Box::pin(future::err(format!("a panic at {}: {}", panic.location, panic.message))),
+            None => {
+                ctx.stop();
+                return Forwarded(Box::pin(future::err("the runtime was shut down".to_owned())));
+            }
         };
         let answered = self.answered.clone();
         if self.actor.is_full() {

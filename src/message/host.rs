@@ -33,12 +33,12 @@ use actix::{
     dev::{channel, AsyncContextParts, ContextFut, ContextParts, Envelope, EnvelopeProxy, Mailbox},
     prelude::*,
 };
+use futures::StreamExt;
 use parking_lot::Mutex;
 
 use super::{
-    lives::{Lives, Wanted},
+    lives::{LifeStage, Lives, Wanted, IN_START},
     open_responses::OpenResponses,
-    own_mailbox::{receive, MailboxSlot, OwnMailbox},
     pauses::Pauses,
 };
 use crate::{error::Result, runtime::running};
@@ -56,6 +56,8 @@ pub(super) struct Hosting<A> {
     restarts: AtomicU32,
     /// Whether the current life has crashed.
     crashed: AtomicBool,
+    /// Whether the current life has looked for a message.
+    has_started: AtomicBool,
     /// The number of messages that the current life has taken.
     handled: AtomicU32,
     /// Whether the current life has answered a message.
@@ -103,12 +105,18 @@ impl<A> Hosting<A> {
     pub(super) fn crash(&self, life: u32, panic: Panic) {
         let mut crash = self.crash.lock();
         if life == self.restarts() && !self.crashed.swap(true, Ordering::Relaxed) {
-            let reason = format!("`{}` panicked at {}: {}", self.lives.type_name, panic.location, panic.message);
+            let stage = match self.handled.load(Ordering::Relaxed) {
+                _ if !self.has_started.load(Ordering::Relaxed) => LifeStage::Starting,
+                0 => LifeStage::Started,
+                1 if !self.answered.load(Ordering::Relaxed) => LifeStage::InFirstMessage,
+                // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
+                _ => LifeStage::HasServed,
+            };
+            let when = if stage == LifeStage::Starting { IN_START } else { "" };
+            let reason = format!("`{}` panicked{when} at {}: {}", self.lives.type_name, panic.location, panic.message);
             *crash = Some((life, panic));
             drop(crash);
-            // With a backlog, a handler can panic before any response future of the earlier handlers is polled.
-            let has_served = self.answered.load(Ordering::Relaxed) || self.handled.load(Ordering::Relaxed) > 1;
-            self.lives.on_crash(life, reason, has_served);
+            self.lives.on_crash(life, reason, stage);
             self.lives.host.wake();
         }
     }
@@ -144,16 +152,15 @@ pub(super) struct Place {
     /// Whether the arbiter belongs to this actor alone.
     pub(super) own: bool,
     pub(super) mailbox: usize,
-    /// Whether the host ends with the first crash.
-    pub(super) has_one_life: bool,
-    pub(super) own_mailbox: Option<MailboxSlot>,
+    /// Whether the proxy passes the messages on. It then closes the host only at its own end.
+    pub(super) is_from_value: bool,
 }
 
 impl Place {
     pub(super) fn new(node: &Arc<Engine>, own: bool, mailbox: Option<usize>) -> Result<Self> {
         let running = running(node).ok_or_else(|| TaskErrorKind::NoRuntime { hint: "it was shut down".to_owned() })?;
         let (arbiter, mailbox) = (running.message_arbiter(own)?, mailbox.unwrap_or(MAILBOX_DEFAULT));
-        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, has_one_life: false, own_mailbox: None })
+        Ok(Self { node: Arc::downgrade(node), arbiter, own, mailbox, is_from_value: false })
     }
 }
 
@@ -165,24 +172,23 @@ where
     let thread = place.own.then(|| Arc::new(OwnThread(place.arbiter.clone())));
     let (sender, receiver) = channel::channel(place.mailbox);
     let senders = receiver.sender_producer();
-    let killed = place.own_mailbox.as_ref().map(|slot| slot.killed.clone());
     let hosting = Arc::new(Hosting {
         factory,
         restarts: AtomicU32::new(0),
         crashed: AtomicBool::new(false),
+        has_started: AtomicBool::new(false),
         handled: AtomicU32::new(0),
         answered: AtomicBool::new(false),
         crash: Mutex::default(),
         unanswered: AtomicUsize::new(0),
-        lives: Lives::new(std::any::type_name::<A>(), place.node, killed, move || senders.connected()),
+        lives: Lives::new(std::any::type_name::<A>(), place.node, move || senders.connected()),
         thread: thread.as_ref().map(Arc::downgrade).unwrap_or_default(),
     });
-    let (ours, has_one_life) = (hosting.clone(), place.has_one_life);
-    let own = place.own_mailbox.and_then(|slot| OwnMailbox::of(&slot, place.mailbox));
-    let end = End { lives: hosting.lives.clone(), has_crashed: false };
+    let (ours, is_from_value) = (hosting.clone(), place.is_from_value);
+    let end = End(hosting.lives.clone());
     place.arbiter.spawn_fn(move || {
         ours.lives.on_started();
-        let mailbox = Rc::new(RefCell::new(Inbox { receiver, own, delivery: None, accepted: None, budget: 0 }));
+        let mailbox = Rc::new(RefCell::new(Inbox { receiver, put_back: None, accepted: None, budget: 0 }));
         actix::spawn(Host {
             responses: OpenResponses::new(ours.lives.clone()),
             hosting: ours,
@@ -191,8 +197,8 @@ where
             grace: None,
             pauses: None,
             next_life: 0,
-            has_one_life,
-            end,
+            is_from_value,
+            _end: end,
             thread,
         });
     });
@@ -200,14 +206,11 @@ where
 }
 
 /// Reports the end of a host, also if its arbiter is stopped.
-struct End {
-    lives: Arc<Lives>,
-    has_crashed: bool,
-}
+struct End(Arc<Lives>);
 
 impl Drop for End {
     fn drop(&mut self) {
-        self.lives.on_ended(self.has_crashed);
+        self.0.on_ended();
     }
 }
 
@@ -222,9 +225,9 @@ struct Host<A: Actor<Context = Context<A>>> {
     pauses: Option<Pauses>,
     /// The lowest number of a life that has not begun.
     next_life: u32,
-    has_one_life: bool,
+    is_from_value: bool,
     /// Dropped after the life and the mailbox.
-    end: End,
+    _end: End,
     thread: Option<Arc<OwnThread>>,
 }
 
@@ -239,10 +242,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     /// Creates the state and its context.
     fn begin(&self) -> Result<Life<A>, Panic> {
         let mut context = Context::new();
-        *context.parts() = ContextParts::new(match &*self.mailbox.borrow() {
-            Inbox { own: Some(own), .. } => own.lock().receiver.sender_producer(),
-            Inbox { receiver, .. } => receiver.sender_producer(),
-        });
+        *context.parts() = ContextParts::new(self.mailbox.borrow().receiver.sender_producer());
         let state = panics::catch(|| {
             let mut state = (self.hosting.factory)();
             if self.hosting.restarts() > 0 {
@@ -267,7 +267,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             life: self.hosting.restarts(),
             proxy: self.hosting.lives.proxy().as_ref().map(Arc::downgrade),
             responses: self.responses.clone(),
-            has_one_life: self.has_one_life,
+            is_from_value: self.is_from_value,
             is_empty: taking,
         });
     }
@@ -287,7 +287,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             }
             life.taking.upgrade().inspect(|is_empty| is_empty.set(false));
             // An actor from a value handles its notifications before each message.
-            let budgets: &[usize] = if self.has_one_life { &[0, 1] } else { &[MESSAGES_PER_POLL] };
+            let budgets: &[usize] = if self.is_from_value { &[0, 1] } else { &[MESSAGES_PER_POLL] };
             for budget in budgets {
                 self.mailbox.borrow_mut().budget = *budget;
                 if Pin::new(&mut life.context).poll(cx).is_ready() {
@@ -323,10 +323,10 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             }
         }
         tracing::warn!(actor, reason = self.hosting.crash_of(self.hosting.restarts()), "an actor has crashed");
-        self.end.has_crashed = self.has_one_life;
+        self.hosting.lives.set_has_life(false);
         // If no further message can arrive, some may still be waiting. Each life that handles one makes progress.
         let is_open = self.mailbox.borrow().receiver.connected() && !self.hosting.lives.is_closing();
-        !self.has_one_life && (is_open || self.hosting.handled.load(Ordering::Relaxed) > 0)
+        is_open || self.hosting.handled.load(Ordering::Relaxed) > 0
     }
 
     /// Ends the current life, which has not crashed, with its hooks `stopping` and `stopped`.
@@ -343,6 +343,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
         context::with_gpus(self.hosting.lives.gpus.get().cloned(), || panics::contain("the end of an actor", stop));
         life.context.ctx().terminate();
         panics::contain_drop(life);
+        self.hosting.lives.set_has_life(false);
     }
 
     /// Whether the actor has no message, and has answered all.
@@ -379,6 +380,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
     fn prepare_life(&mut self, number: u32) {
         let _number_and_flag = self.hosting.crash.lock();
         self.next_life = number + 1;
+        self.hosting.lives.set_has_life(true);
+        self.hosting.has_started.store(false, Ordering::Relaxed);
         self.hosting.restarts.store(number, Ordering::Relaxed);
         self.hosting.crashed.store(false, Ordering::Relaxed);
         self.hosting.handled.store(0, Ordering::Relaxed);
@@ -396,6 +399,8 @@ impl<A: Actor<Context = Context<A>> + Supervised> Host<A> {
             match wanted {
                 _ if self.life.is_some() => {}
                 Wanted::Life(number) if number >= self.next_life => self.prepare_life(number),
+                // Its proxy has ended, and permits no further life.
+                _ if self.is_from_value && self.hosting.lives.is_closing() => return Poll::Ready(()),
                 // It needs no further life, so it does not wait for the end of the back-off.
                 _ if has_crashed && self.hosting.lives.is_closing() && self.mailbox.borrow().is_empty() => {
                     return Poll::Ready(())
@@ -451,7 +456,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
         }
         if has_ended {
             // Otherwise the stop of the proxy could overtake the report of the crash.
-            let is_stopped = !this.has_one_life && this.hosting.lives.is_closing();
+            let is_stopped = !this.is_from_value && this.hosting.lives.is_closing();
             if is_stopped && this.grace.is_none() && this.hosting.crashed.load(Ordering::Relaxed) {
                 this.hosting.lives.fail_proxy();
             }
@@ -468,9 +473,7 @@ impl<A: Actor<Context = Context<A>> + Supervised> Future for Host<A> {
 /// The messages of all lives of an actor.
 struct Inbox<A: Actor> {
     receiver: channel::AddressReceiver<A>,
-    own: Option<Arc<Mutex<OwnMailbox<A>>>>,
-    /// A message of the proxy that waits for earlier ones in `own`, or one that was put back.
-    delivery: Option<Envelope<A>>,
+    put_back: Option<Envelope<A>>,
     /// Once the actor is closed: the messages that it has accepted before. Later ones are dropped.
     accepted: Option<VecDeque<Envelope<A>>>,
     /// The number of messages that the current poll of the context may still take.
@@ -479,13 +482,10 @@ struct Inbox<A: Actor> {
 
 impl<A: Actor> Inbox<A> {
     fn receive(&mut self, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
-        let Some(mut own) = self.own.as_ref().map(|own| own.lock()) else {
-            return self.delivery.take().or_else(|| receive(&mut self.receiver, cx));
-        };
-        if self.delivery.is_none() {
-            self.delivery = receive(&mut self.receiver, cx).inspect(|_| own.on_delivery(cx));
-        }
-        own.earlier.pop_front().or_else(|| self.delivery.take()).or_else(|| receive(&mut own.receiver, cx))
+        self.put_back.take().or_else(|| match self.receiver.poll_next_unpin(cx) {
+            Poll::Ready(message) => message,
+            Poll::Pending => None,
+        })
     }
 
     fn next(&mut self, is_closing: bool, cx: &mut TaskContext<'_>) -> Option<Envelope<A>> {
@@ -500,17 +500,16 @@ impl<A: Actor> Inbox<A> {
         self.accepted.get_or_insert(received).pop_front()
     }
 
-    /// Keeps the message from [`Inbox::next`] for the next life of an actor from a factory.
+    /// Keeps the message from [`Inbox::next`] for the next life.
     fn put_back(&mut self, message: Envelope<A>) {
         match &mut self.accepted {
             Some(accepted) => accepted.push_front(message),
-            None => self.delivery = Some(message),
+            None => self.put_back = Some(message),
         }
     }
 
     fn is_empty(&self) -> bool {
-        let has_none =
-            || self.receiver.is_empty() && self.delivery.is_none() && self.own.iter().all(|own| own.lock().is_empty());
+        let has_none = || self.receiver.is_empty() && self.put_back.is_none();
         self.accepted.as_ref().map_or_else(has_none, VecDeque::is_empty)
     }
 }
@@ -522,8 +521,7 @@ struct TakeMessages<A: Actor<Context = Context<A>>> {
     life: u32,
     proxy: Option<Weak<dyn AnyActor>>,
     responses: Rc<OpenResponses>,
-    /// Whether it is an actor from a value.
-    has_one_life: bool,
+    is_from_value: bool,
     is_empty: Rc<Cell<bool>>,
 }
 
@@ -533,9 +531,10 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
     fn poll(self: Pin<&mut Self>, state: &mut A, ctx: &mut Context<A>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (mut mailbox, proxy) = (self.mailbox.borrow_mut(), self.proxy.as_ref().and_then(Weak::upgrade));
         // An actor from a value is closed after the end of its proxy, and then handles its own messages.
-        let proxy = proxy.filter(|_| !self.has_one_life || !self.hosting.lives.is_closing());
+        let proxy = proxy.filter(|_| !self.is_from_value || !self.hosting.lives.is_closing());
         let _entered = self.responses.enter();
         self.is_empty.set(false);
+        self.hosting.has_started.store(true, Ordering::Relaxed);
         // The proxy is taken down at once. The change of its permit follows, and wakes the host.
         let is_over =
             || proxy.as_ref().is_some_and(|proxy| proxy.is_taken_down()) || !self.hosting.lives.is_permitted(self.life);
@@ -550,7 +549,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for TakeMessages<A> {
             );
             match mailbox.next(is_closing, cx) {
                 // A kill or a restart, and then this message, can have followed the check above.
-                Some(message) if !self.has_one_life && is_over() => {
+                Some(message) if is_over() => {
                     mailbox.put_back(message);
                     return Poll::Pending;
                 }

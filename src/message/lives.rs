@@ -20,9 +20,9 @@ use actinic_actors::runtime::{
 use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{watch, Semaphore};
 
-use super::{forwarder::Forwarders, proxy::ActixActorHandle};
+use super::{delivery::Delivery, forwarder::Forwarders, proxy::ActixActorHandle};
 
 /// The longest time that a spawn or a lookup waits for the end of the actor with its name.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -35,6 +35,19 @@ pub(super) enum Wanted {
     Wait,
     End,
 }
+
+/// How far a life has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LifeStage {
+    /// In the factory, `restarting`, `started` or its `ctx.wait`.
+    Starting,
+    Started,
+    InFirstMessage,
+    HasServed,
+}
+
+/// Marks the reason of a crash in [`LifeStage::Starting`]. Other processes get only that text.
+pub(super) const IN_START: &str = " in its start";
 
 /// A crash that the proxy does not have yet.
 struct Crash {
@@ -50,8 +63,12 @@ struct State {
     is_permitted: bool,
     must_end: bool,
     has_ended: bool,
-    /// Whether the host has ended by a crash.
-    has_crashed: bool,
+    /// Whether the host has a state of the actor.
+    has_life: bool,
+    /// Whether the permitted life has crashed before its first message.
+    has_crashed_early: bool,
+    /// The messages of the proxy that no life may have taken.
+    passed: Vec<Weak<Delivery>>,
     /// The reason of the latest crash.
     failure: String,
     /// The thread of the host.
@@ -59,6 +76,8 @@ struct State {
     proxy: Option<Weak<dyn AnyActor>>,
     /// Keeps the proxy alive as long as the host runs.
     handle: Option<ActixActorHandle>,
+    /// For a lookup by name: a function that returns the reference to the actor.
+    lookup: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl State {
@@ -96,37 +115,35 @@ pub struct Lives {
     /// Set during a poll that has found no address, so that the actor may end.
     may_end: AtomicBool,
     /// Closed by a kill, which drops the response futures.
-    pub(super) killed: Arc<Semaphore>,
+    pub(super) killed: Semaphore,
+    /// The latest life that has panicked in its start, and the reason.
+    pub(super) failed_start: watch::Sender<Option<(u32, String)>>,
     /// Set if the actor has any.
     pub(super) gpus: OnceLock<Arc<[u32]>>,
-    /// For a lookup by name: a function that returns the reference to the actor.
-    pub(super) reference: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Lives {
     pub(super) fn new(
         type_name: &'static str,
         node: Weak<Engine>,
-        killed: Option<Arc<Semaphore>>,
         has_address: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (is_closing, host, reference) = (AtomicBool::new(false), AtomicWaker::new(), OnceLock::new());
         Arc::new(Self {
             type_name,
             node,
             state: Mutex::default(),
             crash: Mutex::default(),
-            is_closing,
+            is_closing: AtomicBool::new(false),
             permitted: AtomicU32::new(NO_LIFE),
             is_draining: AtomicBool::new(false),
             is_probed: AtomicBool::new(false),
             taken: AtomicU64::new(0),
-            host,
+            host: AtomicWaker::new(),
             has_address: Box::new(has_address),
             may_end: AtomicBool::new(false),
-            killed: killed.unwrap_or_else(|| Arc::new(Semaphore::new(0))),
+            killed: Semaphore::new(0),
+            failed_start: watch::Sender::new(None),
             gpus: OnceLock::new(),
-            reference,
         })
     }
 
@@ -153,17 +170,25 @@ impl Lives {
         self.change(|_| {});
     }
 
+    pub(super) fn set_lookup(&self, lookup: Arc<dyn Any + Send + Sync>) {
+        self.state.lock().lookup = Some(lookup);
+    }
+
+    pub(super) fn lookup(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.state.lock().lookup.clone()
+    }
+
     /// The host starts on this thread.
     pub(super) fn on_started(&self) {
         self.state.lock().thread = Some(thread::current().id());
     }
 
     /// A life of the proxy begins.
-    pub(super) fn permit(&self, proxy: Option<&Arc<dyn AnyActor>>) {
+    pub(super) fn permit(&self, proxy: &Arc<dyn AnyActor>) {
         self.change(|state| {
             (state.permits, state.is_permitted) = (state.permits + 1, true);
-            // A killed proxy is no longer in the directory, but the host must still find it.
-            state.proxy = proxy.map(Arc::downgrade).or(state.proxy.take());
+            state.has_crashed_early = false;
+            state.proxy = Some(Arc::downgrade(proxy));
         });
     }
 
@@ -256,16 +281,55 @@ impl Lives {
         }
     }
 
-    /// Whether the host has ended by a crash before its first message.
-    pub(super) fn has_failed_to_start(&self) -> bool {
-        self.state.lock().has_crashed && self.taken.load(Ordering::Acquire) == 0
+    /// Whether the latest life has crashed before its first message.
+    pub(super) fn has_crashed_early(&self) -> bool {
+        self.state.lock().has_crashed_early
     }
 
-    /// The host has ended. Unless it has crashed, so does the proxy.
-    pub(super) fn on_ended(&self, has_crashed: bool) {
+    /// The reason, if the latest life has panicked in its start.
+    pub(super) fn start_failure(&self) -> Option<String> {
+        let latest = self.state.lock().permits.saturating_sub(1);
+        self.failed_start.borrow().as_ref().filter(|(life, _)| *life == latest).map(|(_, reason)| reason.clone())
+    }
+
+    /// Waits until the life with the number `first`, or a later one, has panicked in its start. Returns the reason.
+    pub(super) async fn wait_for_failed_start(&self, first: u32) -> Option<String> {
+        let mut changes = self.failed_start.subscribe();
+        let failed = changes.wait_for(|failed| failed.as_ref().is_some_and(|(life, _)| *life >= first)).await.ok()?;
+        failed.as_ref().map(|(_, reason)| reason.clone())
+    }
+
+    pub(super) fn set_has_life(&self, has_life: bool) {
+        self.state.lock().has_life = has_life;
+    }
+
+    /// Whether the host has dropped the state, and has ended if it must.
+    pub(super) fn is_life_over(&self) -> bool {
+        let state = self.state.lock();
+        state.has_ended || !(state.has_life || state.must_end)
+    }
+
+    fn untaken(&self) -> Vec<Arc<Delivery>> {
+        // Upgraded without the lock, since the drop of a delivery answers it.
+        let passed = self.state.lock().passed.clone();
+        passed.iter().filter_map(Weak::upgrade).filter(|delivery| !delivery.is_taken()).collect()
+    }
+
+    /// The proxy passes a message to the mailbox.
+    pub(super) fn on_passed(&self, delivery: &Arc<Delivery>) {
+        let mut waiting = self.untaken();
+        waiting.push(delivery.clone());
+        self.state.lock().passed = waiting.iter().map(Arc::downgrade).collect();
+        if let Some(reason) = self.start_failure() {
+            delivery.on_crash(Some(&reason));
+        }
+    }
+
+    /// The host has ended, and so does the proxy.
+    pub(super) fn on_ended(&self) {
         let mut state = self.state.lock();
-        let proxy = state.proxy.as_ref().and_then(Weak::upgrade).filter(|_| !state.must_end && !has_crashed);
-        (state.has_ended, state.has_crashed) = (true, has_crashed);
+        let proxy = state.proxy.as_ref().and_then(Weak::upgrade).filter(|_| !state.must_end);
+        state.has_ended = true;
         let handle = state.handle.take();
         drop(state);
         if let Some(proxy) = proxy {
@@ -276,9 +340,20 @@ impl Lives {
     }
 
     /// A life has crashed. A worker thread reports it.
-    pub(super) fn on_crash(self: &Arc<Self>, life: u32, reason: String, has_served: bool) {
-        self.state.lock().failure.clone_from(&reason);
-        *self.crash.lock() = Some(Crash { life, reason, has_served });
+    pub(super) fn on_crash(self: &Arc<Self>, life: u32, reason: String, stage: LifeStage) {
+        let failed_start = (stage == LifeStage::Starting).then(|| reason.clone());
+        let mut state = self.state.lock();
+        state.failure.clone_from(&reason);
+        state.has_crashed_early = matches!(stage, LifeStage::Starting | LifeStage::Started);
+        drop(state);
+        // Both change under this lock, so a proxy that sees one of them sees the other.
+        let mut crash = self.crash.lock();
+        if failed_start.is_some() {
+            self.failed_start.send_replace(Some((life, reason.clone())));
+        }
+        *crash = Some(Crash { life, reason, has_served: stage == LifeStage::HasServed });
+        drop(crash);
+        self.untaken().iter().for_each(|delivery| delivery.on_crash(failed_start.as_deref()));
         if let Some(node) = self.node.upgrade() {
             let lives = self.clone();
             node.call_back("the crash of an actor", move |_| lives.report_crash());

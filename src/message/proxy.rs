@@ -1,17 +1,15 @@
 //! `ActixActor`: the class actor that stands for a plain Actix actor. So the plain one has a name, a supervisor, watches and links, is
 //! listed like any other, and can be placed on any node.
 //!
-//! | the plain actor | its mailbox | its lives |
-//! |---|---|---|
-//! | from a factory | belongs to its [host](super::host); messages do not pass the proxy | each life of the proxy permits one |
-//! | from a value | is that of the proxy, which passes on one message at a time | each life of the proxy starts a host for one |
+//! The plain actor has one [host](super::host) in its process, and each life of the proxy permits one life there. A value is a factory
+//! that decodes it. Messages to an actor from a value are calls of the proxy, which passes one at a time to the mailbox of the host.
 
 use std::{
     any::{type_name, Any},
     collections::HashMap,
     marker::PhantomData,
     sync::{
-        mpsc::{Receiver, RecvTimeoutError},
+        mpsc::{self, Receiver, RecvTimeoutError},
         Arc, LazyLock,
     },
     time::Duration,
@@ -20,17 +18,22 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     panics,
-    runtime::{blocking, context, shutdown::wait_until, task::TaskKind},
+    runtime::{
+        actor::{mailbox::ActorPhase, ActorCell, AnyActor},
+        blocking, context,
+        engine::Engine,
+        shutdown::wait_until,
+    },
 };
+use actinic_gcs::ActorId;
 use actix::prelude::*;
 use parking_lot::Mutex;
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
 use super::{
-    delivery::{Backlog, Backlogs, Delivery, Handled},
+    delivery::{Claim, Delivery, Handled, HandlerEvent},
     host::{self, Hosting, Place},
     lives::Lives,
-    own_mailbox::OwnMailboxes,
     Guarded,
 };
 use crate::{object_ref::opaque::Opaque, remote, runtime::services::Services, Handle, Local, Reply};
@@ -43,6 +46,9 @@ const ANSWERS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The interval at which a proxy that waits for a handler checks whether its own life has ended.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+
+/// The name of the method `__ask` in the mailbox.
+const ASK: &str = "ActixActor.__ask";
 
 /// Why a message to an actor in another process has no answer.
 #[derive(Clone, Serialize, Deserialize)]
@@ -66,7 +72,40 @@ pub enum Source {
 }
 
 /// The address and the host of a plain actor from a value.
-type Started = (Box<dyn Any + Send + Sync>, Arc<Lives>);
+type Started = (Arc<dyn Any + Send + Sync>, Arc<Lives>);
+
+/// The hosts of a runtime's actors from values, by their proxies.
+#[derive(Default)]
+pub(crate) struct ValueHosts(Mutex<HashMap<ActorId, Started>>);
+
+impl ValueHosts {
+    /// The first life of `proxy` in this process starts the host, and its death ends it.
+    fn find_or_start(
+        node: &Arc<Engine>,
+        proxy: &Arc<dyn AnyActor>,
+        start: impl FnOnce() -> crate::Result<Started>,
+    ) -> crate::Result<Started> {
+        let hosts = &Services::of(node).value_hosts.0;
+        let id = proxy.id();
+        if let Some(started) = hosts.lock().get(&id) {
+            return Ok(started.clone());
+        }
+        let started = start()?;
+        hosts.lock().insert(id, started.clone());
+        let lives = started.1.clone();
+        proxy.after_drop(Box::new(move || {
+            // Between two lives, the proxy has no state that could do this in its `Drop`.
+            if lives.proxy().is_some_and(|proxy| proxy.is_killed()) {
+                lives.killed.close();
+            }
+            lives.end();
+            let Some(node) = lives.node.upgrade() else { return };
+            let host = Services::of(&node).value_hosts.0.lock().remove(&id);
+            node.call_back("the drop of a mailbox", move |_| drop(host));
+        }));
+        Ok(started)
+    }
+}
 
 /// An actor and a message from `#[remote_message]`, collected at link time.
 pub struct RegisteredMessage {
@@ -92,7 +131,7 @@ pub struct MessageCodec {
     pub(super) encode: fn(&dyn Any) -> Result<Opaque, TaskError>,
     pub(super) encode_result: fn(&dyn Any) -> Result<Opaque, TaskError>,
     pub(super) decode_result: fn(&Opaque) -> Result<Box<dyn Any + Send>, TaskError>,
-    deliver: fn(&dyn Any, Handled),
+    deliver: fn(&dyn Any, &Opaque, Handled),
 }
 
 pub(super) fn actor_codec(actor: &str) -> Result<ActorCodec, TaskError> {
@@ -150,7 +189,7 @@ impl<A: Actor<Context = Context<A>> + Supervised + DeserializeOwned> Portable<Ac
             let factory = move || state.decode::<A>().expect("invariant: the state was decoded before");
             let (address, hosting) = host::start(place, Box::new(factory));
             let lives = hosting.lives.clone();
-            Ok((Box::new((address, hosting)), lives))
+            Ok((Arc::new((address, hosting)), lives))
         }))
     }
 }
@@ -174,20 +213,21 @@ where
     }
 }
 
-fn deliver<A, M>(actor: &dyn Any, handled: Handled)
+fn deliver<A, M>(actor: &dyn Any, message: &Opaque, handled: Handled)
 where
     A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
     M: Message<Result: Send> + DeserializeOwned + Send + 'static,
 {
     let (address, hosting): &(Addr<A>, Arc<Hosting<A>>) =
         actor.downcast_ref().expect("invariant: a codec is found by its type");
-    let delivery = handled.delivery();
-    let message = match delivery.message.decode::<M>() {
+    let delivery = &handled.0;
+    let message = match message.decode::<M>() {
         Ok(message) => message,
         Err(error) => return delivery.take_reply().map_or((), |reply| reply.fail(error)),
     };
     let trace = crate::task::trace::current();
-    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled), trace });
+    let claim = delivery.claim.clone();
+    address.do_send(Guarded { message, hosting: hosting.clone(), completion: Some(handled), claim, trace });
 }
 
 /// The class of the actors that stand for plain Actix actors: see [`ActorRef::handle`](super::ActorRef::handle).
@@ -195,11 +235,9 @@ where
 pub struct ActixActor {
     lives: Arc<Lives>,
     /// For a plain actor from a value: its type, and its address with its host.
-    own: Option<(String, Box<dyn Any + Send + Sync>)>,
-    /// The messages that were passed on, from the first that the plain actor may not have taken.
-    passed: Backlog,
-    /// Disconnects at the end of the `ctx.wait` that the latest handler has begun.
-    in_wait: Mutex<Option<Receiver<()>>>,
+    own: Option<(String, Arc<dyn Any + Send + Sync>)>,
+    /// Reports the end of the `ctx.wait` that the latest handler has begun.
+    in_wait: Mutex<Option<Receiver<HandlerEvent>>>,
     /// Whether a call of `__follow_up` is in the mailbox.
     has_follow_up: bool,
 }
@@ -208,25 +246,21 @@ pub struct ActixActor {
 impl ActixActor {
     fn new(source: Source) -> crate::Result<Self> {
         let node = context::with_thread(|thread| thread.node.clone())?;
-        let kind = context::current_task().map(|task| task.head().kind());
-        let cell = if let Some(TaskKind::Creation(id)) = kind { node.actors.get(id) } else { None };
+        let cell = context::current_task().and_then(|task| task.local_actor());
+        let cell = cell.ok_or_else(|| crate::Error::Unsupported("a proxy exists only as an actor".to_owned()))?;
         let (lives, own) = match source {
             Source::Here(lives) => (lives.into_arc(), None),
             Source::Value { actor, state, own_thread } => {
-                let start = actor_codec(&actor)?;
-                let own_mailbox = cell.as_ref().map(|cell| OwnMailboxes::slot(&node, cell));
-                let (address, lives) =
-                    start.0(&state, Place { has_one_life: true, own_mailbox, ..Place::new(&node, own_thread, None)? })?;
+                let (address, lives) = ValueHosts::find_or_start(&node, &cell, || {
+                    let start = actor_codec(&actor)?;
+                    Ok(start.0(&state, Place { is_from_value: true, ..Place::new(&node, own_thread, None)? })?)
+                })?;
                 (lives, Some((actor, address)))
             }
         };
         let _ = Some(context::current_gpus()).filter(|gpus| !gpus.is_empty()).map(|gpus| lives.gpus.set(gpus));
-        lives.permit(cell.as_ref());
-        let passed = cell.map(|cell| Services::of(&node).backlogs.take(cell.id())).unwrap_or_default();
-        for (delivery, (_, address)) in passed.iter().zip(own.iter().cycle()) {
-            (delivery.codec.deliver)(&**address, Handled::of(delivery).0);
-        }
-        Ok(Self { lives, own, passed, in_wait: Mutex::default(), has_follow_up: false })
+        lives.permit(&cell);
+        Ok(Self { lives, own, in_wait: Mutex::default(), has_follow_up: false })
     }
 
     /// Internal: the type of the plain actor, and its link if it is from a factory.
@@ -239,35 +273,13 @@ impl ActixActor {
     /// Internal: passes an encoded message on.
     #[doc(hidden)]
     fn __deliver(&mut self, type_name: String, message: Opaque, reply: Reply<Answer>) {
-        self.finish_wait();
-        let Some((codec, address)) =
-            self.own.as_ref().and_then(|(actor, address)| Some((codec_of(actor, &type_name)?, address)))
-        else {
-            return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
-        };
-        if context::is_cancelled() {
-            return reply.send(Err(Unanswered::Gone));
-        }
-        let delivery = Delivery::new(codec, message, reply);
-        let (handled, is_handled) = Handled::of(&delivery);
-        self.passed.push_back(delivery);
-        (codec.deliver)(&**address, handled);
-        // The other messages stay in the mailbox of the proxy, which a crash of the plain actor does not affect.
-        while wait_for_handler(&self.lives, &is_handled) {
-            // The answer leaves only when this method returns.
-            self.has_follow_up = self.has_follow_up || submit_follow_up();
-            if self.has_follow_up {
-                *self.in_wait.get_mut() = Some(is_handled);
-                break;
-            }
-        }
-        while self.passed.front().is_some_and(|delivery| delivery.is_taken()) {
-            self.passed.pop_front();
-        }
-        if let Some((delivery, proxy)) = self.passed.back().and_then(|last| Some((last, self.lives.proxy()?))) {
-            delivery.delay_stop(proxy);
-        }
-        self.lives.report_crash();
+        self.pass_on(&type_name, &message, None, reply);
+    }
+
+    /// Internal: as `__deliver`, but a failed start withdraws the message.
+    #[doc(hidden)]
+    fn __ask(&mut self, type_name: String, message: Opaque, reply: Reply<Answer>) {
+        self.pass_on(&type_name, &message, Some(Claim::default()), reply);
     }
 
     /// Internal: keeps the proxy busy during a `ctx.wait`, so that a stop or a drain waits for it.
@@ -280,6 +292,36 @@ impl ActixActor {
 }
 
 impl ActixActor {
+    fn pass_on(&mut self, type_name: &str, message: &Opaque, claim: Option<Claim>, reply: Reply<Answer>) {
+        self.finish_wait();
+        let Some((codec, address)) =
+            self.own.as_ref().and_then(|(actor, address)| Some((codec_of(actor, type_name)?, address)))
+        else {
+            return reply.fail(format!("`{}` has no handler for `{type_name}`", self.lives.type_name));
+        };
+        if context::is_cancelled() {
+            return reply.send(Err(Unanswered::Gone));
+        }
+        let (events, is_handled) = mpsc::channel();
+        let delivery = Delivery::new(codec, claim, reply, events);
+        self.lives.on_passed(&delivery);
+        (codec.deliver)(&**address, message, Handled(delivery.clone()));
+        self.lives.report_crash();
+        // The other messages stay in the mailbox of the proxy, where its bound and a cancel apply to them.
+        while wait_for_handler(&self.lives, &is_handled) {
+            // The answer leaves only when this method returns.
+            self.has_follow_up = self.has_follow_up || submit_follow_up();
+            if self.has_follow_up {
+                *self.in_wait.get_mut() = Some(is_handled);
+                break;
+            }
+        }
+        if let Some(proxy) = self.lives.proxy() {
+            delivery.delay_stop(proxy);
+        }
+        self.lives.report_crash();
+    }
+
     fn finish_wait(&mut self) {
         if let Some(is_handled) = self.in_wait.get_mut().take() {
             wait_for_handler(&self.lives, &is_handled);
@@ -293,14 +335,18 @@ fn submit_follow_up() -> bool {
     call.is_some_and(|call| !call.has_come())
 }
 
-/// Returns `true` when the handler has begun a `ctx.wait`, and `false` when both have ended.
-fn wait_for_handler(lives: &Lives, is_handled: &Receiver<()>) -> bool {
+/// Returns `true` when the handler has begun a `ctx.wait`, and `false` when both have ended, or the life has.
+fn wait_for_handler(lives: &Lives, events: &Receiver<HandlerEvent>) -> bool {
     crate::block_in_place(|| loop {
-        match is_handled.recv_timeout(CHECK_EVERY) {
-            // A kill or a restart does not wait for a `ctx.wait`.
-            Err(RecvTimeoutError::Timeout) if lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) => lives.end(),
+        // A kill or a restart does not wait for a `ctx.wait`.
+        if lives.has_ended() || lives.proxy().is_none_or(|proxy| proxy.is_taken_down()) {
+            lives.revoke();
+            wait_until(None, || lives.is_life_over());
+            return false;
+        }
+        match events.recv_timeout(CHECK_EVERY) {
             Err(RecvTimeoutError::Timeout) => {}
-            received => return received.is_ok(),
+            received => return received == Ok(HandlerEvent::Waits),
         }
     })
 }
@@ -322,24 +368,31 @@ impl Drop for ActixActor {
             }
             return;
         }
-        if proxy.as_ref().is_some_and(|proxy| proxy.ends_in_order()) {
+        let Some(proxy) = proxy.and_then(|proxy| proxy.into_any().downcast::<ActorCell<Self>>().ok()) else {
+            return lives.end();
+        };
+        if proxy.ends_in_order() {
             lives.close();
             wait(ANSWERS_WAIT_MAX);
         }
-        lives.end();
-        wait(STOP_WAIT_MAX);
-        self.passed.retain(|delivery| !delivery.is_taken());
-        let is_stopped = proxy.as_ref().is_some_and(|proxy| proxy.is_ending() && !proxy.ends_in_order());
-        // Further attempts could delay the stop for ever.
-        if is_stopped && lives.has_failed_to_start() {
-            proxy.iter().for_each(|proxy| proxy.refuse_calls());
-            lives.fail_proxy();
-            // Before the report of the death, which would say that they may have run.
-            let replies = self.passed.drain(..).filter_map(|delivery| delivery.take_reply());
-            replies.for_each(|reply| reply.send(Err(Unanswered::Gone)));
+        if let Some(message) = lives.start_failure() {
+            let node = proxy.node().name.clone();
+            let error = TaskErrorKind::Failed { task: ASK.to_owned(), node, message, causes: Vec::new() };
+            proxy.refuse_until_restart(ASK, &error.into());
         }
-        if let Some((node, proxy)) = lives.node.upgrade().zip(proxy).filter(|_| !self.passed.is_empty()) {
-            Backlogs::keep(&node, &*proxy, std::mem::take(&mut self.passed));
+        // Further attempts could delay the stop for ever.
+        let gives_up = proxy.is_ending() && !proxy.ends_in_order() && lives.has_crashed_early();
+        if gives_up {
+            proxy.refuse_calls();
+        }
+        // The end of the host answers its messages before the report of the death, which would say that they may have run.
+        match proxy.is_killed() || proxy.ends_in_order() || proxy.phase() == ActorPhase::Dead {
+            true => lives.end(),
+            false => lives.revoke(),
+        }
+        crate::block_in_place(|| wait_until(blocking::deadline_after(STOP_WAIT_MAX), || lives.is_life_over()));
+        if gives_up {
+            lives.fail_proxy();
         }
     }
 }

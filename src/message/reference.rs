@@ -11,22 +11,21 @@ use std::{
 
 use actinic_actors::{
     options::OverflowPolicy,
-    runtime::{actor::AnyActor, blocking, context},
+    runtime::{blocking, context},
     supervision::Exit,
 };
 use actix::{dev::SendError, prelude::*};
-use futures::future::Either;
+use futures::future::{select, Either};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
+    delivery::Claim,
     host::Hosting,
-    lives::Lives,
+    lives::{Lives, IN_START},
     proxy::{codec_of, ActixActor, ActixActorHandle, Answer, MessageCodec, Unanswered},
     AskError, Guarded,
 };
-use crate::{
-    actor::Place as ActorPlace, runtime::services::Services, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind,
-};
+use crate::{actor::Place as ActorPlace, ActorHandle, Local, ObjectRef, TaskError, TaskErrorKind};
 
 /// The mailbox and the host of an actor from a factory.
 pub(super) struct Hosted<A: Actor> {
@@ -37,7 +36,33 @@ pub(super) struct Hosted<A: Actor> {
 
 impl<A: Actor> Hosted<A> {
     fn guarded<M>(&self, message: M) -> Guarded<A, M> {
-        Guarded { message, hosting: self.hosting.clone(), completion: None, trace: crate::task::trace::current() }
+        Guarded {
+            message,
+            hosting: self.hosting.clone(),
+            completion: None,
+            claim: None,
+            trace: crate::task::trace::current(),
+        }
+    }
+
+    /// Sends a message. If the actor fails to start before it has taken the message, the answer is that failure.
+    fn ask<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Actor<Context = Context<A>> + Handler<Guarded<A, M>>,
+    {
+        let claim = Claim::default();
+        let lives = self.hosting.lives.clone();
+        let life = self.hosting.restarts();
+        let sent = self.address.send(Guarded { claim: Some(claim.clone()), ..self.guarded(message) });
+        async move {
+            let answer = match select(pin!(sent), pin!(lives.wait_for_failed_start(life))).await {
+                Either::Left((answer, _)) => answer,
+                Either::Right((Some(reason), _)) if claim.take() => return Err(not_started::<A, M>(reason)),
+                Either::Right((_, sent)) => sent.await,
+            };
+            answer.unwrap_or_else(|_| Err(lives.start_failure().map_or_else(gone::<A, M>, not_started::<A, M>)))
+        }
     }
 
     fn is_open(&self) -> bool {
@@ -50,6 +75,8 @@ pub struct ActorRef<A: Actor<Context = Context<A>>> {
     pub(super) proxy: ActixActorHandle,
     /// `None` for an actor from a value.
     pub(super) hosted: Option<Hosted<A>>,
+    /// Whether the proxy certainly has the method `__ask`. One that was found or received may run an older executable.
+    pub(super) is_of_this_build: bool,
 }
 
 /// Stops an actor from a factory after its accepted messages.
@@ -75,14 +102,24 @@ async fn lending_cpu<F: Future>(answer: F) -> F::Output {
     lending.await
 }
 
-pub(super) fn gone<A, M>() -> AskError {
+fn not_started<A, M>(reason: String) -> AskError {
+    AskError::NotStarted { actor: type_name::<A>(), message: type_name::<M>(), reason }
+}
+
+fn gone<A, M>() -> AskError {
     AskError::Gone { actor: type_name::<A>(), message: type_name::<M>() }
 }
 
 /// The error of a message that its proxy has not answered.
 fn ask_error<A, M>(error: TaskError) -> AskError {
     let (actor, message) = (type_name::<A>(), type_name::<M>());
+    let failed_start = format!("`{actor}` panicked{IN_START}");
     match error.kind() {
+        TaskErrorKind::ActorDied { reason, .. } | TaskErrorKind::Failed { message: reason, .. }
+            if reason.starts_with(&failed_start) =>
+        {
+            not_started::<A, M>(reason.clone())
+        }
         TaskErrorKind::ActorDied { .. } => gone::<A, M>(),
         TaskErrorKind::PendingCallsLimitExceeded { .. } => AskError::Full { actor, message },
         TaskErrorKind::ActorUnavailable { reason, .. } => AskError::Lost { actor, message, reason: reason.clone() },
@@ -108,11 +145,20 @@ fn result_of<A, M: Message<Result: 'static>>(
 
 impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// Encodes a message for an actor from a value, and calls its proxy.
-    fn deliver<M: 'static>(&self, message: &M) -> Result<(MessageCodec, ObjectRef<Answer>), AskError> {
+    fn deliver<M: 'static>(
+        &self,
+        message: &M,
+        is_awaited: bool,
+    ) -> Result<(MessageCodec, ObjectRef<Answer>), AskError> {
         let needs = "a message to an actor from `spawn_remote_actor` and its result need `Serialize` and `Deserialize`";
         let codec = codec_of(type_name::<A>(), type_name::<M>());
         let codec = codec.ok_or_else(|| AskError::Task(TaskErrorKind::codec(type_name::<M>(), needs.to_owned())))?;
-        Ok((codec, self.proxy.__deliver(type_name::<M>(), (codec.encode)(message).map_err(AskError::Task)?)))
+        let message = (codec.encode)(message).map_err(AskError::Task)?;
+        let has_ask = self.is_of_this_build || matches!(self.proxy.place(), Ok(ActorPlace::Here(_)));
+        match is_awaited && has_ask {
+            true => Ok((codec, self.proxy.__ask(type_name::<M>(), message))),
+            false => Ok((codec, self.proxy.__deliver(type_name::<M>(), message))),
+        }
     }
 
     /// Sends a message now, and returns a future of its answer, which does not borrow the reference. If the mailbox is full, the
@@ -122,24 +168,38 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// web service has disconnected. Use [`ActorRef::do_send`] for a message that must arrive.
     ///
     /// # Errors
-    /// If the handler panicked, or the actor has ended.
+    /// If the handler panicked, the actor has ended, or it panics in its start. On a cluster, a reference to an actor from a value
+    /// that was found by name or received from another process waits for a start that succeeds.
     pub fn send<M>(&self, message: M) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
     where
         M: Message<Result: Send> + Send + 'static,
         A: Handler<M> + Handler<Guarded<A, M>>,
     {
+        self.request(message, true)
+    }
+
+    /// As [`ActorRef::send`]. Unless the message `is_awaited`, an actor from a value keeps it through a failed start.
+    fn request<M>(
+        &self,
+        message: M,
+        is_awaited: bool,
+    ) -> impl Future<Output = Result<M::Result, AskError>> + Send + 'static
+    where
+        M: Message<Result: Send> + Send + 'static,
+        A: Handler<Guarded<A, M>>,
+    {
         let sent = match &self.hosted {
-            Some(hosted) if hosted.is_open() => Ok(Either::Left(hosted.address.send(hosted.guarded(message)))),
+            Some(hosted) if hosted.is_open() => Ok(Either::Left(hosted.ask(message))),
             Some(_) => Err(gone::<A, M>()),
             None => {
                 // A future that waited for room would keep its message just as long.
-                let delivered = context::with_essential_calls(|| self.deliver(&message));
+                let delivered = context::with_essential_calls(|| self.deliver(&message, is_awaited));
                 delivered.map(|(codec, answer)| Either::Right(Box::new((codec, answer.cancel_on_drop()))))
             }
         };
         async move {
             match sent? {
-                Either::Left(sent) => lending_cpu(sent).await.unwrap_or_else(|_| Err(gone::<A, M>())),
+                Either::Left(sent) => lending_cpu(sent).await,
                 Either::Right(mut sent) => {
                     result_of::<A, M>(sent.0, future::poll_fn(|cx| Pin::new(&mut sent.1).poll(cx)).await)
                 }
@@ -152,7 +212,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
         let refusal = |(_, answer): (_, ObjectRef<Answer>)| {
             answer.as_object().error().filter(TaskError::is_safe_to_retry).map(ask_error::<A, M>)
         };
-        self.deliver(&message).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
+        self.deliver(&message, false).map_or_else(Some, refusal).map_or(Ok(()), |error| Err((error, message)))
     }
 
     /// Sends a message without awaiting an answer. Fails if the mailbox is full, or if this process knows that the actor has ended.
@@ -179,7 +239,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
             Some(_) => Err((gone::<A, M>(), message)),
             None => match self.proxy.place() {
                 Ok(ActorPlace::There(remote)) if remote.wire().overflow == OverflowPolicy::Fail => {
-                    if self.is_full() {
+                    if self.handle().is_full() {
                         return Err((AskError::Full { actor: type_name::<A>(), message: type_name::<M>() }, message));
                     }
                     context::with_essential_calls(|| self.offer(message))
@@ -220,19 +280,10 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     {
         match &self.hosted {
             Some(hosted) => Ok(Addr::clone(&hosted.address).recipient()),
-            None => super::forwarder::start(self),
-        }
-    }
-
-    /// Whether the mailbox of an actor from a value counts as full in this process.
-    pub(super) fn is_full(&self) -> bool {
-        match self.proxy.place() {
-            Ok(ActorPlace::Here(cell)) => cell.load().0 >= cell.options().max_pending_calls,
-            Ok(ActorPlace::There(remote)) => {
-                let (waiting, under_way) = remote.load();
-                waiting + under_way > remote.wire().max_pending_calls
+            None => {
+                let actor = self.clone();
+                super::forwarder::start(self.handle(), move |message| actor.request::<M>(message, false))
             }
-            _ => false,
         }
     }
 
@@ -246,17 +297,7 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     /// is in `ctx.wait` then, `stopped` does not run. Neither a stop nor a drain waits for the response future of a
     /// `ctx.notify`, which may be an endless loop.
     pub fn stop(&self) -> ObjectRef<Exit> {
-        if let Some(hosted) = &self.hosted {
-            return close(&hosted.hosting.lives, &self.proxy);
-        }
-        let exit = match self.proxy.place() {
-            Ok(ActorPlace::Here(cell)) => self.proxy.exit_after_drop(cell),
-            _ => self.proxy.watch(),
-        };
-        // The stop follows the messages that recipients have accepted. Without a recipient, it is dropped here.
-        let stop = Arc::new(StopOnDrop(self.proxy.clone()));
-        let _ = self.handle().engine().map(|node| Services::of(&node).forwarders.flush(self.proxy.id().ok(), stop));
-        exit
+        self.hosted.as_ref().map_or_else(|| self.proxy.stop(), |hosted| close(&hosted.hosting.lives, &self.proxy))
     }
 
     /// The handle of the class actor that stands for this one, for `watch`, `link`, `kill`, `restart` and `id`.
@@ -280,21 +321,13 @@ impl<A: Actor<Context = Context<A>>> ActorRef<A> {
     }
 }
 
-struct StopOnDrop(ActixActorHandle);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
-}
-
 impl<A: Actor<Context = Context<A>>> Clone for ActorRef<A> {
     fn clone(&self) -> Self {
         let hosted = self
             .hosted
             .as_ref()
             .map(|hosted| Hosted { address: hosted.address.clone(), hosting: hosted.hosting.clone() });
-        Self { proxy: self.proxy.clone(), hosted }
+        Self { proxy: self.proxy.clone(), hosted, ..*self }
     }
 }
 
@@ -340,7 +373,7 @@ impl<'de, A: Actor<Context = Context<A>>> Deserialize<'de> for ActorRef<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(match EncodedRef::deserialize(deserializer)? {
             EncodedRef::Here(reference) => Self::clone(&reference),
-            EncodedRef::Anywhere(proxy) => Self { proxy, hosted: None },
+            EncodedRef::Anywhere(proxy) => Self { proxy, hosted: None, is_of_this_build: false },
         })
     }
 }

@@ -127,7 +127,7 @@ where
     let node = context::with_thread(|thread| thread.node.clone())?;
     let (address, hosting) = host::start(Place::new(&node, options.own_thread, options.mailbox)?, Box::new(factory));
     let (lives, weak) = (hosting.lives.clone(), (address.downgrade(), Arc::downgrade(&hosting)));
-    let _ = lives.reference.set(Box::new(Box::new(move || {
+    lives.set_lookup(Arc::new(Box::new(move || {
         Some(Hosted { address: Arc::new(weak.0.upgrade()?), hosting: weak.1.upgrade()? })
     }) as Lookup<A>));
     let is_detached = options.creation.options.lifetime == Lifetime::Detached;
@@ -157,7 +157,7 @@ where
         drop(kept);
         on_death(exit);
     });
-    Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }) })
+    Ok(ActorRef { proxy, hosted: Some(Hosted { address: Arc::new(address), hosting }), is_of_this_build: true })
 }
 
 /// Creates the proxy of `lives`. With `get_if_exists`, the result has an address, and may refer to another actor.
@@ -179,7 +179,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
         if may_exist {
             reference_to(proxy)
         } else {
-            Ok(ActorRef { proxy, hosted: None })
+            Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
         }
     };
     let has_ended = |found: &Result<_>| matches!(found, Err(Error::Ask(AskError::Gone { .. })));
@@ -189,7 +189,7 @@ fn find_or_create<A: Actor<Context = Context<A>>>(
 /// Starts a plain Actix actor on any node of the cluster, or in this process if it is embedded. Each life begins with a copy of `state`.
 ///
 /// Its reference can be passed to tasks and actors, and found by its name in any process. It ends with its last reference, like a class
-/// actor, and so do the timers, streams and spawned futures of its context. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`], but the hook `restarting` is not called.
+/// actor, and so do the timers, streams and spawned futures of its context. Its handlers need `#[remote_message]`. A panic is a crash, as for [`spawn_actor`]. The hook `restarting` does not run after the loss of its process.
 ///
 /// `ctx.address()` belongs to the actor's process. Its messages are lost with that process, and by a panic during a
 /// stop. `ctx.set_mailbox_capacity` bounds only that address; use `max_pending_calls`.
@@ -259,12 +259,10 @@ where
             &node,
             proxy.id()?,
             is_supervised,
-            Arc::new(move || {
-                Some(ActorRef::<A> { proxy: crate::Handle::from_raw(weak.upgrade()?), hosted: None }.stop())
-            }),
+            Arc::new(move || Some(weak.upgrade()?.stop())),
         ));
     }
-    Ok(ActorRef { proxy, hosted: None })
+    Ok(ActorRef { proxy, hosted: None, is_of_this_build: true })
 }
 
 /// Asks a proxy for its plain actor.
@@ -278,10 +276,14 @@ fn reference_to<A: Actor<Context = Context<A>>>(proxy: ActixActorHandle) -> Resu
         return Err(Error::WrongClass { name: format!("{:?}", *proxy), class: type_name::<A>() });
     }
     let look_up = |lives: crate::Local<Lives>| {
-        let hosted = lives.reference.get()?.downcast_ref::<Lookup<A>>()?();
+        let hosted = lives.lookup()?.downcast_ref::<Lookup<A>>()?();
         lives.is_kept().then_some(hosted).flatten()
     };
-    Ok(ActorRef { hosted: lives.map(|lives| look_up(lives).ok_or_else(ended)).transpose()?, proxy })
+    Ok(ActorRef {
+        hosted: lives.map(|lives| look_up(lives).ok_or_else(ended)).transpose()?,
+        proxy,
+        is_of_this_build: false,
+    })
 }
 
 impl Runtime {

@@ -469,6 +469,8 @@ both! {
     fn a_stop_ends_a_plain_actor_that_never_starts(rt: Runtime) {
         for actor in [spawn_actor(|| NeverStarts), spawn_remote_actor(SpawnOptions::new(), NeverStarts)] {
             let actor = actor.unwrap();
+            // Unlike those of `send`, this message waits for a start.
+            actor.do_send(Add(0));
             let answers: Vec<_> = (0..100).map(|number| actor.send(Add(number))).collect();
             let exit = rt.get_timeout(actor.stop(), PATIENCE).unwrap();
             assert!(matches!(exit, actinic::supervision::Exit::Failed(_)), "{exit:?}");

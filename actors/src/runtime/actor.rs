@@ -4,10 +4,11 @@
 //! worker threads. The Actix actor ([`UserActor`](actor::UserActor)) represents the life of the state; the
 //! [supervisor](crate::runtime::supervisor) decides about restarts.
 //!
-//! Methods do not run on an Actix arbiter, because an arbiter is one thread for many actors. A method may block in `get`, in a
+//! Methods do not run on a shared Actix arbiter, because that is one thread for many actors. A method may block in `get`, in a
 //! system call or in a long computation, and would delay all other actors there. The pool of worker threads replaces a blocked
-//! thread.
+//! thread. A class that needs Actix gives each of its actors an [`arbiter`] of its own.
 
+pub mod arbiter;
 pub mod caller_queue;
 pub mod cell;
 pub mod directory;

@@ -66,6 +66,8 @@ pub struct ServicePort {
     /// Read-locked within [`ServicePort::unless_ending`].
     submitting: RwLock<()>,
     side_work: Arc<()>,
+    /// The [arbiter](super::actor::arbiter) of each class actor has a clone.
+    pub(super) arbiters: Arc<()>,
 }
 
 impl ServicePort {

@@ -217,6 +217,8 @@ impl RunningEngine {
             self.node.observer.save();
         }
         self.end_actors();
+        let have_arbiters_ended = || Arc::strong_count(&self.node.actors.port.arbiters) == 1;
+        shutdown::wait_until(Some(until.max(Instant::now() + THREADS_GRACE)), have_arbiters_ended);
         if let Some(services) = self.node.actors.port.services.get() {
             services.shut_down(until.max(Instant::now() + THREADS_GRACE));
         }

@@ -64,6 +64,9 @@ mod data {}
 #[doc = include_str!("../../../docs/guide/from-ray.md")]
 mod from_ray {}
 
+#[doc = include_str!("../../../docs/how-to/actix-actors.md")]
+mod actix_actors {}
+
 #[doc = include_str!("../../../docs/how-to/hooks-and-timers.md")]
 mod hooks_and_timers {}
 

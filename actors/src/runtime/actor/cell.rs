@@ -5,6 +5,7 @@
 //!   compiler cannot know this.
 //! - The state is built and dropped in turns on worker threads, since both run user code.
 
+mod admission;
 mod call_log;
 mod checkpoints;
 mod constructor;
@@ -27,18 +28,20 @@ use futures::future::BoxFuture;
 use once_cell::race::OnceBox;
 use parking_lot::{Mutex, RwLock};
 
+use self::{
+    admission::Admission,
+    checkpoints::Checkpoints,
+    constructor::{Constructor, TimerSpan},
+    running::{RunningCalls, TurnSignals},
+};
 pub use self::{
     call_log::{is_replaying, replaying},
     hooks::{Companion, Extras, Hooks, OnChildDeath},
     life::life_of,
     prefetch::PrefetchHint,
 };
-use self::{
-    checkpoints::Checkpoints,
-    constructor::{Constructor, TimerSpan},
-    running::{RunningCalls, TurnSignals},
-};
 use super::{
+    arbiter::OwnArbiter,
     inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
     timer::{Tick, Timed, TimerHandle, Timers},
@@ -213,6 +216,9 @@ pub trait AnyActor: Timed {
     fn companion(&self) -> Option<Arc<dyn Companion>>;
     /// Calls `tick` after `period`, and repeatedly if `repeat` is set, until it returns `false` or the actor is dead.
     fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle;
+    /// Runs a tick of a timer that the actor has set itself, and returns whether the timer goes on. If the actor is ending or
+    /// `must_end`, the tick is skipped unless an accepted call runs.
+    fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool;
 }
 
 /// How the methods of an actor use its state, and in which order they run.
@@ -253,7 +259,7 @@ impl MethodRules {
 
 struct Inner<A> {
     core: MailboxCore<Arc<dyn Call<A>>>,
-    /// `None` until the first failure or the end, so that an idle actor stays small.
+    /// `None` until the first failure, tick of an own timer or the end, so that an idle actor stays small.
     life_end: Option<Box<LifeEnd>>,
 }
 
@@ -266,6 +272,7 @@ struct LifeEnd {
     on_gone: Option<OnGone>,
     /// As `on_gone`, but never called while a call runs.
     after_drop: Vec<OnGone>,
+    admission: Admission,
 }
 
 impl<A> Inner<A> {
@@ -278,6 +285,7 @@ impl<A> Inner<A> {
     }
 
     fn on_constructed(&mut self, failure: Option<&str>) {
+        self.life_end.iter_mut().for_each(|life_end| life_end.admission.refused = None);
         let before = self
             .life_end
             .as_mut()
@@ -496,10 +504,20 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         // Dropped after the lock, since a destructor is user code.
         let _cancelled;
         let mut inner = self.inner.lock();
+        let Inner { core, life_end } = &mut *inner;
+        let is_late = match life_end.as_mut().map_or(Ok(false), |end| end.admission.on_call(&*call, core.is_held())) {
+            Ok(is_late) => is_late,
+            Err(error) => {
+                drop(inner);
+                call.fail(error);
+                return None;
+            }
+        };
         _cancelled = if inner.core.is_full() { self.make_room(&mut inner) } else { Vec::new() };
         // Set before the call becomes visible.
         call.head().sequence.store(inner.core.next_sequence(), Ordering::Relaxed);
         let offered = match call.head().is_essential() {
+            _ if is_late => inner.core.offer_late(call, caller, group, access, ready),
             true => inner.core.offer_essential(call, caller, group, access, ready),
             false => inner.core.offer(call, caller, group, access, ready),
         };
@@ -620,7 +638,15 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         }
     }
 
+    #[inline]
+    fn arbiter(&self) -> Option<&Arc<OwnArbiter>> {
+        self.extras.as_ref()?.arbiter.as_ref()
+    }
+
     fn queue_turn(self: &Arc<Self>, thread: Option<&context::ThreadState>) {
+        if let Some(arbiter) = self.arbiter() {
+            return arbiter.push_turn(&self.node, self.clone());
+        }
         // A process can have several engines. The LIFO slot is only used if the thread belongs to this one.
         match thread.filter(|thread| Arc::ptr_eq(&thread.node, &self.node)) {
             Some(thread) => self.node.run_queue.submit(Work::Turn(self.clone()), &thread.lifo_slot),

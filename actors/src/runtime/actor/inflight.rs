@@ -8,7 +8,7 @@
 use std::{
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc,
+        Arc, OnceLock,
     },
     task::{Poll, Wake, Waker},
 };
@@ -16,6 +16,7 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::arbiter::OwnArbiter;
 use crate::{
     panics::{self, Panic},
     runtime::{
@@ -54,6 +55,7 @@ pub struct Inflight {
     of_actor: Option<Cpu>,
     /// Set while the task waits for a CPU permit.
     wake_up: Mutex<Option<Arc<()>>>,
+    arbiter: OnceLock<Arc<OwnArbiter>>,
 }
 
 impl Inflight {
@@ -83,7 +85,13 @@ impl Inflight {
             has_lent: AtomicBool::new(false),
             of_actor,
             wake_up: Mutex::default(),
+            arbiter: OnceLock::new(),
         })
+    }
+
+    /// Only this arbiter polls the method.
+    pub(super) fn bind(&self, arbiter: &Arc<OwnArbiter>) {
+        self.arbiter.get_or_init(|| arbiter.clone());
     }
 
     /// The grant of this process with the CPUs that the future uses while it is polled.
@@ -173,6 +181,9 @@ impl Inflight {
     }
 
     fn requeue(self: &Arc<Self>) {
+        if let Some(arbiter) = self.arbiter.get() {
+            return arbiter.push_turn(&self.node, self.clone());
+        }
         if self.of_actor.is_some() || self.is_plain_iterator() {
             return self.node.run_queue.push_turn(self.clone());
         }

@@ -297,6 +297,15 @@ impl<C> MailboxCore<C> {
         Offer::Accepted { wake: self.accept(queued, caller, group, ready) }
     }
 
+    /// As [`MailboxCore::offer_essential`], even if the mailbox is [closed](MailboxCore::close).
+    pub fn offer_late(&mut self, call: C, caller: TaskId, group: usize, access: Access, ready: bool) -> Offer<C> {
+        if self.phase == ActorPhase::Dead || self.holders.ending {
+            return Offer::Dead(call);
+        }
+        let queued = Queued { call, access, sequence: self.next_sequence(), is_essential: true };
+        Offer::Accepted { wake: self.accept(queued, caller, group, ready) }
+    }
+
     /// Returns whether to queue a turn.
     #[inline]
     fn accept(&mut self, queued: Queued<C>, caller: TaskId, group: usize, ready: bool) -> bool {

@@ -8,7 +8,7 @@ use std::{
 use actinic_gcs::ActorId;
 
 use super::AnyActor;
-use crate::supervision::Exit;
+use crate::{runtime::actor::arbiter::OwnArbiter, supervision::Exit};
 
 /// Reports the death of a child to its parent.
 pub type OnChildDeath = Box<dyn FnOnce(ActorId, Exit) + Send>;
@@ -50,13 +50,15 @@ pub trait Companion: Any + Send + Sync {
 pub struct Extras<A> {
     pub hooks: Hooks<A>,
     pub companion: Option<Weak<dyn Companion>>,
+    pub arbiter: Option<Arc<OwnArbiter>>,
 }
 
 impl<A> Extras<A> {
     /// `None` if there is nothing.
     #[must_use]
-    pub fn of(hooks: Hooks<A>, companion: Option<Weak<dyn Companion>>) -> Option<Box<Self>> {
+    pub fn of(hooks: Hooks<A>, has_arbiter: bool, companion: Option<Weak<dyn Companion>>) -> Option<Box<Self>> {
         let has_hooks = hooks.started.is_some() || hooks.stopping.is_some() || hooks.on_child_death.is_some();
-        (has_hooks || companion.is_some()).then(|| Box::new(Self { hooks, companion }))
+        let arbiter = has_arbiter.then(Arc::default);
+        (has_hooks || has_arbiter || companion.is_some()).then(|| Box::new(Self { hooks, companion, arbiter }))
     }
 }

@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 64;
 impl<A: Send + Sync + 'static> ActorCell<A> {
     #[inline]
     fn may_run_inline(&self, thread: &ThreadState) -> bool {
-        Arc::ptr_eq(&thread.node, &self.node) && !self.signals.callers.has_precedence()
+        Arc::ptr_eq(&thread.node, &self.node) && !self.signals.callers.has_precedence() && self.arbiter().is_none()
     }
 
     /// As [`ActorCell::offer`] for a ready call. Runs it on the calling thread if no other call waits or runs.

@@ -96,6 +96,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             self.run_started().err()
         });
         let failure = failure.map(|reason| shortened(&reason, REASON_BYTES_MAX));
+        self.arbiter().into_iter().filter(|_| failure.is_some()).for_each(|arbiter| arbiter.end_life());
         let has_companion = self.extras.as_ref().is_some_and(|extras| extras.companion.is_some());
         is_final |= has_companion;
         if self.is_built_once() && !has_companion && self.checkpoints.is_none() {
@@ -140,6 +141,11 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     /// Builds the state from the last checkpoint, or else by the constructor. Returns the reason if that fails.
     fn build(self: &Arc<Self>) -> Result<(), String> {
+        if self.arbiter().is_some_and(|arbiter| !arbiter.is_current()) {
+            return Err(
+                "its arbiter cannot start; check the limits on threads and open files (ulimit -u, -n)".to_owned()
+            );
+        }
         let task: Arc<dyn Task> = self.clone();
         // Calls wait for the constructor, which may wait for them.
         self.running.set_only(self.head.id);
@@ -232,6 +238,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 .unwrap_or_default()
         };
         self.node.task_done(&self.head);
+        self.arbiter().into_iter().for_each(|arbiter| arbiter.end());
         self.companion().into_iter().for_each(Companion::on_gone);
         let saved = self.checkpoints.as_ref().and_then(|checkpoints| checkpoints.clear());
         if let Some(saved) = saved.filter(|saved| !saved.refs.is_empty()).map(Contained::new) {
@@ -266,6 +273,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
                 }
             }
             panics::contain_drop(state);
+            self.arbiter().into_iter().for_each(|arbiter| arbiter.end_life());
         };
         self.with_resources(|| names::dropping(self.id(), has_successor, end));
     }
@@ -615,7 +623,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             let cell = self.clone();
             self.node.call_back("timer", move |_| cell.end_timers_of_creation());
         }
-        if here {
+        if here && self.arbiter().is_none() {
             if self.inner.lock().core.begin_help() {
                 self.drive();
             }
@@ -732,6 +740,11 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
             return TimerHandle::ended();
         }
         self.timers.get_or_init(Box::default).start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
+    }
+
+    fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool {
+        let Some(_ticking) = self.begin_own_tick(must_end) else { return true };
+        tick()
     }
 }
 

@@ -42,7 +42,7 @@ fn has_started(call: &TaskHead) -> bool {
 impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Runs a turn of this actor on the calling thread until `call` has ended. Returns `false` if that is not possible.
     pub fn help_call(self: &Arc<Self>, call: &TaskHead) -> bool {
-        if context::depth() >= 64 || context::is_in_executor(&self.node) {
+        if context::depth() >= 64 || self.arbiter().is_some() || context::is_in_executor(&self.node) {
             return false;
         }
         let mut inner = self.inner.lock();
@@ -87,7 +87,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let wake = inner.core.end_turn();
         drop(inner);
         if wake {
-            self.node.run_queue.push_turn(self.clone());
+            self.queue_turn(None);
         }
         self.end_if_drained();
     }
@@ -191,7 +191,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
 
     pub(super) fn end_turn(self: &Arc<Self>) {
         if self.inner.lock().core.end_turn() {
-            self.node.run_queue.push_turn(self.clone());
+            self.queue_turn(None);
         }
     }
 
@@ -344,6 +344,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let on_end = Box::new(move |end: End| actor.async_ended(&ended, end, access, group));
         let frame = Frame::of(call.clone(), self.gpus());
         let inflight = Inflight::new(self.node.clone(), frame, future, on_end, Some(self.cpu()));
+        self.arbiter().into_iter().for_each(|arbiter| inflight.bind(arbiter));
         call.keep(inflight.clone());
         self.running.add_future(&inflight);
         // The life may have ended between the start of the call and its entry above.

@@ -1,0 +1,170 @@
+//! `OwnArbiter`: the thread of an actor with the option `arbiter`. It has an Actix system, and runs all turns of its actor.
+//!
+//! Invariants:
+//! - Spawned futures and Actix actors run between turns. They are dropped with the state, so they belong to one life.
+//! - A future that is not `Send` is polled and dropped on the thread that has created it.
+//! - The thread starts with the first turn, and ends after the last user code of its actor.
+
+use std::{
+    any::Any,
+    cell::RefCell,
+    collections::BTreeMap,
+    future::{poll_fn, Future},
+    rc::Rc,
+    sync::{
+        atomic::{AtomicU64, Ordering},
+        mpsc, Arc,
+    },
+    thread::{self, ThreadId},
+};
+
+use actix::{System, SystemRunner};
+use futures::future::{BoxFuture, LocalBoxFuture};
+use parking_lot::Mutex;
+use tokio::{
+    sync::mpsc::{unbounded_channel, UnboundedReceiver, UnboundedSender},
+    task::{yield_now, LocalEnterGuard, LocalSet},
+};
+
+use crate::{
+    panics,
+    runtime::{blocking, context, engine::Engine, run_queue::Turn, thread_origin},
+};
+
+/// As that of a worker thread.
+const STACK_BYTES: usize = 8 << 20;
+
+thread_local! {
+    /// What the present life has spawned.
+    static SPAWNED: RefCell<Option<(LocalEnterGuard, Rc<LocalSet>)>> = const { RefCell::new(None) };
+    /// The futures of [`bound_to_thread`].
+    static FUTURES: RefCell<BTreeMap<u64, Box<dyn Any>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+#[derive(Default)]
+enum ArbiterThread {
+    #[default]
+    Missing,
+    Running(ThreadId, UnboundedSender<Arc<dyn Turn>>),
+    Ended,
+}
+
+#[derive(Default)]
+pub struct OwnArbiter(Mutex<ArbiterThread>);
+
+impl OwnArbiter {
+    /// Queues a turn. Without a thread a worker runs it: the actor has ended then, or its constructor fails.
+    pub(super) fn push_turn(&self, node: &Arc<Engine>, turn: Arc<dyn Turn>) {
+        let mut thread = self.0.lock();
+        if matches!(*thread, ArbiterThread::Missing) {
+            *thread = start(node).unwrap_or_default();
+        }
+        let unsent = match &*thread {
+            ArbiterThread::Running(_, turns) => turns.send(turn).err().map(|error| error.0),
+            _ => Some(turn),
+        };
+        if let Some(turn) = unsent {
+            node.run_queue.push_turn(turn);
+        }
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        matches!(*self.0.lock(), ArbiterThread::Running(id, _) if id == thread::current().id())
+    }
+
+    /// Drops what the present life has spawned, which runs user code.
+    pub(super) fn end_life(&self) {
+        if self.is_current() {
+            renew_spawned();
+        }
+    }
+
+    /// Ends the thread after the queued turns.
+    pub(super) fn end(&self) {
+        *self.0.lock() = ArbiterThread::Ended;
+    }
+}
+
+fn renew_spawned() {
+    panics::contain_drop(SPAWNED.take());
+    let spawned = LocalSet::new();
+    SPAWNED.set(Some((spawned.enter(), Rc::new(spawned))));
+}
+
+/// `None` if the operating system refuses the thread or its event loop.
+fn start(node: &Arc<Engine>) -> Option<ArbiterThread> {
+    let (sender, turns) = unbounded_channel();
+    let (ready, is_ready) = mpsc::sync_channel(1);
+    let counted = node.actors.port.arbiters.clone();
+    let node = node.clone();
+    let thread = thread::Builder::new().name("actinic-arbiter".into()).stack_size(STACK_BYTES).spawn(move || {
+        let Ok(system) = panics::catch(System::new) else { return };
+        let _ = ready.send(());
+        run_turns(&node, &system, turns);
+        drop(counted);
+        // Stops the further arbiters that the actor has started.
+        System::current().stop();
+        let _ = system.run();
+    });
+    let id = thread.ok()?.thread().id();
+    is_ready.recv().ok().map(|()| ArbiterThread::Running(id, sender))
+}
+
+fn run_turns(node: &Arc<Engine>, system: &SystemRunner, mut turns: UnboundedReceiver<Arc<dyn Turn>>) {
+    thread_origin::mark_thread(node.tag);
+    context::attach(node);
+    renew_spawned();
+    let mut next_turn = || {
+        let spawned = SPAWNED.with_borrow(|spawned| spawned.as_ref().map(|(_, set)| set.clone()))?;
+        system.block_on(spawned.run_until(async {
+            // Otherwise a busy actor would starve what it has spawned.
+            yield_now().await;
+            if node.is_down() {
+                turns.close();
+            }
+            turns.recv().await
+        }))
+    };
+    while let Some(turn) = next_turn() {
+        node.run_queue.note_progress();
+        context::with_io(node, || turn.run(node));
+        let _ = context::with_thread(blocking::start_submitted);
+    }
+    panics::contain_drop((FUTURES.take(), SPAWNED.take()));
+}
+
+/// The key of a future in `FUTURES`. It is unique in the process, so a drop on another thread has no effect.
+struct FutureKey(u64);
+
+impl FutureKey {
+    fn take(&self) -> Option<Box<dyn Any>> {
+        FUTURES.try_with(|futures| futures.borrow_mut().remove(&self.0)).ok().flatten()
+    }
+
+    fn put(&self, future: Box<dyn Any>) {
+        FUTURES.with_borrow_mut(|futures| futures.insert(self.0, future));
+    }
+}
+
+impl Drop for FutureKey {
+    fn drop(&mut self) {
+        drop(self.take());
+    }
+}
+
+/// Keeps the future of a method on this thread, and returns a `Send` one that stands for it.
+///
+/// # Panics
+/// If another thread polls the result.
+pub fn bound_to_thread<T: 'static>(future: LocalBoxFuture<'static, T>) -> BoxFuture<'static, T> {
+    static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+    let key = FutureKey(NEXT_KEY.fetch_add(1, Ordering::Relaxed));
+    key.put(Box::new(future));
+    Box::pin(poll_fn(move |cx| {
+        let future = key.take().and_then(|future| future.downcast::<LocalBoxFuture<'static, T>>().ok());
+        let mut future = future.expect("invariant: only the arbiter of an actor polls its methods");
+        let polled = Future::poll((*future).as_mut(), cx);
+        key.put(future);
+        polled
+    }))
+}

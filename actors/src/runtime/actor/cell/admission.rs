@@ -1,0 +1,89 @@
+//! Calls that an actor accepts although it is ending, or refuses although it will restart.
+//!
+//! An accepted call may wait for a timer that its actor has set. So these timers continue while the actor ends. Their calls are *late*.
+//!
+//! Invariant: an ending actor gets a tick only while a call runs that is not late. So its timers cannot keep it alive.
+
+use actinic_gcs::TaskId;
+
+use super::{ActorCell, AnyActor, Call};
+use crate::{
+    error::TaskError,
+    runtime::{context, task::TaskKind},
+};
+
+#[derive(Default)]
+pub(super) struct Admission {
+    /// The own timers that tick now, and whether the actor was ending before that tick.
+    ticking: Vec<(TaskId, bool)>,
+    /// The late calls that may not have ended.
+    late: Vec<TaskId>,
+    /// A method, and the error of its calls until the next life.
+    pub(super) refused: Option<(&'static str, TaskError)>,
+}
+
+impl Admission {
+    /// Returns whether even a closed mailbox accepts the call.
+    ///
+    /// # Errors
+    /// If its method is refused.
+    pub(super) fn on_call<A: 'static>(&mut self, call: &dyn Call<A>, is_held: bool) -> Result<bool, TaskError> {
+        if let Some((_, error)) = self.refused.as_ref().filter(|(method, _)| *method == call.method().name) {
+            return Err(error.clone());
+        }
+        let head = call.head();
+        let is_late = self.ticking.iter().any(|(timer, was_ending)| *timer == head.parent && (*was_ending || !is_held));
+        if is_late || self.late.contains(&head.parent) {
+            self.late.push(head.id);
+        }
+        Ok(is_late)
+    }
+}
+
+/// Ends a tick, also after a panic.
+struct Ticking<'a, A>(&'a ActorCell<A>, TaskId);
+
+impl<A> Drop for Ticking<'_, A> {
+    fn drop(&mut self) {
+        self.0.inner.lock().life_end().admission.ticking.retain(|(timer, _)| *timer != self.1);
+    }
+}
+
+impl<A: Send + Sync + 'static> ActorCell<A> {
+    /// Whether this thread runs the constructor, a method or an own timer of the actor.
+    #[must_use]
+    pub fn runs_here(&self) -> bool {
+        if let Some(task) = context::current_task() {
+            return matches!(task.head().kind(), TaskKind::Method(id) | TaskKind::Creation(id) if id == self.id());
+        }
+        let current = context::current_id(&self.node);
+        self.inner.lock().life_end.iter().flat_map(|end| &end.admission.ticking).any(|(timer, _)| *timer == current)
+    }
+
+    /// The tick lasts until the result is dropped. `None` if it must be skipped.
+    pub(super) fn begin_own_tick(&self, must_end: bool) -> Option<impl Sized + '_> {
+        let timer = context::current_id(&self.node);
+        let mut inner = self.inner.lock();
+        let is_ending = must_end || !inner.core.is_held();
+        let has_waiting = inner.core.pending() > 0;
+        let admission = &mut inner.life_end().admission;
+        if is_ending {
+            let running = self.running.ids();
+            admission.late.retain(|call| has_waiting || running.contains(call));
+            running.iter().find(|call| !admission.late.contains(call))?;
+        } else if !has_waiting {
+            admission.late.clear();
+        }
+        admission.ticking.push((timer, is_ending));
+        Some(Ticking(self, timer))
+    }
+
+    /// Fails the waiting calls of a method, and further ones until the next life. No call may be running.
+    pub fn refuse_until_restart(&self, method: &'static str, error: &TaskError) {
+        let mut inner = self.inner.lock();
+        inner.life_end().admission.refused = Some((method, error.clone()));
+        let calls = inner.core.remove_ended(|call| call.method().name == method);
+        drop(inner);
+        calls.iter().for_each(|call| call.fail(error.clone()));
+    }
+}
