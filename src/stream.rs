@@ -5,8 +5,9 @@
 //!
 //! A task that runs again yields its items from the first one; those that the consumer has already are skipped.
 //!
-//! On a cluster, a task that demands anything but one CPU runs at a worker ([`remote`]).
+//! On a cluster, the task runs at a worker ([`remote`]), unless an argument or an item cannot leave its process.
 
+mod method;
 mod remote;
 
 use std::{
@@ -37,6 +38,8 @@ use futures::{
 };
 use parking_lot::Mutex;
 
+#[doc(hidden)]
+pub use self::method::Yielder;
 use self::remote::{ConsumerEnd, DueCredit, ProducerEnd};
 use crate::{
     data::Data,
@@ -69,6 +72,8 @@ struct Inner<T> {
     producer: Option<Waker>,
     /// Whether the task waits for room.
     is_paused: bool,
+    /// See [`RemoteStream::is_local`].
+    is_local: bool,
     /// Set in the consumer's process if the task runs in another one.
     consumer_end: Option<ConsumerEnd>,
     /// Set in that other process.
@@ -243,8 +248,8 @@ impl<T: Data> Output for Streaming<T> {
         self.finish(Ok(()));
     }
 
-    fn fill_encoded(&self, _parts: Vec<WireForm>) -> Result<(), TaskError> {
-        // The items have arrived before.
+    fn fill_encoded(&self, parts: Vec<WireForm>) -> Result<(), TaskError> {
+        self.check_count(&parts)?;
         self.close();
         Ok(())
     }
@@ -264,6 +269,7 @@ impl<T: Data> Output for Streaming<T> {
             reading: None,
             producer: None,
             is_paused: false,
+            is_local: false,
             consumer_end: None,
             producer_end: None,
         };
@@ -294,9 +300,13 @@ impl<T: Data> Output for Streaming<T> {
             // The error becomes the last object of the stream, even if the queue is full.
             inner.items.push_back(ObjectRef::failed(error));
         }
+        // If only the connection was lost, a paused method would keep its actor for ever.
+        inner.abandoned = true;
+        let credit = inner.due_credit();
         inner.closed = true;
         let reader = inner.take_reader();
         drop(inner);
+        credit.send();
         reader.wake();
     }
 
@@ -343,6 +353,27 @@ impl<T: Data> Output for Streaming<T> {
 ///
 /// The task runs ahead of its consumer. So if it reads a `Queue`, a drop loses the unread items. The drop ends the
 /// task's wait for objects or for that queue.
+///
+/// A method of an actor can stream, too. A method of an entity cannot:
+///
+/// ```compile_fail,E0080
+/// use actinic::prelude::*;
+///
+/// #[remote(entity)]
+/// struct Page(u32);
+///
+/// #[remote]
+/// impl Page {
+///     fn new(key: u32) -> Self {
+///         Self(key)
+///     }
+///
+///     fn lines(&self) -> impl Iterator<Item = u32> {
+///         0..self.0
+///     }
+/// }
+/// # fn main() {}
+/// ```
 pub struct ObjectRefStream<T> {
     inner: Arc<Mutex<Inner<T>>>,
     task: Option<Arc<dyn Task>>,

@@ -136,6 +136,7 @@ use crate::{
         task::{Task, TaskHead, TaskKind, TaskState},
         threads::leader::PollerState,
         wait_chain::core::Chains,
+        WireForm,
     },
     state::Batch,
     supervision::Exit,
@@ -589,12 +590,12 @@ impl CoreWorker {
             Err(error) => Some(error),
         };
         let Some(error) = refused else {
-            self.connect_stream(worker, &**task);
+            self.connect_stream(&**task);
             self.repeat_cancel(worker, task.head());
             return Effects::new();
         };
         let (ended, effects) = self.submitter.on_not_sent(lease, task.head().id);
-        if ended.is_some() {
+        if ended.is_some() && !self.runs_stream_here(task, &error) {
             task.fail(error);
         }
         effects
@@ -615,6 +616,7 @@ impl CoreWorker {
         if task.head().is_cancelled() {
             return Err(task.head().cancelled_error());
         }
+        self.submitter.streams.on_send(to, task);
         // The children of the task can depend on references within its arguments.
         let has_fingerprints = !self.is_driver && task.head().kind() == TaskKind::Function;
         self.export_with(to, has_fingerprints, |exporter| {
@@ -673,7 +675,7 @@ impl CoreWorker {
                     let _ = self.to_process(owner, &WorkerToWorker::Borrow(object));
                 }
                 ReferenceEffect::Unpin(object) => self.references.unpin(object),
-                ReferenceEffect::Forget(object) => self.objects.lineage.on_forgotten(object),
+                ReferenceEffect::Forget(object) => self.on_forgotten(object),
             }
         }
     }
@@ -690,6 +692,10 @@ impl CoreWorker {
         if self.is_gone() {
             // Checked after the insertion: `node_died` fails only the references that were inserted before it.
             self.references.on_value(wire.id, &Err(disconnected()));
+        } else if let Some(small) =
+            self.inherited_value(wire.id).filter(|value| !matches!(value, Ok(WireForm::Remote(_))))
+        {
+            self.references.on_value(wire.id, &small);
         } else if is_first {
             if let Err(error) = self.to_process(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
                 self.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));

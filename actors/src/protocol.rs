@@ -51,7 +51,7 @@ pub use self::{
     output::WorkerOutput,
     query::{CancelMode, DrainStep, Query, QueryResult, WorkReport},
     trace::TraceContext,
-    value::{Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
+    value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
 use self::{
     objects::{ObjectFigures, ObjectMessage, ObjectRequest, ObjectUpdate},
@@ -706,6 +706,8 @@ pub enum WorkerToWorker {
     ForceCancel(TaskId),
     /// The host of an actor is about to end, and has not started these calls. They can be sent to the next one.
     NotStarted(ActorId, Vec<TaskId>),
+    /// Precedes a result that refers to the object. Only for the owner of a function, which has the same executable.
+    Bequest(Box<Bequest>),
 }
 
 impl WorkerToWorker {
@@ -725,6 +727,7 @@ impl WorkerToWorker {
             Self::Object { outcome, .. } | Self::Orphan { outcome, .. } | Self::Item { outcome, .. } => {
                 std::slice::from_ref(outcome)
             }
+            Self::Bequest(bequest) => return bequest.values().collect(),
             Self::Recovered { outcome, .. } => return outcome.iter().flatten().collect(),
             _ => &[],
         };

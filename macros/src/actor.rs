@@ -265,11 +265,8 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     if let Some(inline) = arguments.find("inline").filter(|_| is_async) {
         return Err(Error::new_spanned(inline, "only a synchronous method can run inline"));
     }
-    if matches!(returned.kind, signature::Kind::Iter(_) | signature::Kind::Stream(_)) {
-        return Err(Error::new_spanned(
-            &function.sig.output,
-            "a method cannot stream: its state would be lent out; give a Vec, or push into a Queue",
-        ));
+    if let Some(option) = arguments.find("inline").or(arguments.find("event")).filter(|_| returned.streams()) {
+        return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
     }
     Ok(RemoteMethod {
         name: function.sig.ident.clone(),
@@ -348,6 +345,7 @@ fn creation(of: &Class, constructor: &Constructor, hook_names: &[(Ident, Vec<Att
                 type Handle = #handle;
                 const NAME: &'static str = ::std::concat!(::std::module_path!(), "::", #shown);
                 const IS_ENTITY: bool = <#handle>::__IS_ENTITY;
+                const HAS_ARBITER: bool = <#handle>::__HAS_ARBITER;
                 const IS_IN_PROCESS: bool = #is_in_process;
                 const HOOKS: ::actinic::__private::Hooks<Self> =
                     ::actinic::__private::Hooks { has_skipped_fields: <#handle>::__HAS_SKIPPED_FIELDS, ..#hooks };
@@ -540,6 +538,49 @@ fn call(class: &Class, method: &RemoteMethod) -> TokenStream {
     }
 }
 
+/// The future of an `async` or streaming method, which holds the lock of the state.
+fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
+    let RemoteMethod { name, params, returned, exclusive, is_async, .. } = method;
+    let names: Vec<_> = params.iter().map(|param| &param.name).collect();
+    let owner = &of.owner;
+    let wait = is_async.then(|| quote!(.await));
+    let called = quote!(#owner::#name(__state, #(#names),*) #wait);
+    let (guard, state) = match exclusive {
+        true => (quote!(mut __guard = __state.write_arc()), quote!(__guard.as_mut())),
+        false => (quote!(__guard = __state.read_arc()), quote!(__guard.as_ref())),
+    };
+    let lock = quote! {
+        fn __gone<T>() -> ::actinic::__private::Given<T> {
+            ::std::result::Result::Err("the actor's state is gone".into())
+        }
+        let #guard;
+        let ::std::option::Option::Some(__state) = #state else { return __gone(); };
+    };
+    let future = if returned.streams() {
+        let check = returned.fallible.then(|| quote!(?));
+        let all = match returned.is_stream() {
+            true => quote!(stream(::std::boxed::Box::pin(#called #check))),
+            false => quote!(iterator(::std::boxed::Box::new(#called #check))),
+        };
+        quote! {
+            ::actinic::__private::StreamSource::of_method(move |__yielder| async move {
+                #lock
+                let __all = __yielder.#all;
+                __all.await;
+                ::std::result::Result::Ok(())
+            })
+        }
+    } else {
+        let given = returned.given(&called);
+        let handle = &of.handle;
+        quote!(<#handle>::__send_unless_the_class_has_the_option_arbiter(async move { #lock #given }))
+    };
+    quote! {
+        let (#(#names,)*) = __params;
+        #future
+    }
+}
+
 fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
     let RemoteMethod { name, conditions, params, returned, exclusive, is_async, group, is_inline, is_event, .. } =
         method;
@@ -572,34 +613,15 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             ::actinic::__private::Body::Now(#given)
         }
     };
+    // A stream is suspended while it has no room.
+    let is_async = *is_async || returned.streams();
     let (run, run_shared) = match (is_async, exclusive) {
         (true, _) => (never.clone(), never.clone()),
         (false, true) => (now, never.clone()),
         (false, false) => (now.clone(), now),
     };
-    let start = if *is_async {
-        let given = returned.given(&quote!(#owner::#name(__state, #(#names),*).await));
-        let lock = if *exclusive {
-            quote! {
-                let mut __guard = __state.write_arc();
-                let ::std::option::Option::Some(__state) = __guard.as_mut() else { return __gone(); };
-            }
-        } else {
-            quote! {
-                let __guard = __state.read_arc();
-                let ::std::option::Option::Some(__state) = __guard.as_ref() else { return __gone(); };
-            }
-        };
-        quote! {
-            let (#(#names,)*) = __params;
-            ::std::boxed::Box::pin(async move {
-                fn __gone<T>() -> ::actinic::__private::Given<T> {
-                    ::std::result::Result::Err("the actor's state is gone".into())
-                }
-                #lock
-                #given
-            })
-        }
+    let start = if is_async {
+        future(of, method)
     } else {
         quote! {
             let _ = (__state, __params);
@@ -609,10 +631,16 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         }
     };
     let id = crate::function::known_id(&quote!(method_id));
+    let not_of_entity = returned.streams().then(|| {
+        let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
+        quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
+    });
     let clause = returned.data_clause(params);
     let (entry, refs) = (entry_name(of, method), returned.refs());
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
     quote! {
+        #not_of_entity
+
         #(#conditions)*
         #[allow(non_camel_case_types)]
         struct #marker;

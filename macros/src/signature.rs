@@ -278,6 +278,11 @@ impl Returned {
         }
     }
 
+    /// Whether the results are an iterator or an asynchronous stream.
+    pub(crate) fn streams(&self) -> bool {
+        matches!(self.kind, Kind::Iter(_) | Kind::Stream(_))
+    }
+
     /// Whether the results are an asynchronous stream.
     pub(crate) fn is_stream(&self) -> bool {
         matches!(self.kind, Kind::Stream(_))

@@ -127,8 +127,8 @@ impl<M: Method> Invoke for MethodCall<M> {
     }
 
     fn function() -> Option<FunctionId> {
-        // The call never leaves this process, but it may be logged.
-        Some(M::id())
+        // The call never leaves this process, but it may be logged. The effect of a stream depends on its reader, so it needs a checkpoint.
+        (!M::Out::IS_STREAM).then(M::id)
     }
 
     fn pass_to_actor(cell: &Arc<TaskCell<Self>>) {

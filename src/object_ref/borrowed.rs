@@ -6,18 +6,22 @@
 use std::{
     any::Any,
     collections::BTreeSet,
+    future::poll_fn,
     sync::{
         atomic::{AtomicBool, Ordering},
         Arc,
     },
+    task::Poll,
 };
 
 use actinic_actors::{
     core_worker::CoreWorker,
+    data::codec::{AnyRef, Encoded, Parts},
     error::TaskError,
     protocol::{CancelMode, Query, QueryResult},
     runtime::{
-        references::BorrowedRef,
+        context,
+        references::{BorrowedRef, OwnedRef},
         slot::{Latch, ResultSlot, Stored, Waiter, WaiterKey},
         task::{Object, Task},
         RemoteObject, WireForm,
@@ -27,7 +31,7 @@ use actinic_gcs::ObjectId;
 
 use crate::{
     data::Data,
-    object_ref::{encoded, remote, ObjectRef, TypedObject},
+    object_ref::{encoded, remote, ObjectCell, ObjectRef, TypedObject},
 };
 
 /// Converts a received value.
@@ -164,6 +168,39 @@ impl<T: Data> TypedObject<T> for BorrowedObject<T> {
     fn slot(&self) -> &ResultSlot<T> {
         &self.slot
     }
+}
+
+/// Copies an object of another process into one of the current actor's process, which also inherits the objects within it. The copy
+/// has no type: see [`retyped`]. `None` if the actor cannot outlive the object, or if the copy fails.
+pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
+    let borrowed = reference.downcast::<BorrowedRef>().ok()?;
+    let core = CoreWorker::from_port(borrowed.core()?)?;
+    if core.owner_of_hosted(context::current_task()?.head().actor()) == Some(borrowed.wire().owner) {
+        return None;
+    }
+    let original = BorrowedObject::<()>::new(borrowed);
+    until_ready(&original).await;
+    let mut value = original.encoded()?.ok()?;
+    let node = context::with_thread(|thread| thread.node.clone()).ok()?;
+    let (_, id) = context::next_put(&node);
+    if let WireForm::Remote(large) = &value {
+        let fetching = large.fetch();
+        until_ready(&*fetching).await;
+        let Parts { meta, buffers, refs } = fetching.parts()?.ok()?;
+        value = core.objects.put(&node, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
+    }
+    core.inherit(&value);
+    Some(ObjectRef::<()>::of(ObjectCell::filled(id, Ok(came(value)))).to_any())
+}
+
+/// A typed reference to a copy of [`take_over`], within its process.
+pub(crate) fn retyped<T: Data>(copy: &AnyRef) -> Option<ObjectRef<T>> {
+    let object = &copy.downcast_ref::<OwnedRef>()?.object;
+    Some(ObjectRef::of(ObjectCell::filled(object.id(), object.encoded()?.map(came))))
+}
+
+async fn until_ready(object: &dyn Object) {
+    poll_fn(|cx| object.register(Waiter::Waker(cx.waker().clone())).map_or(Poll::Ready(()), |_| Poll::Pending)).await;
 }
 
 /// Requests the value of an object of another process, without waiting for it.

@@ -1,9 +1,9 @@
 //! The two ends of a stream with a task in another process. The core worker carries items and credits between them.
 
-use std::{sync::Arc, task::Poll};
+use std::{any::type_name, sync::Arc, task::Poll};
 
 use actinic_actors::{
-    error::TaskError,
+    error::{TaskError, TaskErrorKind},
     protocol::StreamCredit,
     runtime::{
         slot::Stored,
@@ -16,9 +16,9 @@ use futures::future::poll_fn;
 
 use super::{wake, Inner, Streaming};
 use crate::{
-    data::Data,
+    data::{local::Local, Data},
     object_ref::borrowed::came,
-    object_ref::{ObjectCell, ObjectRef},
+    object_ref::{decode, ObjectCell, ObjectRef},
 };
 
 /// The end in the process of the consumer.
@@ -34,8 +34,8 @@ pub(super) struct ProducerEnd {
     /// `None` before the first credit.
     send: Option<SendItem>,
     limit: u32,
-    /// The result of the task for its owner.
-    done: Arc<ObjectCell<()>>,
+    /// The result of the task for its owner: the number of items.
+    done: Arc<ObjectCell<u32>>,
 }
 
 /// A credit that is sent without the lock.
@@ -98,8 +98,21 @@ impl<T: Data> Streaming<T> {
     pub(super) fn finish(&self, result: Result<(), TaskError>) {
         let done = self.inner.lock().producer_end.as_ref().map(|end| end.done.clone());
         if let Some(done) = done {
-            done.fill(result.map(Stored::Live));
+            let count = self.inner.lock().delivered;
+            done.fill(result.map(|()| Stored::Live(count)));
         }
+    }
+
+    /// Fails unless all items have arrived. A repeated call can get a saved answer without them.
+    pub(super) fn check_count(&self, results: &[WireForm]) -> Result<(), TaskError> {
+        let delivered = self.inner.lock().delivered;
+        if matches!(results, [WireForm::Inline(count)] if decode::<u32>(count)? == delivered)
+            || self.inner.lock().is_over()
+        {
+            return Ok(());
+        }
+        let reason = format!("the items after the first {delivered} were lost with it");
+        Err(TaskErrorKind::WorkerLost { task: "a stream".to_owned(), node: String::new(), reason }.into())
     }
 }
 
@@ -111,6 +124,15 @@ impl<T: Data> RemoteStream for Streaming<T> {
         inner.consumer_end = Some(ConsumerEnd { send: send.clone(), room, limit });
         // Under the lock, since the first credit says where this attempt continues.
         send(StreamCredit { delivered, limit, is_over: inner.is_over() });
+    }
+
+    fn mark_local(&self) {
+        self.inner.lock().is_local = true;
+    }
+
+    fn is_local(&self) -> bool {
+        // Where the type shows a `Local` or a `LocalOnce`, no attempt at a worker is needed to find it.
+        self.inner.lock().is_local || type_name::<T>().contains(type_name::<Local<()>>().trim_end_matches("<()>"))
     }
 
     fn on_item(&self, index: u32, value: WireForm) {

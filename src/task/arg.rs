@@ -132,6 +132,13 @@ impl<T: Data> Arg<T> {
     }
 
     fn export(&self, exporter: &dyn TaskEncoder) -> Result<WireArg, TaskError> {
+        let mut edges = Vec::new();
+        self.each(&mut |object| edges.extend(exporter.dependency(&object)));
+        match self {
+            _ if edges.is_empty() => {}
+            Self::Gather(_) => return edges.into_iter().collect::<Result<_, _>>().map(WireArg::Gather),
+            _ => return edges.remove(0).map(WireArg::Value),
+        }
         Ok(WireArg::Value(match self {
             Self::Value(value) => exporter.value(encode(value)?.into())?,
             Self::Received(encoded) => exporter.value(Parts::from(encoded.clone()).into())?,

@@ -92,7 +92,7 @@ pub struct FunctionCall<F>(PhantomData<fn() -> F>);
 impl<F: Function> Invoke for FunctionCall<F> {
     type Args = F::Args;
     type Out = F::Out;
-    const CAN_LEAVE: bool = !F::Out::IS_STREAM;
+    const CAN_LEAVE: bool = true;
     const IS_ASYNC: bool = F::IS_ASYNC;
 
     fn execute(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>) {
@@ -137,8 +137,9 @@ impl<F: Function> Invoke for FunctionCall<F> {
     }
 
     fn can_leave(cell: &TaskCell<Self>) -> bool {
-        // An ordinary streaming task stays with its consumer. At a worker it would keep a process while it is paused.
-        Self::CAN_LEAVE || cell.head.options.as_ref().is_some_and(|options| !options.is_plain())
+        // Only a lease can meet another demand than the default one.
+        !cell.stream().is_some_and(|stream| stream.is_local())
+            || cell.head.options.as_ref().is_some_and(|options| !options.is_plain())
     }
 
     fn help(cell: Arc<TaskCell<Self>>, node: &Arc<Engine>) -> bool {

@@ -240,7 +240,9 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The values of the arguments. They are cloned if the call may run again. `None` if they were dropped by a shutdown.
     pub(crate) fn params(&self) -> Option<Result<<K::Args as ArgSet>::Params, TaskError>> {
-        let args = match K::may_retry(self, None) {
+        // A child that runs beside its parent may be returned meanwhile, and its heir needs the call.
+        let may_be_returned = || self.head.call_hash().is_some() && self.head.grant().is_some();
+        let args = match K::may_retry(self, None) || may_be_returned() {
             true => Args::Shared(self.shared_args()?),
             false => self.args.lock().take()?,
         };
@@ -371,6 +373,11 @@ impl<K: Invoke> TaskCell<K> {
         node: &Arc<Engine>,
         future: BoxFuture<'static, Given<<K::Out as Output>::Value>>,
     ) -> Result<(), TaskError> {
+        // A method runs even if its stream is dropped, since it may change the state of its actor.
+        let future = match K::Out::IS_STREAM && self.head.kind() != TaskKind::Function {
+            true => Box::pin(std::future::ready(future.await)),
+            false => future,
+        };
         let mut filled = pin!(async {
             match future.await {
                 Ok(_) if self.head.is_overruled() => Err(self.head.cancelled_error()),
@@ -611,7 +618,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn is_abandoned(&self) -> bool {
-        K::is_actor_ended(self) || (self.head().kind() == TaskKind::Function && self.out.is_over())
+        K::is_actor_ended(self) || self.out.is_over()
     }
 
     fn local_actor(&self) -> Option<Arc<dyn AnyActor>> {

@@ -22,7 +22,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::presence::Presence;
-use crate::{self as actinic, data::Data, error::TaskError, object_ref::ObjectRef, runtime::Cancel, Handle};
+use crate::{
+    self as actinic,
+    data::Data,
+    error::TaskError,
+    object_ref::{borrowed, ObjectRef},
+    runtime::Cancel,
+    Handle,
+};
 
 /// The number of cancelled `put` calls that a queue remembers if they have added their item.
 const UNANSWERED_MAX: usize = 4_096;
@@ -49,7 +56,7 @@ actinic_actors::debug_as_sentence!(QueueError);
 /// An item in the queue's actor. Only the users of the queue know its type.
 #[derive(Clone, Serialize, Deserialize)]
 enum Item {
-    /// An object of the process that has put the item.
+    /// An object of the process that has put the item, or its copy in that of the queue.
     Object(ItemRef),
     /// An encoded small value. It stays in the queue when that process ends.
     Value(Bytes),
@@ -68,6 +75,12 @@ impl Item {
             }
         }
         Ok(Self::Object(ItemRef(actinic::put(value)?.to_any())))
+    }
+
+    /// The item in a form that outlives its producer.
+    async fn taken_over(self) -> Self {
+        let Self::Object(ItemRef(object)) = &self else { return self };
+        borrowed::take_over(object.clone()).await.map_or(self, |copy| Self::Object(ItemRef(copy)))
     }
 }
 
@@ -179,6 +192,8 @@ impl Drop for Ticket<'_> {
 #[remote]
 struct QueueActor {
     state: Mutex<QueueState>,
+    /// Keeps the order of `put` calls while their items are copied.
+    arrivals: tokio::sync::Mutex<()>,
 }
 
 impl Serialize for QueueActor {
@@ -189,7 +204,7 @@ impl Serialize for QueueActor {
 
 impl<'de> Deserialize<'de> for QueueActor {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { state: Mutex::new(QueueState::deserialize(deserializer)?) })
+        Ok(Self { state: Mutex::new(QueueState::deserialize(deserializer)?), arrivals: Default::default() })
     }
 }
 
@@ -211,11 +226,14 @@ impl QueueActor {
 #[remote]
 impl QueueActor {
     fn new(bound: usize) -> Self {
-        Self { state: Mutex::new(QueueState { bound, ..QueueState::default() }) }
+        Self { state: Mutex::new(QueueState { bound, ..QueueState::default() }), arrivals: Default::default() }
     }
 
     async fn put(&self, item: Item, timeout: Option<Duration>) -> bool {
+        let turn = self.arrivals.lock().await;
+        let item = item.taken_over().await;
         let (mut ticket, woken) = self.enqueue(|waiting, number, wake| _ = waiting.puts.insert(number, (item, wake)));
+        drop(turn);
         ticket.put = context::current_task().map(|call| call.head().id);
         wait_at_most(woken, timeout).await;
         ticket.put = None;
@@ -225,6 +243,7 @@ impl QueueActor {
 
     /// Completes a cancelled `put` without a wait. Returns whether its item is in the queue.
     async fn complete_put(&self, cancelled: TaskId, item: Item) -> bool {
+        let item = item.taken_over().await;
         let mut state = self.state.lock();
         if let Some(at) = state.unanswered.iter().position(|call| *call == cancelled) {
             state.unanswered.remove(at);
@@ -321,7 +340,7 @@ impl<T: Data> Drop for Operation<'_, T> {
 ///
 /// On a cluster, the queue is an actor on any node, and is lost with its worker.
 ///
-/// The process that has put an item over 100 KiB owns it, and the item is lost with that process.
+/// An accepted item outlives the process that has put it, with the ready objects to which it refers.
 ///
 /// A cancelled producer can still put items while there is room, so check [`is_cancelled`](crate::is_cancelled) in its loop.
 ///
@@ -356,8 +375,6 @@ impl<T: Data> Queue<T> {
     }
 
     /// Adds an item. Waits for room.
-    ///
-    /// On a cluster, an item that contains references or exceeds 100 KiB is lost with the process that has put it.
     ///
     /// # Errors
     /// If the actor of the queue has ended.
@@ -466,7 +483,9 @@ impl<T: Data> Queue<T> {
     }
 
     fn object(item: ItemRef) -> Result<ObjectRef<T>, TaskError> {
-        ObjectRef::<T>::from_any(item.0).map_err(|why| TaskErrorKind::codec("a queue's item", why.to_owned()))
+        ObjectRef::<T>::from_any(item.0.clone())
+            .or_else(|why| borrowed::retyped(&item.0).ok_or(why))
+            .map_err(|why| TaskErrorKind::codec("a queue's item", why.to_owned()))
     }
 
     fn decode(encoded: &[u8]) -> Result<T, QueueError> {

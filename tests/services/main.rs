@@ -24,6 +24,8 @@ mod held_resources;
 mod hook_order;
 mod inline;
 mod life_races;
+#[path = "../rules/lives/durable.rs"]
+mod lives;
 mod message_order;
 mod model;
 #[cfg(target_os = "linux")]

@@ -571,6 +571,7 @@ impl RemoteActor {
 
     /// The actor is about to move.
     pub(super) fn on_moving(&self, managing_node: NodeId, round: u32) {
+        self.placement.lock().may_have_moved = true;
         let mut inner = self.inner.lock();
         inner.core.on_place(ActorStatus::Moving { managing_node, round }, &mut Vec::new());
         self.report_pause(inner);

@@ -427,6 +427,7 @@ impl CoreWorker {
         let frame = WorkerToWorker::Call(actor.id(), run);
         let sent = self.to_process_soon(to, &frame, at_once);
         sent.map_err(|error| super::serialize::not_sent(task.head().name(), error))?;
+        self.connect_stream(&**task);
         self.repeat_cancel(to, task.head());
         if releases_args {
             task.release_args();

@@ -129,6 +129,7 @@ impl CoreWorker {
             WorkerToWorker::Query { number, query } => self.answer_query(from, number, query),
             WorkerToWorker::QueryResult { number, result } => self.query_answered(from, number, result),
             WorkerToWorker::Object { id, outcome } => self.on_object(from, id, outcome),
+            WorkerToWorker::Bequest(bequest) => self.on_bequest(from, *bequest),
             WorkerToWorker::FetchOrphan(object) => self.recover_orphan_for(from, object),
             WorkerToWorker::Orphan { id, outcome } => self.on_orphan(from, id, outcome),
             WorkerToWorker::Recover { stored, object } => self.recover_for(from, object, stored),
@@ -230,11 +231,14 @@ impl CoreWorker {
     /// Stores the results of a task or call of this process.
     pub(super) fn store_results(self: &Arc<Self>, results: TaskResults) {
         let TaskResults { from, task, outcomes } = results;
-        let new_refs = self.new_refs(&outcomes);
+        let new_refs = self.new_refs(&outcomes, task.as_ref().map(|task| task.head().id));
         // The references in a result are imported even if the task is no longer awaited, so that they are released.
         let outcomes: Vec<_> =
             outcomes.into_iter().map(|outcome| outcome.map(|value| self.import(from, value))).collect();
         if let (Some(task), Some(node)) = (task, self.engine()) {
+            if matches!(&outcomes[..], [Err(error)] if self.runs_stream_here(&task, error)) {
+                return;
+            }
             for outcome in &outcomes {
                 if let Ok(WireForm::Remote(object)) = outcome {
                     node.observer.on_object_made(object.locator().object, task.head().name().to_owned());
@@ -243,7 +247,7 @@ impl CoreWorker {
             let entered = self.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
             task.settle(&node, outcomes);
             if let Some(task) = entered {
-                self.on_worker_thread(move |core| core.encode_recipe(&task));
+                self.on_worker_thread(move |core| core.encode_recipe(&task, from));
             }
         }
     }
@@ -313,6 +317,7 @@ impl CoreWorker {
         self.carry_out_refs(ref_effects);
         self.queries.on_lost(|_, to| to == process);
         self.actors.on_process_died(process);
+        self.forget_unreceived(process);
         let owner_died = |object: ObjectId| -> TaskError {
             TaskErrorKind::OwnerDied { object: object.to_string(), reason: reason.to_owned() }.into()
         };
@@ -323,7 +328,7 @@ impl CoreWorker {
             self.recover_orphan(object, None, reason.to_owned(), Box::new(then));
         }
         // No process reads their results. A worker that has lent objects could otherwise run them for ever.
-        for task in self.receiver.take_tasks(process) {
+        for task in self.receiver.take_tasks(process).into_iter().chain(self.receiver.streams_of(process)) {
             cancel::cancel(&task);
         }
         self.submitter.wake();

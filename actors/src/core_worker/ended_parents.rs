@@ -79,6 +79,7 @@ impl CoreWorker {
     pub fn cancel_children_of(self: &Arc<Self>, task: TaskId) {
         for worker in self.ended_parents.take_workers(task) {
             self.cancel_lineage(task);
+            self.cancel_inherited_from(task);
             let _ = self.to_process(worker, &WorkerToWorker::Cancel(task));
         }
     }

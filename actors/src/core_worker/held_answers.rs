@@ -16,7 +16,7 @@ use crate::{
     error::TaskErrorKind,
     net::frame::decode,
     protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
-    runtime::task::TaskState,
+    runtime::{cancel, task::TaskState},
 };
 
 /// Larger results are not saved with a checkpoint.
@@ -98,7 +98,13 @@ impl CoreWorker {
     /// call, so that it must run. Otherwise the caller gets the results of the first run, now or when it ends.
     pub(super) fn repeat_answer(self: &Arc<Self>, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
         // A call runs first and is held later. It may pass from one to the other between these two checks.
-        let runs = self.receiver.task(call, ReplyTo::Call(actor)).is_some();
+        let running = self.receiver.task(call, ReplyTo::Call(actor));
+        if let Some(streaming) = running.as_ref().filter(|call| call.stream().is_some()) {
+            // Items may be lost with the connection, and the method cannot yield them again.
+            cancel::cancel(streaming);
+            return true;
+        }
+        let runs = running.is_some();
         let Some(is_held) = self.hosted.is_held(actor, call) else { return false };
         if runs || is_held {
             return true;

@@ -16,17 +16,23 @@
 //!   others, such as values of `put`.
 //! - References within arguments do not keep their objects. If such an object is freed, the task cannot run again.
 //! - The [`core`] decides what runs, and in which order. [`Recomputation`] is the task that runs.
-//! - A task also runs again if its result refers to objects of a lost owner ([`orphans`]).
+//! - Items of streams ([`items`]) and results of methods ([`calls`]) are computed again only for a reader, so recipes keep them.
+//! - A returned object outlives its owner at its heir ([`inheritance`]). If the heir has lost it, too, the task that has returned it
+//!   runs again ([`orphans`]).
 //!
 //! Invariant: no value is dropped and no callback runs while the lock is held, since both can free other results.
 
+mod calls;
 pub mod core;
 pub(super) mod fingerprints;
+mod inheritance;
+mod items;
 mod lost_arguments;
 mod orphans;
 mod pairing;
 mod recipe;
 mod recomputation;
+mod resubmission;
 
 use std::{
     cell::RefCell,
@@ -41,8 +47,11 @@ use actinic_gcs::{NodeId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
+pub(super) use self::recomputation::first_run_of;
 use self::{
+    calls::RepeatableCall,
     core::{Effects, LineageCore, LineageEffect},
+    inheritance::Inheritance,
     orphans::{loss_of_owner, NewRefs, OnRerun, Orphans},
     recipe::{Draft, Recipe},
     recomputation::Recomputation,
@@ -71,6 +80,8 @@ struct Existing {
     object: Weak<RemoteObject>,
     /// The function of its task.
     task: &'static str,
+    /// Whether it is an item of a stream or the result of a method.
+    is_on_demand: bool,
 }
 
 type Results = FxHashMap<ObjectId, Existing>;
@@ -102,6 +113,7 @@ pub struct Lineage {
     state: Mutex<State>,
     requested: Mutex<BTreeMap<StoredId, Requested>>,
     orphans: Orphans,
+    inheritance: Inheritance,
     /// Whether lost objects of this process are never computed again.
     is_off: AtomicBool,
     /// Whether a node was lost since the last search for lost results.
@@ -118,6 +130,7 @@ impl Lineage {
             state,
             requested: Mutex::default(),
             orphans: Orphans::default(),
+            inheritance: Inheritance::default(),
             is_off: AtomicBool::new(false),
             has_new_loss: AtomicBool::new(false),
             has_had_loss: AtomicBool::new(false),
@@ -130,15 +143,10 @@ impl Lineage {
         self.has_had_loss.store(true, Ordering::Release);
     }
 
-    /// This process has no reference to an object of another one any more.
-    pub(super) fn on_forgotten(&self, object: ObjectId) {
-        self.orphans.forget(object);
-    }
-
     /// Enters the large results of a task.
     fn enter(self: &Arc<Self>, task: &dyn Task, results: &[&Arc<RemoteObject>]) {
         let mut state = self.state.lock();
-        results.iter().for_each(|result| state.count(self, result, task.head().function()));
+        results.iter().for_each(|result| state.count(self, result, task));
     }
 
     /// A result was freed.
@@ -158,11 +166,13 @@ impl Lineage {
 
 impl State {
     /// Counts an existing result until it is freed.
-    fn count(&mut self, lineage: &Arc<Lineage>, result: &Arc<RemoteObject>, task: &'static str) {
+    fn count(&mut self, lineage: &Arc<Lineage>, result: &Arc<RemoteObject>, task: &dyn Task) {
         let object = result.locator().object;
         if result.keep_until_freed(|| Box::new(CountedResult { lineage: lineage.clone(), object })) {
             self.core.on_stored(object.task);
-            self.results.insert(object, Existing { object: Arc::downgrade(result), task });
+            let is_on_demand = task.stream().is_some() || task.head().kind() != TaskKind::Function;
+            let existing = Existing { object: Arc::downgrade(result), task: task.head().function(), is_on_demand };
+            self.results.insert(object, existing);
         }
     }
 
@@ -267,21 +277,37 @@ impl CoreWorker {
         if head.keeps_args() || (results.is_empty() && !is_origin) {
             return false;
         }
-        let max_retries = head.options.as_ref().and_then(|options| options.max_retries);
-        let refused = match (head.kind(), max_retries) {
-            (TaskKind::Function, Some(0)) => "its task has `max_retries(0)`",
-            (TaskKind::Function, _) if head.is_cancelled() => CANCELLED,
-            (TaskKind::Function, _) => {
-                head.keep_args();
-                self.objects.lineage.enter(task, &results);
-                return true;
-            }
-            _ => "a call of an actor does not run again",
+        let needs_recipe = self.enter_results(task, &results);
+        if needs_recipe {
+            head.keep_args();
+        }
+        needs_recipe
+    }
+
+    /// As [`CoreWorker::enter_lineage`], for an item of a stream.
+    pub(super) fn enter_item(self: &Arc<Self>, task: &dyn Task, item: &WireForm) -> bool {
+        let WireForm::Remote(item) = item else { return false };
+        let is_entered =
+            item.is_held() && !task.head().keeps_args() && !self.objects.lineage.is_off.load(Ordering::Relaxed);
+        is_entered
+            && self.enter_results(task, &[item])
+            && self.objects.lineage.state.lock().core.awaits_recipe(task.head().id)
+    }
+
+    /// Returns whether the task can run again.
+    fn enter_results(self: &Arc<Self>, task: &dyn Task, results: &[&Arc<RemoteObject>]) -> bool {
+        self.objects.lineage.enter(task, results);
+        let head = task.head();
+        let has_retries = |actor| self.actors.find(actor).is_some_and(|actor| actor.wire().max_task_retries > 0);
+        let refused = match (head.kind(), head.options.as_ref().and_then(|options| options.max_retries)) {
+            (_, Some(0)) => "its task has `max_retries(0)`",
+            _ if head.is_cancelled() => CANCELLED,
+            (TaskKind::Function, _) => return true,
+            _ if task.stream().is_some() => "a streaming method does not run again for its items",
+            (TaskKind::Method(actor), _) if has_retries(actor) => return true,
+            _ => "a call runs again only with `max_task_retries`, while its caller has a handle",
         };
-        self.objects.lineage.enter(task, &results);
-        self.with_lineage(|state, _, effects| {
-            state.core.on_recipe(head.id, Err(refused.to_owned()), &|_| None, effects);
-        });
+        self.with_lineage(|state, _, effects| state.core.drop_recipe(head.id, refused, effects));
         false
     }
 
@@ -290,11 +316,13 @@ impl CoreWorker {
         self.with_lineage(|state, _, effects| state.core.drop_recipe(task, CANCELLED, effects));
     }
 
-    /// Encodes what a task needs to run again. This runs user code.
-    pub(super) fn encode_recipe(self: &Arc<Self>, task: &Arc<dyn Task>) {
+    /// Encodes what a task needs to run again, which has run at `worker`. This runs user code.
+    pub(super) fn encode_recipe(self: &Arc<Self>, task: &Arc<dyn Task>, worker: ProcessId) {
         let head = task.head();
-        let draft = if head.state() == TaskState::Done {
-            let draft = Draft::of(task);
+        let draft = if task.stream().is_some() {
+            Draft::of(task, None)
+        } else if head.state() == TaskState::Done {
+            let draft = Draft::of(task, RepeatableCall::of(self, head, worker));
             task.release_args();
             draft
         } else {
@@ -303,7 +331,10 @@ impl CoreWorker {
         self.with_lineage(|State { core, results, .. }, finder, effects| {
             let (recipe, unused) = match draft {
                 Ok(draft) => {
-                    let (recipe, unused) = draft.complete(|task| core.can_run_again(task));
+                    let (recipe, unused) = draft.complete(|object| {
+                        core.can_run_again(object.task)
+                            && results.get(&object).is_none_or(|result| !result.is_on_demand)
+                    });
                     (Ok(recipe), Some(unused))
                 }
                 Err(reason) => (Err(reason), None),
@@ -339,6 +370,9 @@ impl CoreWorker {
     }
 
     fn recover_own(self: &Arc<Self>, object: ObjectId, stored: StoredId, then: OnRecovered) {
+        if let Some(Ok(WireForm::Remote(inherited))) = self.inherited_value(object) {
+            return self.recover_inherited(object, &inherited, stored, then);
+        }
         let current = self.objects.lineage.state.lock().results.get(&object).and_then(|result| result.object.upgrade());
         match current.as_ref().map(RemoteObject::latest) {
             // It was recovered already.
@@ -358,7 +392,7 @@ impl CoreWorker {
             if self.objects.lineage.has_new_loss.swap(false, Ordering::AcqRel) {
                 let find = |object| finder.find(results, object);
                 for (object, result) in &*results {
-                    if result.object.strong_count() > 0 && find(*object).is_none() {
+                    if !result.is_on_demand && result.object.strong_count() > 0 && find(*object).is_none() {
                         let _ = core.on_lost(object.task, &find, effects);
                     }
                 }
@@ -367,7 +401,7 @@ impl CoreWorker {
         if let Some(then) = then {
             let error = self.objects.lineage.state.lock().lost(
                 (object, stored.node),
-                "its owner has no lineage for it: it was stored with put, is an item of a stream, or max_lineage_bytes is 0",
+                "its owner has no lineage for it: it was stored with put, or max_lineage_bytes is 0",
             );
             then(Err(error));
         }
@@ -452,6 +486,7 @@ impl CoreWorker {
 
     /// A task has run again.
     fn on_recomputed(self: &Arc<Self>, task: &dyn Task, results: &[(ObjectId, WireForm)]) {
+        let id = first_run_of(task);
         let (mut waiting, mut reruns) = (Vec::new(), Vec::new());
         self.with_lineage(|state, finder, effects| {
             let mut replaced = Vec::new();
@@ -464,21 +499,27 @@ impl CoreWorker {
                     }
                     (Some(former), _) => replaced.push((None, former)),
                     // It is needed for another result only.
-                    (None, WireForm::Remote(remote)) => {
-                        state.count(&self.objects.lineage, remote, task.head().function())
-                    }
+                    (None, WireForm::Remote(remote)) => state.count(&self.objects.lineage, remote, task),
                     (None, WireForm::Inline(_)) => {}
                 }
             }
-            state.core.on_recomputed(task.head().id, results, effects);
-            waiting = state.waiting.remove(&task.head().id).unwrap_or_default();
-            reruns = state.reruns.remove(&task.head().id).unwrap_or_default();
+            state.core.on_recomputed(id, results, effects);
+            waiting = state.waiting.remove(&id).unwrap_or_default();
+            reruns = state.reruns.remove(&id).unwrap_or_default();
             replaced
         });
         reruns.into_iter().for_each(|then| then(Ok(results.iter().map(|(_, form)| form.clone()).collect())));
         for ((object, _), then) in waiting {
             let result = results.iter().find(|(result, _)| *result == object);
-            then(Ok(result.map(|(_, form)| form.clone())));
+            let current = || self.objects.lineage.state.lock().results.get(&object)?.object.upgrade();
+            match (result, current().map(|current| current.latest())) {
+                (Some((_, form)), _) => then(Ok(Some(form.clone()))),
+                // An item that was lost during this run.
+                (None, Some(WireForm::Remote(lost))) if task.stream().is_some() => {
+                    self.recover_own(object, lost.locator().stored, then);
+                }
+                (None, _) => then(Ok(None)),
+            }
         }
     }
 

@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use actinic_gcs::{NodeId, ObjectId};
+use actinic_gcs::{NodeId, ObjectId, TaskId};
 
 use crate::protocol::{DeadProcesses, ProcessId};
 
@@ -233,6 +233,13 @@ impl ReferenceCounter {
     #[must_use]
     pub fn has_entry(&self, object: ObjectId) -> bool {
         self.entries.contains_key(&object)
+    }
+
+    /// Whether `to` has a reference from this process to a result of the task.
+    #[must_use]
+    pub fn has_lent_result(&self, task: TaskId, to: ProcessId) -> bool {
+        let mut results = self.entries.range(ObjectId::of_return(task, 0)..ObjectId::of_put(task, 0));
+        results.any(|(_, entry)| entry.children.contains_key(&to))
     }
 
     /// The parent, unless it is the owner.

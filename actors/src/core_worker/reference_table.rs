@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use actinic_gcs::{NodeId, ObjectId};
+use actinic_gcs::{NodeId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
@@ -128,6 +128,10 @@ impl ReferenceTable {
         self.counter.lock().has_entry(object)
     }
 
+    pub(super) fn has_lent_result(&self, task: TaskId, to: ProcessId) -> bool {
+        self.counter.lock().has_lent_result(task, to)
+    }
+
     /// The process that has sent the reference, unless that is the owner or was lost.
     pub(super) fn lender_of(&self, object: ObjectId) -> Option<ProcessId> {
         self.counter.lock().lender_of(object)
@@ -234,7 +238,7 @@ impl ReferenceTable {
 
 #[cfg(test)]
 mod tests {
-    use actinic_gcs::{TaskId, WorkerId};
+    use actinic_gcs::WorkerId;
 
     use super::*;
     use crate::runtime::{slot::Waiter, slot::WaiterKey};

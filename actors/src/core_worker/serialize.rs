@@ -63,6 +63,10 @@ fn cannot_leave(reference: &(dyn Any + Send + Sync)) -> TaskError {
 }
 
 impl TaskEncoder for PeerEncoder<'_> {
+    fn receiver(&self) -> Option<ProcessId> {
+        Some(self.to)
+    }
+
     fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
         match value {
             WireForm::Inline(Parts { meta, buffers, refs }) => {
@@ -264,14 +268,29 @@ impl CoreWorker {
             Some((object, typed)) => Arc::new(OwnedRef { object, typed }),
             None => BorrowedRef::new(wire, Arc::<Self>::downgrade(self)),
         };
+        self.on_reference_received(from, wire);
         self.carry_out_refs(effects);
         received
     }
 
     /// Encodes the result of another process's task. That process owns the result and holds it from now on.
-    pub(super) fn outcome(self: &Arc<Self>, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
-        let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
-        self.export_with(to, true, |exporter| match encoded {
+    /// If the task is a `function`, that process also inherits the objects to which the result refers.
+    pub(super) fn outcome(
+        self: &Arc<Self>,
+        object: &Arc<dyn Object>,
+        to: ProcessId,
+        function: Option<TaskId>,
+    ) -> Result<WireValue, TaskError> {
+        let value = self.give(object.encoded().unwrap_or_else(|| Err(super::disconnected()))?, to)?;
+        if let Some(task) = function.filter(|_| value.refs.len() > value.actors.len()) {
+            self.bequeath(to, task, &value);
+        }
+        Ok(value)
+    }
+
+    /// Encodes a value for a process that is to hold it.
+    pub(super) fn give(self: &Arc<Self>, value: WireForm, to: ProcessId) -> Result<WireValue, TaskError> {
+        self.export_with(to, true, |exporter| match value {
             WireForm::Remote(remote) => exporter.remote(&remote, || remote.pass(to)),
             here => exporter.value(here),
         })

@@ -7,38 +7,95 @@
 //!        ◄───── Done ──────
 //! ```
 //!
+//! A streaming method uses `Call` and `Answer` instead of `Run` and `Done`.
+//!
 //! Invariant: the owner accepts an item only at the end of its stream, so the consumer gets each item once.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use actinic_gcs::TaskId;
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
-use super::{disconnected, serialize::not_sent, CoreWorker};
+use super::{disconnected, lineage, serialize::not_sent, CoreWorker};
 use crate::{
+    error::{TaskError, TaskErrorKind},
     protocol::{ProcessId, StreamCredit, WireOutcome, WorkerToWorker},
-    runtime::task::{Object, Task},
+    runtime::task::{Object, Task, TaskKind, TaskState},
 };
 
+/// The latest attempt of a streaming task.
+#[derive(Clone)]
+struct SentStream {
+    worker: ProcessId,
+    task: Weak<dyn Task>,
+}
+
+/// The streaming tasks and calls that this process has sent to others.
+#[derive(Default)]
+pub(super) struct SentStreams(Mutex<FxHashMap<TaskId, SentStream>>);
+
+impl SentStreams {
+    /// A task is about to be sent. If it returns a stream, the credits go to this worker from now on.
+    pub(super) fn on_send(&self, worker: ProcessId, task: &Arc<dyn Task>) {
+        if task.stream().is_none() {
+            return;
+        }
+        let mut all = self.0.lock();
+        if all.len() == all.capacity() {
+            all.retain(|_, sent| sent.task.strong_count() > 0);
+        }
+        all.insert(task.head().id, SentStream { worker, task: Arc::downgrade(task) });
+    }
+
+    fn worker_of(&self, task: TaskId) -> Option<ProcessId> {
+        Some(self.0.lock().get(&task)?.worker)
+    }
+
+    /// The task with the worker of its latest attempt, unless it has ended.
+    pub(super) fn unfinished(&self, task: TaskId) -> Option<(ProcessId, Arc<dyn Task>)> {
+        let sent = self.0.lock().get(&task).cloned()?;
+        Some((sent.worker, sent.task.upgrade().filter(|task| task.head().state() != TaskState::Done)?))
+    }
+}
+
 impl CoreWorker {
-    /// A task was sent to a worker. If it returns a stream, the credits go there from now on.
-    pub(super) fn connect_stream(self: &Arc<Self>, worker: ProcessId, task: &dyn Task) {
+    /// A task was sent. If it returns a stream, its first credit follows.
+    pub(super) fn connect_stream(self: &Arc<Self>, task: &dyn Task) {
         let Some(stream) = task.stream() else { return };
         let (core, task) = (Arc::downgrade(self), task.head().id);
         stream.on_sent(Arc::new(move |credit| {
-            if let Some(core) = core.upgrade() {
+            let Some(core) = core.upgrade() else { return };
+            if let Some(worker) = core.submitter.streams.worker_of(task) {
                 // If it cannot be sent, the loss of the worker is reported.
                 let _ = core.to_process_soon(worker, &WorkerToWorker::Credit(task, credit), true);
             }
         }));
     }
 
+    /// Runs a streaming function in this process if `error` shows that an argument or an item cannot travel. Returns whether it does.
+    pub(super) fn runs_stream_here(&self, task: &Arc<dyn Task>, error: &TaskError) -> bool {
+        let Some(stream) = task.stream().filter(|_| matches!(error.kind(), TaskErrorKind::Codec { .. })) else {
+            return false;
+        };
+        stream.mark_local();
+        let Some(engine) = self.engine().filter(|_| !task.can_leave() && !task.head().is_cancelled()) else {
+            return false;
+        };
+        // It costs no retry.
+        task.head().mark_suspect();
+        engine.enqueue(task.clone(), None);
+        true
+    }
+
     /// The owner of a streaming task accepts more items, or none any more.
     pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
         for execution in self.receiver.executions(task) {
             let core = Arc::downgrade(self);
+            let function = (execution.head().kind() == TaskKind::Function).then_some(task);
             let send = move |index, item: Arc<dyn Object>| {
                 let core = core.upgrade().ok_or_else(disconnected)?;
-                let item = WorkerToWorker::Item { task, index, outcome: Ok(core.outcome(&item, owner)?) };
+                let item = WorkerToWorker::Item { task, index, outcome: Ok(core.outcome(&item, owner, function)?) };
                 core.to_process_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {
@@ -51,11 +108,20 @@ impl CoreWorker {
     }
 
     pub(super) fn on_item(self: &Arc<Self>, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome) {
+        let Ok(mut value) = outcome else { return };
+        let sent = self.submitter.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
+        if let (Some(locator), Some((_, sent))) = (&mut value.remote, &sent) {
+            locator.object.task = lineage::first_run_of(&**sent);
+        }
         // Imported in any case, so that its references are released.
-        let Ok(value) = outcome.map(|value| self.import(worker, value)) else { return };
-        let sent = self.submitter.tasks_at(worker).into_iter().find(|(_, sent)| sent.head().id == task);
-        if let Some(stream) = sent.as_ref().and_then(|(_, sent)| sent.stream()) {
+        let value = self.import(worker, value);
+        let Some((_, sent)) = sent else { return };
+        let needs_recipe = self.enter_item(&*sent, &value);
+        if let Some(stream) = sent.stream() {
             stream.on_item(index, value);
+        }
+        if needs_recipe {
+            self.encode_recipe(&sent, worker);
         }
     }
 }

@@ -24,7 +24,8 @@ impl QueuedTask for SubmittedTask {
     }
 
     fn is_async(&self) -> bool {
-        self.0.is_async()
+        // A paused iterator waits like a future, so it can share its worker.
+        self.0.is_async() || self.0.stream().is_some()
     }
 
     fn is_over(&self) -> bool {

@@ -101,6 +101,16 @@ impl TaskReceiver {
         self.take(is_its_task).into_iter().map(|(_, task)| task).collect()
     }
 
+    /// The unanswered streaming tasks and calls of an owner.
+    pub(super) fn streams_of(&self, owner: ProcessId) -> Vec<Arc<dyn Task>> {
+        let inbound = self.inbound.lock();
+        let executions = inbound.unanswered().filter(|execution| execution.owner == owner);
+        let mut tasks: Vec<_> = executions.filter_map(|execution| execution.task.upgrade()).collect();
+        drop(inbound);
+        tasks.retain(|task| task.stream().is_some());
+        tasks
+    }
+
     pub(super) fn tasks_under(&self, lease: LeaseId) -> Vec<Arc<dyn Task>> {
         let inbound = self.inbound.lock();
         let executions = inbound.unanswered().filter(|execution| execution.to == ReplyTo::Task(lease));

@@ -144,7 +144,8 @@ impl Dependent for TaskReply {
 impl TaskReply {
     /// The results in order, or one error for all of them.
     fn outcomes(&self) -> Vec<WireOutcome> {
-        let encode = |object| self.core.outcome(object, self.owner);
+        let function = matches!(self.to, ReplyTo::Task(_)).then_some(self.id);
+        let encode = |object| self.core.outcome(object, self.owner, function);
         let mut outcomes: Vec<WireOutcome> = self.objects.iter().map(encode).collect();
         if let Err(error) =
             self.core.make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place))

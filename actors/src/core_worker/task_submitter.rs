@@ -23,7 +23,8 @@ use self::core::{
     TaskSubmitterCore, TaskSubmitterEffect,
 };
 use super::{
-    idle_monitor::REST_TICK, objects::locality::inputs_of, submitted_task::SubmittedTask, MAX_RETRIES_DEFAULT,
+    idle_monitor::REST_TICK, objects::locality::inputs_of, streams::SentStreams, submitted_task::SubmittedTask,
+    MAX_RETRIES_DEFAULT,
 };
 use crate::{
     options::{RunSettings, TaskOptions},
@@ -70,6 +71,7 @@ fn spec_of(task: &dyn Task) -> Option<ClassSpec> {
 pub(super) struct TaskSubmitter {
     state: Mutex<State>,
     gpus: LeasedGpus,
+    pub(super) streams: SentStreams,
     /// The task that this process took from its queue last. Locked before `state`.
     helped: Mutex<Option<Weak<dyn Task>>>,
     /// Wakes the thread that makes the ticks.
@@ -84,7 +86,7 @@ impl TaskSubmitter {
         let plain = core.class(&class_of(None));
         let state = Mutex::new(State { core, plain, pace: TickPace::default(), calls: BTreeMap::new() });
         let (gpus, wake) = (LeasedGpus::default(), Notify::new());
-        Self { state, gpus, helped: Mutex::default(), wake, began: Instant::now() }
+        Self { state, gpus, streams: SentStreams::default(), helped: Mutex::default(), wake, began: Instant::now() }
     }
 
     fn now(&self) -> Millis {
@@ -368,7 +370,7 @@ impl LeasedGpus {
     }
 }
 
-fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
+pub(super) fn class_of(options: Option<&TaskOptions>) -> ClassSpec {
     let default = TaskOptions::default();
     let options = options.unwrap_or(&default);
     let strategy = options.strategy.clone();

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a [`WireValue`] contains its bytes or a locator, never both.
 
-use actinic_gcs::{ActorId, ObjectId};
+use actinic_gcs::{ActorId, ObjectId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::ProcessId;
+use super::{ClassSpec, ProcessId, RunTask, WireOutcome};
 use crate::{net::frame::FRAME_BYTES_MAX, options::OverflowPolicy, protocol::Locator};
 
 /// Limit of the values that travel within one message. The rest of its frame is for names and references.
@@ -114,5 +114,33 @@ impl WireArg {
             Self::Value(value) => std::slice::from_mut(value),
             Self::Gather(values) => values,
         }
+    }
+}
+
+/// What the receiver of a returned reference needs to serve its object after the loss of the owner.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Bequest {
+    pub object: ObjectId,
+    /// The task of the receiver that returns the reference.
+    pub returned_by: TaskId,
+    /// `None` if the object is not ready.
+    pub value: Option<WireOutcome>,
+    /// The unfinished task of the object. It is sent with the last one of its results.
+    pub call: Option<BequeathedCall>,
+}
+
+/// A task that another process can submit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BequeathedCall {
+    /// A data edge is a value with one reference and no bytes.
+    pub run: RunTask,
+    pub class: ClassSpec,
+    pub max_retries: Option<u32>,
+}
+
+impl Bequest {
+    pub fn values(&self) -> impl Iterator<Item = &WireValue> {
+        let args = self.call.iter().flat_map(|call| &call.run.args).flat_map(WireArg::values);
+        self.value.iter().flatten().chain(args)
     }
 }

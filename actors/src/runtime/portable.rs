@@ -14,6 +14,16 @@ pub enum WireForm {
     Remote(Arc<RemoteObject>),
 }
 
+impl WireForm {
+    /// See [`RemoteObject::latest`].
+    pub(crate) fn latest(&self) -> Self {
+        match self {
+            Self::Inline(_) => self.clone(),
+            Self::Remote(remote) => remote.latest(),
+        }
+    }
+}
+
 impl From<Parts> for WireForm {
     fn from(parts: Parts) -> Self {
         Self::Inline(parts)

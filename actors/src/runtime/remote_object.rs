@@ -130,7 +130,18 @@ impl RemoteObject {
     #[must_use]
     pub fn latest(self: &Arc<Self>) -> WireForm {
         let recovered = self.recovered.lock().clone();
-        recovered.unwrap_or_else(|| WireForm::Remote(self.clone()))
+        match recovered {
+            Some(WireForm::Remote(next)) => next.latest(),
+            Some(small) => small,
+            None => WireForm::Remote(self.clone()),
+        }
+    }
+
+    /// As [`RemoteObject::replace`], unless the object is replaced already.
+    pub(crate) fn replace_once(&self, form: &WireForm) {
+        if !matches!(form.latest(), WireForm::Remote(latest) if std::ptr::eq(&*latest, self)) {
+            self.recovered.lock().get_or_insert_with(|| form.clone());
+        }
     }
 
     /// The object was recovered in this form. Returns the previous form.
@@ -231,17 +242,14 @@ impl RemoteObject {
 
     /// `latest` could not be read, because of `error`.
     fn bring_recovered(self: Arc<Self>, latest: Arc<Self>, is_argument: bool, error: TaskError, then: OnParts) {
-        let lost = latest.locator.clone();
+        let lost = latest.clone();
         let recovered = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| match recovered {
             Ok(Some(form)) => {
-                let is_same = matches!(&form, WireForm::Remote(remote) if remote.locator.stored == lost.stored);
-                if is_same {
+                // The heir of a lost owner has the same bytes under another locator.
+                if matches!(form.latest(), WireForm::Remote(remote) if remote.locator == lost.locator) {
                     return then(Err(error));
                 }
-                // The owner has replaced it already, perhaps with a later form.
-                if !self.is_held() {
-                    drop(self.replace(form));
-                }
+                lost.replace_once(&form);
                 self.bring(is_argument, then);
             }
             Ok(None) => then(Err(error)),

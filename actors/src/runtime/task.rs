@@ -13,7 +13,7 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 pub use super::task_head::{FunctionName, Grant, RunMark, TaskHead, TaskKind, TaskState};
 use crate::{
     error::TaskError,
-    protocol::{RunTask, StreamCredit, WireValue},
+    protocol::{ProcessId, RunTask, StreamCredit, WireValue},
     runtime::{
         actor::AnyActor,
         engine::Engine,
@@ -30,6 +30,16 @@ pub trait TaskEncoder {
     /// # Errors
     /// If the value contains something that cannot leave this process.
     fn value(&self, value: WireForm) -> Result<WireValue, TaskError>;
+
+    /// Encodes a reference in place of the value of a data edge. `None` if the value is needed.
+    fn dependency(&self, _object: &Arc<dyn Object>) -> Option<Result<WireValue, TaskError>> {
+        None
+    }
+
+    /// The process that is to run the task.
+    fn receiver(&self) -> Option<ProcessId> {
+        None
+    }
 }
 
 /// The running calls of an actor that a waiting one waits for.
@@ -55,6 +65,12 @@ pub trait RemoteStream {
     fn on_item(&self, index: u32, value: WireForm);
     /// At the worker: a credit has arrived.
     fn on_credit(&self, credit: StreamCredit, send: SendItem);
+    /// At the owner: an argument or an item cannot leave its process.
+    fn mark_local(&self) {}
+    /// Whether that is known.
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 /// A task of any function.
@@ -98,7 +114,7 @@ pub trait Task: std::any::Any + Send + Sync {
     }
 
     /// Whether this is a call or the constructor of an actor of this process that was killed, or has died otherwise. Also true for a
-    /// function with a dropped stream.
+    /// task with a dropped stream.
     fn is_abandoned(&self) -> bool {
         false
     }

@@ -281,12 +281,17 @@ fn rest(rest: Option<Rest>) -> impl Iterator<Item = u64> {
 }
 
 #[remote]
-fn blocking_stream(run: u32, id: Var, stream: Stream) -> impl Iterator<Item = u64> {
+fn blocking_stream(run: u32, id: Var, stream: Stream, _here: Option<actinic::Local<()>>) -> impl Iterator<Item = u64> {
     items(run, id, &stream).chain(rest(stream.rest))
 }
 
 #[remote]
-fn async_stream(run: u32, id: Var, stream: Stream) -> impl futures::Stream<Item = u64> {
+fn async_stream(
+    run: u32,
+    id: Var,
+    stream: Stream,
+    _here: Option<actinic::Local<()>>,
+) -> impl futures::Stream<Item = u64> {
     let items = futures::stream::iter(items(run, id, &stream));
     let awaits = stream.rest == Some(Rest::Awaits);
     let end = futures::stream::poll_fn(move |_| if awaits { Poll::Pending } else { Poll::Ready(None) });
@@ -307,7 +312,9 @@ fn read_stream(id: Var, stream: &Stream, read: Option<u64>) -> Result<u64, TaskE
             if let Some(objects) = stream.backpressure {
                 options = options.backpressure(objects as usize);
             }
-            options.remote(STREAMS.fetch_add(1, Ordering::SeqCst), id, stream.clone())
+            // A `Local` keeps the stream in this process, which counts its attempts.
+            let here = stream.panics_at.map(|_| actinic::Local::new(()));
+            options.remote(STREAMS.fetch_add(1, Ordering::SeqCst), id, stream.clone(), here)
         }};
     }
     let references = if stream.is_async { start!(async_stream) } else { start!(blocking_stream) };

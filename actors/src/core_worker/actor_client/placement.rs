@@ -19,9 +19,15 @@ pub(super) struct KnownPlacement {
     pub(super) unschedulable: Option<String>,
     /// The latest notice that a drained node waits for the actor.
     drain: Option<(NodeId, Instant)>,
+    /// Whether a move has ever begun.
+    pub(super) may_have_moved: bool,
 }
 
 impl RemoteActor {
+    pub(in crate::core_worker) fn may_have_moved(&self) -> bool {
+        self.placement.lock().may_have_moved
+    }
+
     pub(in crate::core_worker) fn on_granted(&self, gpus: Vec<u32>) {
         self.placement.lock().gpus = Some(gpus);
     }

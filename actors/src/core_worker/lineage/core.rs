@@ -139,7 +139,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
         find: Find<'_, V>,
         effects: &mut Effects<R, V>,
     ) {
-        let is_awaited = self.entries.get(&task).is_some_and(|entry| matches!(entry.recipe, Known::Soon));
+        let is_awaited = self.awaits_recipe(task);
         let recipe = match recipe {
             Ok(new) if is_awaited => {
                 self.link(&new.inputs);
@@ -151,6 +151,7 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
                 Known::Recipe(new.recipe)
             }
             Ok(new) => return effects.push(LineageEffect::DropRecipe(new.recipe)),
+            Err(_) if !is_awaited => return,
             Err(reason) => Known::Missing(reason),
         };
         let Some(entry) = self.entries.get_mut(&task) else { return };
@@ -378,6 +379,12 @@ impl<R: Clone, V: Clone> LineageCore<R, V> {
     #[must_use]
     pub fn can_run_again(&self, task: TaskId) -> bool {
         self.entries.get(&task).is_some_and(|entry| !matches!(entry.recipe, Known::Missing(_)))
+    }
+
+    /// Whether the task is entered, and [`LineageCore::on_recipe`] is due.
+    #[must_use]
+    pub fn awaits_recipe(&self, task: TaskId) -> bool {
+        self.entries.get(&task).is_some_and(|entry| matches!(entry.recipe, Known::Soon))
     }
 
     /// The size of all recipes.

@@ -39,20 +39,18 @@ impl CoreWorker {
                 lost.extend(is_lost.then(|| locator.clone()));
             }
         };
-        if task.head().dependencies().is_some() {
-            task.each_dependency(&mut |object| object.remote().iter().for_each(|remote| check(&remote.latest())));
-        }
+        task.each_dependency(&mut |object| object.remote().iter().for_each(|remote| check(&remote.latest())));
         task.recovered_inputs().iter().for_each(|(_, input)| check(input));
         lost
     }
 
     /// Recovers the lost arguments of a claimed task. Then the task is submitted again, or fails.
     pub(in crate::core_worker) fn submit_after_recovery(self: &Arc<Self>, task: Arc<dyn Task>, lost: &[Locator]) {
-        if !task.recovered_inputs().is_empty() {
+        if task.recovered_inputs().iter().any(|(input, _)| lost.iter().any(|lost| lost.object == *input)) {
             // Another run replaces this one. Until then, it keeps the inputs that still exist.
             if task.head().finish() {
                 self.with_lineage(|State { core, results, .. }, finder, effects| {
-                    core.on_inputs_lost(task.head().id, &|object| finder.find(results, object), effects);
+                    core.on_inputs_lost(super::first_run_of(&*task), &|object| finder.find(results, object), effects);
                 });
             }
             return;

@@ -1,7 +1,8 @@
 //! Recovers *orphans*: objects of an owner that has ended.
 //!
-//! A task that returns references to its children makes its worker their owner. The task's own owner remembers this *origin* of each
-//! reference. When the worker is lost, it runs the task again, and reads each orphan through the matching reference of the new result.
+//! The [heir](super::inheritance) of an orphan has its value or its call. That is not enough if the bytes were lost with their node.
+//! So the heir also remembers the *origin* of each reference: the task that has returned it. As a last resort, it runs that task
+//! again, and reads the orphan through the reference of the new result that has the same fingerprint.
 //!
 //! ```text
 //!  reader              lender               owner of the task
@@ -28,19 +29,21 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{
     fingerprints::{outline_of, refs_of},
+    inheritance::borrowed_in,
     pairing::{pair, ValueOutline},
     CoreWorker, CountedResult,
 };
 use crate::{
     core_worker::{disconnected, MAX_RETRIES_DEFAULT},
     error::{TaskError, TaskErrorKind},
-    protocol::{ProcessId, WireArg, WireOutcome, WorkerToWorker},
+    protocol::{ProcessId, StoredId, WireArg, WireOutcome, WorkerToWorker},
     recent::Recent,
     runtime::{
         recursion,
         references::{BorrowedRef, OnFetched},
+        remote_object::OnRecovered,
         task::{TaskHead, TaskKind},
-        WireForm,
+        RemoteObject, WireForm,
     },
 };
 
@@ -49,7 +52,7 @@ const DEPTH_MAX: u32 = 32;
 
 /// Why an orphan without an origin cannot be recovered.
 const NO_ORIGIN: &str =
-    "only references that a task with retries has returned are recovered, not those of a driver, an actor or a stream";
+    "it is computed again only if a task with retries has returned its reference, not a driver, an actor or a stream";
 
 const NOT_DETERMINISTIC: &str = "its new run has no object that is provably the same: it is not deterministic, \
     or the object depends on an actor or a stream; if its result, a value of `put` or an argument of a child \
@@ -131,6 +134,15 @@ impl Orphans {
         }
     }
 
+    /// Enters the value of an object as the origin of new references.
+    fn insert_nested(&self, object: ObjectId, value: &WireForm, new: &NewRefs) {
+        let outer = self.origins.lock().get(&object).cloned();
+        if let Some(outer) = outer.filter(|outer| !new.0.is_empty() && outer.origin.depth < DEPTH_MAX) {
+            let place = (outer.origin.name, outer.origin.depth + 1);
+            self.insert(OriginSource::Object(outer), place, &[value], new);
+        }
+    }
+
     /// This process has no reference to the object any more.
     pub(super) fn forget(&self, object: ObjectId) {
         let origin = self.origins.lock().remove(&object);
@@ -145,11 +157,14 @@ impl CoreWorker {
     // --- origins -----------------------------------------------------------------------------------------------------
 
     /// Call it before the values are imported. A task that only returns references of its arguments cannot recover them.
-    pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome]) -> NewRefs {
+    pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome], task: Option<TaskId>) -> NewRefs {
+        let is_new = |object: &ObjectId| {
+            !self.references.has_entry(*object) || self.objects.lineage.inheritance.contains(*object, task)
+        };
         let mut new = NewRefs::default();
         for value in outcomes.iter().flatten().filter(|value| value.refs.len() > value.actors.len()) {
             let others = value.refs.iter().filter(|wire| wire.owner != self.me());
-            new.0.extend(others.map(|wire| wire.id).filter(|object| !self.references.has_entry(*object)));
+            new.0.extend(others.map(|wire| wire.id).filter(is_new));
         }
         new
     }
@@ -181,20 +196,26 @@ impl CoreWorker {
 
     /// The owner of an object has sent its value.
     pub(in crate::core_worker) fn on_object(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
-        let (orphans, new) = (&self.objects.lineage.orphans, self.new_refs(std::slice::from_ref(&outcome)));
+        let new = self.new_refs(std::slice::from_ref(&outcome), None);
         let outcome = outcome.map(|value| self.import(from, value));
-        if let (Ok(value), false) = (&outcome, new.0.is_empty()) {
-            let outer = orphans.origins.lock().get(&object).cloned();
-            if let Some(outer) = outer.filter(|outer| outer.origin.depth < DEPTH_MAX) {
-                let place = (outer.origin.name, outer.origin.depth + 1);
-                orphans.insert(OriginSource::Object(outer), place, &[value], &new);
-            }
-        }
+        outcome.iter().for_each(|value| self.objects.lineage.orphans.insert_nested(object, value, &new));
+        self.on_inherited_value(from, object, &outcome);
         self.references.on_value(object, &outcome);
+    }
+
+    /// The value of an inherited object, for a reader.
+    pub(in crate::core_worker) fn inherited_value(&self, object: ObjectId) -> Option<Result<WireForm, TaskError>> {
+        let lineage = &self.objects.lineage;
+        Some(lineage.inheritance.value(object)?.inspect(|value| {
+            let inner = borrowed_in(value).into_iter().map(|wire| wire.id);
+            let new = NewRefs(inner.filter(|inner| lineage.inheritance.contains(*inner, None)).collect());
+            lineage.orphans.insert_nested(object, value, &new);
+        }))
     }
 
     /// The task of an object of another owner was cancelled. The task that has returned its reference must not submit it again.
     pub fn cancel_origin(self: &Arc<Self>, object: ObjectId) {
+        self.objects.lineage.inheritance.call(object).inspect(|call| call.cancel());
         let Some(first) = self.objects.lineage.orphans.origins.lock().get(&object).cloned() else { return };
         let mut origin = &first.origin;
         loop {
@@ -226,22 +247,89 @@ impl CoreWorker {
         then: OnFetched,
     ) {
         self.run_user_code(move |core| {
+            match core.inherited_value(object).map(|value| value.map(|value| value.latest())) {
+                Some(Ok(WireForm::Remote(lost))) if core.objects.is_lost(lost.locator().stored) => {
+                    core.replace_inherited(object, lost, then);
+                }
+                Some(value) => then(value),
+                None => core.recover_from_lender(object, sender, loss, then),
+            }
+        });
+    }
+
+    /// A reader could not read the copy `stored` of an inherited object.
+    pub(super) fn recover_inherited(
+        self: &Arc<Self>,
+        object: ObjectId,
+        inherited: &Arc<RemoteObject>,
+        stored: StoredId,
+        then: OnRecovered,
+    ) {
+        match inherited.latest() {
+            // Even if its node lives: the owner may have ended before the claim of this process arrived there.
+            WireForm::Remote(lost) if lost.is_held() && lost.locator().stored == stored => {
+                self.replace_inherited(object, lost, Box::new(move |value| then(value.map(Some))));
+            }
+            latest => then(Ok(Some(latest))),
+        }
+    }
+
+    fn replace_inherited(self: &Arc<Self>, object: ObjectId, lost: Arc<RemoteObject>, then: OnFetched) {
+        let loss = format!("it has ended, and the copy on node {} cannot be read", lost.locator().stored.node.short());
+        let then: OnFetched = Box::new(move |value| then(value.inspect(|value| lost.replace_once(value))));
+        if self.objects.lineage.orphans.origins.lock().contains_key(&object) {
+            self.recover_from_origin(object, &loss, disconnected(), then);
+        } else {
+            self.recover_from_lender(object, None, loss, then);
+        }
+    }
+
+    fn recover_from_lender(
+        self: &Arc<Self>,
+        object: ObjectId,
+        sender: Option<ProcessId>,
+        loss: String,
+        then: OnFetched,
+    ) {
+        self.run_user_code(move |core| {
             let lender = core.references.lender_of(object).or(sender).filter(|lender| !lender.is_manager());
             let lender = lender.or_else(|| core.objects.lineage.orphans.senders.lock().get(&object).copied());
             let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != core.me()) else {
                 let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));
-                return core.recover_from_origin(object, &loss, error, then);
+                return core.recover_from_call(object, loss, error, then);
             };
             // The lender first: its task is a part of the task that this process would run again.
             let this = core.clone();
             let answered = move |outcome: Result<WireForm, TaskError>| match outcome {
                 Err(error) if loss_of_owner(&error).is_some() => {
-                    this.run_user_code(move |core| core.recover_from_origin(object, &loss, error, then));
+                    this.run_user_code(move |core| core.recover_from_call(object, loss, error, then));
                 }
                 outcome => then(outcome),
             };
             core.request_orphan(lender, object, Box::new(answered));
         });
+    }
+
+    /// `error` is the outcome if the object has neither an inherited call nor an origin.
+    fn recover_from_call(self: &Arc<Self>, object: ObjectId, loss: String, error: TaskError, then: OnFetched) {
+        let Some(call) = self.objects.lineage.inheritance.call(object) else {
+            // The call may have ended meanwhile. Without an origin, this can be the replacement of its value.
+            let has_origin = self.objects.lineage.orphans.origins.lock().contains_key(&object);
+            return match self.inherited_value(object) {
+                Some(value) if has_origin || !matches!(value, Ok(WireForm::Remote(_))) => then(value),
+                _ => self.recover_from_origin(object, &loss, error, then),
+            };
+        };
+        let core = self.clone();
+        let ended = move |outcome: Result<WireForm, TaskError>| match outcome {
+            // The cause may be an input or an actor that was lost, too.
+            Err(error) if !error.is_cancelled() => {
+                let failure = error.clone();
+                core.recover_from_origin(object, &loss, error, Box::new(move |value| then(value.or(Err(failure)))));
+            }
+            outcome => then(outcome),
+        };
+        call.result(self, object.index, Box::new(ended));
     }
 
     /// `error` is the outcome if the object has no origin.

@@ -13,7 +13,7 @@ use std::{
 use actinic_gcs::{ObjectId, TaskId};
 use bytes::Bytes;
 
-use super::core::NewRecipe;
+use super::{calls::RepeatableCall, core::NewRecipe};
 use crate::{
     data::codec::{AnyRef, Parts},
     error::TaskError,
@@ -70,6 +70,8 @@ enum Value {
     Computed(ObjectId),
     /// A large value that only this reference keeps.
     Kept(Arc<RemoteObject>),
+    /// A large result as an argument of a method. Kept, it would chain all results of a loop over an actor.
+    Unkept(Weak<RemoteObject>),
 }
 
 impl Value {
@@ -84,7 +86,7 @@ impl Value {
     fn size_bytes(&self) -> u64 {
         match self {
             Self::Small { meta, buffers, .. } => (meta.len() + buffers.iter().map(Bytes::len).sum::<usize>()) as u64,
-            Self::Computed(_) | Self::Kept(_) => 0,
+            Self::Computed(_) | Self::Kept(_) | Self::Unkept(_) => 0,
         }
     }
 }
@@ -95,7 +97,10 @@ pub(super) struct Recipe {
     /// The values, in order.
     values: Vec<Value>,
     /// The objects to which the kept values belong.
-    _kept: Vec<Arc<dyn Object>>,
+    pub(super) kept: Vec<Arc<dyn Object>>,
+    /// Set for a method.
+    pub(super) call: Option<RepeatableCall>,
+    pub(super) is_stream: bool,
     pub(super) name: FunctionName,
     pub(super) options: Option<Arc<TaskOptions>>,
     recoveries: AtomicU32,
@@ -124,30 +129,44 @@ impl TaskEncoder for RecipeEncoder {
 }
 
 impl Draft {
-    /// Encodes a task that has ended.
+    /// Encodes a task that has ended or yielded an item.
     ///
     /// # Errors
     /// Why it cannot be encoded.
-    pub(super) fn of(task: &Arc<dyn Task>) -> Result<Self, String> {
+    pub(super) fn of(task: &Arc<dyn Task>, call: Option<RepeatableCall>) -> Result<Self, String> {
         let encoder = RecipeEncoder::default();
         let run = *task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
         let (values, head) = (encoder.values.take(), task.head());
         let (name, options) = (head.function(), head.options.clone());
-        let recipe = Recipe { run, values, _kept: Vec::new(), name, options, recoveries: AtomicU32::new(0) };
+        let recipe = Recipe {
+            run,
+            values,
+            kept: Vec::new(),
+            call,
+            is_stream: task.stream().is_some(),
+            name,
+            options,
+            recoveries: AtomicU32::new(0),
+        };
         Ok(Self { recipe, dependencies })
     }
 
-    /// Completes the recipe. `can_run_again` tells for which tasks. The caller drops the objects that the recipe does not need.
-    pub(super) fn complete(self, can_run_again: impl Fn(TaskId) -> bool) -> (NewRecipe<Arc<Recipe>>, Unused) {
+    /// Completes the recipe. `is_computed` tells which inputs it need not keep. The caller drops the objects that the recipe does not need.
+    pub(super) fn complete(self, is_computed: impl Fn(ObjectId) -> bool) -> (NewRecipe<Arc<Recipe>>, Unused) {
         let Self { mut recipe, dependencies } = self;
         let (mut inputs, mut kept, mut unused) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
         for value in &mut recipe.values {
             let Value::Kept(remote) = value else { continue };
             let object = remote.locator().object;
+            if recipe.call.is_some() && !object.is_put() {
+                let unkept = Value::Unkept(Arc::downgrade(remote));
+                unused.push(std::mem::replace(value, unkept));
+                continue;
+            }
             // The task of a value of `put` would not return it.
-            if object.is_put() || !can_run_again(object.task) {
+            if object.is_put() || !is_computed(object) {
                 kept.insert(object, remote.size_bytes());
                 continue;
             }
@@ -155,7 +174,7 @@ impl Draft {
             unused.push(std::mem::replace(value, Value::Computed(object)));
         }
         let (needed, others) = dependencies.into_iter().partition(|object| kept.contains_key(&object.id()));
-        recipe._kept = needed;
+        recipe.kept = needed;
         let bytes = size_of::<Recipe>() as u64 + recipe.values.iter().map(Value::size_bytes).sum::<u64>();
         (NewRecipe { recipe: Arc::new(recipe), inputs, bytes, kept }, Unused(unused, others))
     }
@@ -170,6 +189,15 @@ impl Recipe {
     pub(super) fn next_attempt(&self) -> u32 {
         let recovery = self.recoveries.fetch_add(1, Ordering::Relaxed) + 1;
         self.run.attempt.wrapping_add(recovery.wrapping_mul(ATTEMPTS_OF_RECOVERY))
+    }
+
+    /// The large arguments that the recipe does not keep, as far as they exist.
+    pub(super) fn unkept(&self) -> Vec<(ObjectId, WireForm)> {
+        let existing = self.values.iter().filter_map(|value| match value {
+            Value::Unkept(object) => object.upgrade(),
+            _ => None,
+        });
+        existing.map(|object| (object.locator().object, object.into())).collect()
     }
 
     pub(super) fn parent(&self) -> TaskId {
@@ -201,6 +229,9 @@ impl Recipe {
                 Value::Computed(object) => {
                     let input = inputs.iter().find(|(input, _)| input == object);
                     input.ok_or_else(|| missing("an argument was not recovered"))?.1.clone()
+                }
+                Value::Unkept(object) => {
+                    object.upgrade().ok_or_else(|| missing("an argument was freed; keep a reference to it"))?.into()
                 }
                 Value::Kept(object) => WireForm::Remote(object.clone()),
             };

@@ -1,17 +1,20 @@
 //! A task that runs again to recover its results.
 
-use std::sync::{Arc, Weak};
+use std::{
+    any::Any,
+    sync::{Arc, Weak},
+};
 
 use actinic_gcs::{ObjectId, TaskId};
 
-use super::{recipe::Recipe, CoreWorker};
+use super::{items::LostItems, recipe::Recipe, CoreWorker};
 use crate::{
     error::TaskError,
     panics,
-    protocol::RunTask,
+    protocol::{RunTask, StreamCredit},
     runtime::{
         engine::Engine,
-        task::{Object, Task, TaskEncoder, TaskHead, TaskKind},
+        task::{Object, RemoteStream, SendCredit, SendItem, Task, TaskEncoder, TaskHead, TaskKind},
         task_registry, WireForm,
     },
 };
@@ -23,23 +26,62 @@ pub(super) struct Recomputation {
     recipe: Arc<Recipe>,
     inputs: Vec<(ObjectId, WireForm)>,
     first_attempt: u32,
+    /// The task of the lost results.
+    original: TaskId,
+    /// Set for a stream.
+    items: Option<LostItems>,
+}
+
+/// The id from which those of the task's results derive.
+pub(in crate::core_worker) fn first_run_of(task: &dyn Task) -> TaskId {
+    (task as &dyn Any).downcast_ref::<Recomputation>().map_or(task.head().id, |again| again.original)
 }
 
 impl Recomputation {
-    pub(super) fn start(core: &Arc<CoreWorker>, task: TaskId, recipe: Arc<Recipe>, inputs: Vec<(ObjectId, WireForm)>) {
-        let options = recipe.options.clone();
-        let head = TaskHead::new(task, recipe.parent(), recipe.name, TaskKind::Function, None, options);
-        // It must not run in this process, which may be a driver.
-        head.mark_suspect();
-        head.keep_args();
+    pub(super) fn start(
+        core: &Arc<CoreWorker>,
+        task: TaskId,
+        recipe: Arc<Recipe>,
+        mut inputs: Vec<(ObjectId, WireForm)>,
+    ) {
+        let items = match recipe.is_stream.then(|| LostItems::of(core, task)).transpose() {
+            Ok(items) => items,
+            Err(reason) => return core.on_recomputation_failed(task, reason),
+        };
         let first_attempt = recipe.next_attempt();
+        // The first run of a stream may still continue.
+        let id = if recipe.is_stream { task.attempt(first_attempt) } else { task };
+        let kind = recipe.call.as_ref().map_or(TaskKind::Function, |call| TaskKind::Method(call.actor));
+        let head = TaskHead::new(id, recipe.parent(), recipe.name, kind, None, recipe.options.clone());
+        head.keep_args();
+        inputs.extend(recipe.unkept());
         tracing::info!(task = head.name(), "the results of a task were lost; it runs again");
-        let again: Arc<dyn Task> = Arc::new(Self { head, core: Arc::downgrade(core), recipe, inputs, first_attempt });
+        let again = Self {
+            head,
+            core: Arc::downgrade(core),
+            recipe: recipe.clone(),
+            inputs,
+            first_attempt,
+            original: task,
+            items,
+        };
+        let again: Arc<dyn Task> = Arc::new(again);
         if let Some(engine) = core.engine() {
             // A shutdown fails the tasks in the registry.
             task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
+        if recipe.call.is_some() {
+            return core.on_worker_thread(move |core| recipe.call.iter().for_each(|call| call.submit(core, &again)));
+        }
+        // It must not run in this process, which may be a driver.
+        again.head().mark_suspect();
         core.submit(again);
+    }
+
+    /// Ends the task. Returns the core worker, unless the outcome is reported already.
+    fn finish(&self) -> Option<Arc<CoreWorker>> {
+        let is_due = self.head.finish() && !self.items.as_ref().is_some_and(LostItems::is_complete);
+        self.core.upgrade().filter(|_| is_due)
     }
 
     /// The function has failed. Runs the user's `retry_exceptions`.
@@ -65,12 +107,20 @@ impl Task for Recomputation {
     }
 
     fn fail(&self, error: TaskError) {
-        if let (true, Some(core)) = (self.head.finish(), self.core.upgrade()) {
-            core.on_recomputation_failed(self.head.id, &format!("its task could not run again: {error}"));
+        if let Some(core) = self.finish() {
+            let refusal = self.recipe.call.as_ref().and_then(|call| call.refusal());
+            let reason = refusal.map_or_else(|| format!("its task could not run again: {error}"), str::to_owned);
+            core.on_recomputation_failed(self.original, &reason);
         }
     }
 
-    fn each_dependency(&self, _visit: &mut dyn FnMut(Arc<dyn Object>)) {}
+    fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        self.recipe.kept.iter().cloned().for_each(visit);
+    }
+
+    fn stream(&self) -> Option<&dyn RemoteStream> {
+        self.items.is_some().then_some(self)
+    }
 
     fn recovered_inputs(&self) -> &[(ObjectId, WireForm)] {
         &self.inputs
@@ -89,11 +139,14 @@ impl Task for Recomputation {
     }
 
     fn export(&self, encoder: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
-        Some(
-            self.recipe
-                .export(self.first_attempt.wrapping_add(self.head.attempts()), &self.inputs, encoder)
-                .map(Box::new),
-        )
+        let run = self.recipe.export(self.first_attempt.wrapping_add(self.head.attempts()), &self.inputs, encoder);
+        Some(run.map(|mut run| {
+            run.id = self.head.id;
+            if let (Some(call), Some(host)) = (&self.recipe.call, encoder.receiver()) {
+                call.on_send(host, &mut run);
+            }
+            Box::new(run)
+        }))
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
@@ -104,11 +157,30 @@ impl Task for Recomputation {
                 node.call_back("retry_exceptions", move |node| self.on_exception(node, error))
             }
             Err(error) => self.fail(error),
-            Ok(results) => {
-                if let (true, Some(core)) = (self.head.finish(), self.core.upgrade()) {
-                    core.on_recomputed(&*self, &results);
+            Ok(results) => match self.finish() {
+                Some(core) if self.items.is_some() => {
+                    core.on_recomputation_failed(self.original, "its stream ran again and yielded fewer items");
                 }
-            }
+                Some(core) => core.on_recomputed(&*self, &results),
+                None => {}
+            },
         }
     }
+}
+
+impl RemoteStream for Recomputation {
+    fn on_sent(&self, send: SendCredit) {
+        if let Some(items) = &self.items {
+            items.on_sent(send);
+        }
+    }
+
+    fn on_item(&self, index: u32, value: WireForm) {
+        let all = self.items.as_ref().and_then(|items| items.on_item(ObjectId::of_return(self.original, index), value));
+        if let (Some(all), Some(core)) = (all, self.core.upgrade()) {
+            core.on_recomputed(self, &all);
+        }
+    }
+
+    fn on_credit(&self, _credit: StreamCredit, _send: SendItem) {}
 }

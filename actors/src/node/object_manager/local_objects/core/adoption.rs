@@ -8,7 +8,11 @@ impl LocalObjectsCore {
     #[must_use]
     pub fn last_copies(&self) -> Vec<(StoredId, ProcessId, u64)> {
         let needed = |(stored, entry): (&StoredId, &Entry)| {
-            let holders = entry.holds.keys().copied().chain(entry.passed.iter().map(|passed| passed.to));
+            // The earliest first: an owner precedes its heirs.
+            let holds = |process: &ProcessId| {
+                entry.holds.contains_key(process) || entry.passed.iter().any(|passed| passed.to == *process)
+            };
+            let holders = entry.processes.iter().copied().filter(holds);
             let mut owners = holders.chain((entry.is_kept && !entry.unneeded).then_some(entry.owner));
             Some((*stored, owners.find(|owner| owner.node != self.me)?, entry.bytes))
         };

@@ -1,0 +1,82 @@
+//! Repeats a call of an actor for its lost result.
+//!
+//! Invariant: a call runs again only on a state that cannot contain its effect. A state leaves its process only by a checkpoint or a
+//! move. So the actor must have neither, and must be in another process than at the last run.
+
+use std::sync::{Arc, Weak};
+
+use actinic_gcs::{ActorId, FunctionId};
+use parking_lot::Mutex;
+
+use super::CoreWorker;
+use crate::{
+    core_worker::{actor_client::RemoteActor, disconnected},
+    protocol::{ProcessId, RunTask},
+    runtime::{
+        blocking,
+        task::{Task, TaskHead, TaskKind},
+    },
+};
+
+const SURVIVED: &str = "the state of its actor may contain the call, so another run could have a second effect";
+
+pub(super) struct RepeatableCall {
+    pub(super) actor: ActorId,
+    /// It has received each move of the actor since the call.
+    handle: Weak<RemoteActor>,
+    /// The process of the last run.
+    host: Mutex<ProcessId>,
+    refusal: Mutex<Option<&'static str>>,
+}
+
+impl RepeatableCall {
+    /// `None` for a function.
+    pub(super) fn of(core: &CoreWorker, head: &TaskHead, host: ProcessId) -> Option<Self> {
+        let TaskKind::Method(actor) = head.kind() else { return None };
+        let handle = core.actors.find(actor).as_ref().map(Arc::downgrade).unwrap_or_default();
+        Some(Self { actor, handle, host: Mutex::new(host), refusal: Mutex::new(None) })
+    }
+
+    /// Submits the recomputation of the call, or fails it. This waits for the control store.
+    pub(super) fn submit(&self, core: &CoreWorker, again: &Arc<dyn Task>) {
+        let actor = self.actor_without_checkpoints(core);
+        *self.refusal.lock() = actor.as_ref().err().copied();
+        match actor {
+            // As its own caller, since later calls of the first one may wait for the result.
+            Ok(actor) => actor.call(again.clone(), again.head().id, true),
+            Err(_) => again.fail(disconnected()),
+        }
+    }
+
+    fn actor_without_checkpoints(&self, core: &CoreWorker) -> Result<Arc<RemoteActor>, &'static str> {
+        let actor = self.handle.upgrade().ok_or("its caller has dropped all handles to the actor")?;
+        let info = core.engine().and_then(|engine| blocking::blocked(&engine, || engine.gcs.actor(self.actor)).ok()?);
+        let info = info.ok_or("its actor was not found in the control store")?;
+        info.spec.checkpoint_every.is_none().then_some(actor).ok_or(SURVIVED)
+    }
+
+    /// The call is about to be sent to `host`.
+    ///
+    /// A refused call is sent without its method, since the loss of `host` may not be reported yet. A living host answers with an
+    /// error. After the loss, the call is retried at the next one.
+    pub(super) fn on_send(&self, host: ProcessId, run: &mut RunTask) {
+        let actor = self.handle.upgrade().filter(|actor| !actor.may_have_moved());
+        let refusal = match actor.and_then(|actor| actor.core()) {
+            Some(core) if core.references.has_lent_result(run.id, host) => {
+                Some("its actor has a reference to it, and may wait for it in a method")
+            }
+            Some(_) if std::mem::replace(&mut *self.host.lock(), host) != host => None,
+            _ => Some(SURVIVED),
+        };
+        *self.refusal.lock() = refusal;
+        run.caller = Some(run.id);
+        if refusal.is_some() {
+            run.function = FunctionId(0);
+        }
+    }
+
+    /// Why the latest attempt has not run.
+    pub(super) fn refusal(&self) -> Option<&'static str> {
+        *self.refusal.lock()
+    }
+}

@@ -1,0 +1,79 @@
+//! Collects the lost items of a stream from another run of its task. An item is identified by its number.
+//!
+//! The worker skips the items before the first lost one, and the run ends after the last one.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use actinic_gcs::{resources::CPU, ObjectId, TaskId};
+use parking_lot::Mutex;
+
+use super::CoreWorker;
+use crate::{
+    protocol::StreamCredit,
+    runtime::{task::SendCredit, WireForm},
+};
+
+pub(super) struct LostItems(Mutex<Collection>);
+
+struct Collection {
+    missing: BTreeSet<u32>,
+    found: Vec<(ObjectId, WireForm)>,
+    send: Option<SendCredit>,
+}
+
+impl Collection {
+    fn send_credit(&self) {
+        let delivered = self.missing.first().copied().unwrap_or(0);
+        let limit = self.missing.last().map_or(0, |last| last + 1);
+        if let Some(send) = &self.send {
+            send(StreamCredit { delivered, limit, is_over: self.missing.is_empty() });
+        }
+    }
+}
+
+impl LostItems {
+    /// The items of a task that have a reference and no copy.
+    ///
+    /// # Errors
+    /// Why the task does not run again now.
+    pub(super) fn of(core: &Arc<CoreWorker>, task: TaskId) -> Result<Self, &'static str> {
+        // The first run may wait for the very reader that waits for this one, and lends only its CPUs.
+        let options = core.submitter.streams.unfinished(task).and_then(|(_, open)| open.head().options.clone());
+        if options.is_some_and(|options| options.resources().iter().any(|(name, _)| name != CPU)) {
+            return Err(
+                "its stream holds the resources for another run; read the item again after the stream has ended",
+            );
+        }
+        let mut missing = BTreeSet::new();
+        core.with_lineage(|state, finder, _| {
+            let items = state.results.keys().filter(|item| item.task == task);
+            missing.extend(items.filter(|item| finder.find(&state.results, **item).is_none()).map(|item| item.index));
+        });
+        if missing.is_empty() {
+            return Err("it was freed");
+        }
+        Ok(Self(Mutex::new(Collection { missing, found: Vec::new(), send: None })))
+    }
+
+    /// An attempt was sent to a worker.
+    pub(super) fn on_sent(&self, send: SendCredit) {
+        let mut collection = self.0.lock();
+        collection.send = Some(send);
+        collection.send_credit();
+    }
+
+    /// Returns all lost items if this is the last one.
+    pub(super) fn on_item(&self, item: ObjectId, value: WireForm) -> Option<Vec<(ObjectId, WireForm)>> {
+        let mut collection = self.0.lock();
+        collection.missing.take(&item.index)?;
+        collection.found.push((item, value));
+        collection.missing.is_empty().then(|| {
+            collection.send_credit();
+            std::mem::take(&mut collection.found)
+        })
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.0.lock().missing.is_empty()
+    }
+}

@@ -1,0 +1,303 @@
+//! An unfinished task that its [heir](super::inheritance) submits after the loss of its owner.
+//!
+//! Invariant: it is submitted once, for the first reader of any of its results, and never after a cancel.
+
+use std::{
+    cell::RefCell,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::ObjectId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::CoreWorker;
+use crate::{
+    core_worker::{disconnected, task_submitter::class_of},
+    data::codec::{AnyRef, Parts},
+    error::{TaskError, TaskErrorKind},
+    options::{SchedulingStrategy, TaskOptions},
+    protocol::{BequeathedCall, ProcessId, RunTask, WireArg, WireValue},
+    runtime::{
+        cancel, dependencies,
+        engine::Engine,
+        references::{BorrowedRef, OnFetched, OwnedRef},
+        slot::{ResultSlot, Stored, Waiter, WaiterKey},
+        task::{Object, Task, TaskEncoder, TaskHead, TaskKind},
+        task_registry, RemoteObject, WireForm,
+    },
+};
+
+/// Each heir has its own range of attempts, so that the children of each attempt have new ids.
+const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
+
+type CallResults = Result<Vec<WireForm>, TaskError>;
+
+pub(super) struct InheritedCall {
+    /// The call without the values of its arguments.
+    wire: BequeathedCall,
+    values: Vec<WireForm>,
+    progress: Mutex<CallProgress>,
+}
+
+#[derive(Default)]
+struct CallProgress {
+    task: Option<Weak<dyn Task>>,
+    /// Each with the index of its result.
+    readers: Vec<(u32, OnFetched)>,
+    results: Option<CallResults>,
+}
+
+/// Collects the values and the data edges of a task.
+#[derive(Default)]
+struct EdgeEncoder(RefCell<Vec<WireForm>>);
+
+impl TaskEncoder for EdgeEncoder {
+    fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
+        self.0.borrow_mut().push(value);
+        Ok(WireValue::default())
+    }
+
+    fn dependency(&self, object: &Arc<dyn Object>) -> Option<Result<WireValue, TaskError>> {
+        // It is only sent, so it needs no type.
+        let reference: AnyRef = Arc::new(OwnedRef { object: object.clone(), typed: Arc::new(()) });
+        Some(self.value(Parts { meta: Bytes::new(), buffers: Vec::new(), refs: [reference].into() }.into()))
+    }
+}
+
+impl InheritedCall {
+    /// `None` if the task must not run again, or may need a placement group that ends with this process. This runs user code.
+    pub(super) fn of(task: &dyn Task) -> Option<Arc<Self>> {
+        let head = task.head();
+        let class = class_of(head.options.as_deref());
+        let is_in_group = matches!(class.strategy, SchedulingStrategy::PlacementGroup { .. });
+        if head.kind() != TaskKind::Function || head.is_cancelled() || !class.retriable || is_in_group {
+            return None;
+        }
+        let encoder = EdgeEncoder::default();
+        let run = RunTask { name: Some(head.name().into()), ..*task.export(&encoder)?.ok()? };
+        let wire =
+            BequeathedCall { run, class, max_retries: head.options.as_ref().and_then(|options| options.max_retries) };
+        Some(Arc::new(Self { wire, values: encoder.0.take(), progress: Mutex::default() }))
+    }
+
+    /// `None` if the call has ended, or an argument cannot leave this process.
+    pub(super) fn export(&self, core: &Arc<CoreWorker>, heir: ProcessId) -> Option<BequeathedCall> {
+        if self.progress.lock().results.is_some() {
+            return None;
+        }
+        let run = core.export_with(heir, true, |encoder| self.encode(self.values.iter().cloned().map(Ok), encoder));
+        Some(BequeathedCall { run: run.ok()?, ..self.wire.clone() })
+    }
+
+    fn encode(
+        &self,
+        values: impl Iterator<Item = Result<WireForm, TaskError>>,
+        encoder: &dyn TaskEncoder,
+    ) -> Result<RunTask, TaskError> {
+        let mut run = self.wire.run.clone();
+        for (place, value) in run.args.iter_mut().flat_map(WireArg::values_mut).zip(values) {
+            *place = encoder.value(value?)?;
+        }
+        Ok(run)
+    }
+
+    pub(super) fn import(core: &Arc<CoreWorker>, from: ProcessId, mut wire: BequeathedCall) -> Arc<Self> {
+        wire.run.attempt = wire.run.attempt.wrapping_add(ATTEMPTS_OF_HEIR);
+        let values = wire.run.args.iter_mut().flat_map(WireArg::values_mut);
+        let values = values.map(|value| core.import(from, std::mem::take(value))).collect();
+        Arc::new(Self { wire, values, progress: Mutex::default() })
+    }
+
+    /// Passes the result with this index to `then`.
+    pub(super) fn result(self: Arc<Self>, core: &Arc<CoreWorker>, index: u32, then: OnFetched) {
+        let mut progress = self.progress.lock();
+        progress.readers.push((index, then));
+        let is_first = progress.readers.len() == 1;
+        let results = progress.results.clone();
+        drop(progress);
+        match results {
+            Some(results) => self.end(&results),
+            // On another stack, since the chain of its inputs can have any length.
+            None if is_first => core.on_worker_thread(move |core| Resubmission::start(core, self)),
+            None => {}
+        }
+    }
+
+    pub(super) fn cancel(&self) {
+        let task = self.wire.run.name.as_deref().unwrap_or_default().to_owned();
+        self.end(&Err(TaskErrorKind::Cancelled { task }.into()));
+        let running = self.progress.lock().task.as_ref().and_then(Weak::upgrade);
+        running.inspect(|task| _ = cancel::cancel(task));
+    }
+
+    /// The first end counts.
+    fn end(&self, results: &CallResults) {
+        let mut progress = self.progress.lock();
+        let results = progress.results.get_or_insert_with(|| results.clone()).clone();
+        let readers = std::mem::take(&mut progress.readers);
+        drop(progress);
+        for (index, then) in readers {
+            then(
+                results
+                    .as_ref()
+                    .map_err(Clone::clone)
+                    .and_then(|all| all.get(index as usize).cloned().ok_or_else(disconnected)),
+            );
+        }
+    }
+}
+
+/// An input of another owner.
+struct BorrowedInput {
+    id: ObjectId,
+    slot: Arc<ResultSlot<WireForm>>,
+    _reference: Arc<BorrowedRef>,
+}
+
+/// The object for which a value stands, if it is a data edge.
+fn input_of(value: &WireForm) -> Option<Arc<dyn Object>> {
+    let WireForm::Inline(Parts { meta, refs, .. }) = value else { return None };
+    match refs.first().filter(|_| meta.is_empty())?.clone().downcast::<BorrowedRef>() {
+        Ok(borrowed) => {
+            let slot = Arc::new(ResultSlot::default());
+            let filled = slot.clone();
+            borrowed.fetch(Box::new(move |value| _ = filled.fill(value.map(Stored::Live))));
+            Some(Arc::new(BorrowedInput { id: borrowed.wire().id, slot, _reference: borrowed }))
+        }
+        Err(own) => Some(own.downcast_ref::<OwnedRef>()?.object.clone()),
+    }
+}
+
+impl Object for BorrowedInput {
+    fn id(&self) -> ObjectId {
+        self.id
+    }
+
+    fn is_ready(&self) -> bool {
+        self.slot.outcome().is_some()
+    }
+
+    fn error(&self) -> Option<TaskError> {
+        self.encoded()?.err()
+    }
+
+    fn register(&self, waiter: Waiter) -> Option<WaiterKey> {
+        self.slot.register(waiter)
+    }
+
+    fn unregister(&self, key: WaiterKey) {
+        self.slot.unregister(key);
+    }
+
+    fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
+        None
+    }
+
+    fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
+        match self.slot.outcome()? {
+            Ok(Stored::Live(value)) => Some(Ok(value.clone())),
+            other => other.as_ref().err().cloned().map(Err),
+        }
+    }
+
+    fn remote(&self) -> Option<Arc<RemoteObject>> {
+        let WireForm::Remote(remote) = self.encoded()?.ok()? else { return None };
+        Some(remote)
+    }
+}
+
+/// The task of an inherited call.
+struct Resubmission {
+    head: TaskHead,
+    core: Weak<CoreWorker>,
+    call: Arc<InheritedCall>,
+    /// For each value of the call, its object if it is a data edge.
+    inputs: Vec<Option<Arc<dyn Object>>>,
+}
+
+impl Resubmission {
+    fn start(core: &Arc<CoreWorker>, call: Arc<InheritedCall>) {
+        let Some(engine) = core.engine() else { return call.end(&Err(disconnected())) };
+        let BequeathedCall { run, class, max_retries } = call.wire.clone();
+        let options = TaskOptions {
+            demand: Some(class.demand),
+            strategy: class.strategy,
+            labels: class.labels,
+            name: run.name,
+            max_retries,
+            ..TaskOptions::default()
+        };
+        let inputs: Vec<_> = call.values.iter().map(input_of).collect();
+        let edges = Some(inputs.iter().flatten().map(|input| input.id()).collect());
+        let head =
+            TaskHead::new(run.id, run.parent, &"an inherited task", TaskKind::Function, edges, Some(Arc::new(options)));
+        // As a suspect, it never runs in this process, which has no typed form of it.
+        head.mark_suspect();
+        let _ = head.claim() && head.wait_again();
+        let task: Arc<dyn Task> = Arc::new(Self { head, core: Arc::downgrade(core), call: call.clone(), inputs });
+        // A shutdown fails the tasks in the registry.
+        task_registry::enter(engine.tag, task.head().live(), Arc::downgrade(&task));
+        call.progress.lock().task = Some(Arc::downgrade(&task));
+        if engine.is_down() || call.progress.lock().results.is_some() {
+            task.fail(disconnected());
+        } else if dependencies::arm(&engine, &task) {
+            engine.ready(task, None);
+        }
+    }
+}
+
+impl Task for Resubmission {
+    fn head(&self) -> &TaskHead {
+        &self.head
+    }
+
+    fn execute(self: Arc<Self>, node: &Arc<Engine>) {
+        self.head.unclaim();
+        node.enqueue(self, None);
+    }
+
+    fn fail(&self, error: TaskError) {
+        self.head.finish();
+        self.call.end(&Err(error));
+    }
+
+    fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
+        self.inputs.iter().flatten().cloned().for_each(visit);
+    }
+
+    fn help(self: Arc<Self>, _node: &Arc<Engine>) -> bool {
+        false
+    }
+
+    fn nudge(self: Arc<Self>) {
+        self.core.upgrade().inspect(|core| core.cancel(&self.head));
+    }
+
+    fn is_urgent(&self) -> bool {
+        true
+    }
+
+    fn can_leave(&self) -> bool {
+        true
+    }
+
+    fn export(&self, encoder: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
+        let values = self.inputs.iter().zip(&self.call.values).map(|(input, value)| match input {
+            Some(input) => input.encoded().unwrap_or_else(|| Err(disconnected())),
+            None => Ok(value.clone()),
+        });
+        let run = self.call.encode(values, encoder);
+        Some(run.map(|run| Box::new(RunTask { attempt: run.attempt.wrapping_add(self.head.attempts()), ..run })))
+    }
+
+    fn settle(self: Arc<Self>, _node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
+        self.head.finish();
+        if let Some(core) = self.core.upgrade().filter(|_| !self.head.is_cancelled()) {
+            for (index, value) in (0..).zip(&outcomes).filter(|(_, value)| value.is_ok()) {
+                core.objects.lineage.inheritance.set_value(ObjectId::of_return(self.head.id, index), value);
+            }
+        }
+        self.call.end(&outcomes.into_iter().collect());
+    }
+}
