@@ -50,7 +50,7 @@ pub use self::{
     },
     output::WorkerOutput,
     query::{CancelMode, DrainStep, Query, QueryResult, WorkReport},
-    trace::TraceContext,
+    trace::{Surroundings, TraceContext},
     value::{BequeathedCall, Bequest, Fingerprint, WireActor, WireArg, WireRef, WireValue, VALUES_BYTES_MAX},
 };
 use self::{

@@ -572,7 +572,7 @@ fn future(of: &Class, method: &RemoteMethod) -> TokenStream {
         }
     } else {
         let given = returned.given(&called);
-        let handle = &of.handle;
+        let handle = of.handle();
         quote!(<#handle>::__send_unless_the_class_has_the_option_arbiter(async move { #lock #given }))
     };
     quote! {

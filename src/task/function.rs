@@ -7,7 +7,7 @@ use actinic_actors::{
     core_worker::{Importer, ReceivedArgs, ReceivedTask},
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, RunSettings, TaskOptions},
-    protocol::RunTask,
+    protocol::{RunTask, Surroundings},
     runtime::{
         blocking, cancel,
         context::{self, group},
@@ -155,7 +155,11 @@ impl<F: Function> Invoke for FunctionCall<F> {
         let runs_once = || cell.head.options.as_ref().is_some_and(|options| options.max_retries == Some(0));
         let is_retry = || context::current_task().is_some_and(|parent| parent.head().attempts() > 0);
         if node.config.cluster.is_some() && (runs_once() || is_retry()) {
-            return false;
+            // A recursion without retries repeats nothing, and would need a process for each call that waits.
+            let is_step = |task: &TaskHead| *task.function() == F::NAME && surroundings(task).runs_once;
+            let is_recursion =
+                is_step(&cell.head) && context::current_task().is_some_and(|parent| is_step(parent.head()));
+            return is_recursion && blocking::help_here(node, cell);
         }
         // An embedded runtime starts a task without a demand at once.
         let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
@@ -197,6 +201,11 @@ pub(super) fn hosts_children(task: &TaskHead) -> bool {
         options.has_cpu() && options.max_retries != Some(0) && RunSettings::of(&options.labels).variables.is_empty()
     };
     task.attempts() == 0 && task.options.as_deref().is_none_or(allows)
+}
+
+pub(super) fn surroundings(task: &TaskHead) -> Surroundings {
+    let runs_once = task.options.as_ref().is_some_and(|options| options.max_retries == Some(0) && options.is_plain());
+    Surroundings { group: task.group(), runs_once }
 }
 
 /// The error of a task that can never run with these options.
@@ -264,13 +273,16 @@ pub fn function_id<F: Function>() -> FunctionId {
 pub fn import<F: Function>(args: ReceivedArgs<'_>, mut run: RunTask) -> Result<ReceivedTask, TaskError> {
     let (num_returns, gpus, name) = (run.num_returns, std::mem::take(&mut run.gpus), run.name.take());
     let args = F::Args::import(args)?;
-    let options = (num_returns != 1 || name.is_some())
-        .then(|| Arc::new(TaskOptions { num_returns: Some(num_returns as usize), name, ..TaskOptions::default() }));
+    let Surroundings { group, runs_once } = run.surroundings();
+    let max_retries = runs_once.then_some(0);
+    let options = (num_returns != 1 || name.is_some() || runs_once).then(|| {
+        Arc::new(TaskOptions { num_returns: Some(num_returns as usize), name, max_retries, ..TaskOptions::default() })
+    });
     let kind = TaskKind::Function;
     let cell = TaskCell::<FunctionCall<F>>::imported(&run, (&F::NAME, kind), Some(args), options, || {
         FunctionCall(PhantomData)
     });
-    group::enter(&cell.head, run.group());
+    group::enter(&cell.head, group);
     if !gpus.is_empty() {
         cell.head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

@@ -678,7 +678,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         Some(exported.map(|args| {
             let mut run = Box::new(run(args));
             run.add_trace_context(self.head.trace_context());
-            run.add_group(self.head.group());
+            run.add_surroundings(super::function::surroundings(&self.head));
             run
         }))
     }

@@ -186,6 +186,20 @@ fn a_parent_gets_the_crash_of_its_child() {
     }
 }
 
+/// The processes of a binary tree of tasks.
+#[remote(max_retries = 0)]
+fn tree(depth: u32) -> Result<BTreeSet<u32>, TaskError> {
+    let children: Vec<_> = (0..2).filter(|_| depth > 0).map(|_| tree.remote(depth - 1)).collect();
+    Ok(actinic::get(children)?.into_iter().flatten().chain([std::process::id()]).collect())
+}
+
+#[test]
+fn a_recursion_without_retries_needs_few_processes() {
+    let (_cluster, _rt) = cluster(NODE);
+    let used = result(tree.remote(9)).unwrap();
+    assert!(used.len() <= 50, "{used:?}");
+}
+
 #[test]
 fn a_worker_ends_after_max_calls() {
     let (_cluster, _rt) = cluster(NODE);

@@ -1,4 +1,4 @@
-//! The context that calls and messages carry: that of a distributed trace, and the placement group of a function.
+//! The context that calls and messages carry: that of a distributed trace, and the [`Surroundings`] of a function.
 //!
 //! A [`RunTask`] carries state and baggage as its payload, which earlier builds of this protocol ignore. So a call with either cannot
 //! be a direct call of an entity, which needs the payload.
@@ -33,13 +33,21 @@ impl TraceContext {
     }
 }
 
+/// The options of a function that concern its children.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Surroundings {
+    pub group: Option<GroupContext>,
+    /// Whether it is an ordinary task without retries.
+    pub runs_once: bool,
+}
+
 /// The payload of a call that is not direct.
 #[derive(Default, Serialize, Deserialize)]
 struct Carried {
     state: String,
     baggage: Vec<(String, String, String)>,
     #[serde(default)]
-    group: Option<GroupContext>,
+    surroundings: Surroundings,
 }
 
 impl RunTask {
@@ -48,17 +56,21 @@ impl RunTask {
         rmp_serde::from_slice(&self.payload).unwrap_or_default()
     }
 
-    /// Adds the group of a function, after its trace.
-    pub fn add_group(&mut self, group: Option<GroupContext>) {
-        if group.is_some() {
-            let encoded = rmp_serde::to_vec(&Carried { group, ..self.carried() });
+    /// Call it after [`RunTask::add_trace_context`].
+    pub fn add_surroundings(&mut self, surroundings: Surroundings) {
+        if surroundings != Surroundings::default() {
+            let encoded = rmp_serde::to_vec(&Carried { surroundings, ..self.carried() });
             self.payload = encoded.expect("invariant: texts and ids can be encoded").into();
         }
     }
 
     #[must_use]
-    pub fn group(&self) -> Option<GroupContext> {
-        (!self.payload.is_empty()).then(|| self.carried().group)?
+    pub fn surroundings(&self) -> Surroundings {
+        if self.payload.is_empty() {
+            Surroundings::default()
+        } else {
+            self.carried().surroundings
+        }
     }
 
     /// Adds the context of the call.

@@ -31,6 +31,7 @@ pub(super) fn rows() -> Vec<Row> {
             &socket::UNIX_CALLS,
         ),
         row("actors made, each in a worker process of its own", processes, made_apart, &process::STARTED),
+        row("actors made with the default budget of processes", Goal::NONE, made_by_default, &socket::UNIX_CALLS),
     ]
 }
 
@@ -71,14 +72,21 @@ impl Placed {
     }
 }
 
-/// The number of created actors for each second. Each is called once, and all are alive until the last one has answered. They have
-/// no resource demands, so there are not more processes than CPUs. The floor is one call to another process. An actor needs
+/// The number of created actors for each second. Each is called once, and all are alive until the last one has answered. They share
+/// processes, so there are not more of those than CPUs. The floor is one call to another process. An actor needs
 /// several: besides the call itself, its managing node places it, records its creation, location and start, and requests its
 /// process to create it.
 fn made_together(ctx: &mut Ctx) -> Outcome<f64> {
     let actors = ctx.size(ACTORS);
     let runtime = kept(ctx)?;
-    made(runtime, actors, 1..=NODES * WORKERS, || Placed::options().try_remote())
+    made(runtime, actors, 1..=NODES * WORKERS, || Placed::options().share_process(true).try_remote())
+}
+
+/// As above, with the default options: the first actors of each node have their own processes.
+fn made_by_default(ctx: &mut Ctx) -> Outcome<f64> {
+    let actors = ctx.size(ACTORS);
+    let runtime = kept(ctx)?;
+    made(runtime, actors, 1..=actors, || Placed::options().try_remote())
 }
 
 /// As above, but each actor requests a part of a CPU, and therefore has its own process.
