@@ -12,7 +12,7 @@ use actinic_actors::{
 use super::Runtime;
 use crate::{
     data::Data,
-    error::{TaskError, TaskErrorKind},
+    error::{Result, TaskError, TaskErrorKind},
     object_ref::{borrowed, ObjectRef},
 };
 

@@ -340,7 +340,7 @@ fn an_actor_with_a_cpu_has_its_own_worker() {
     let cluster = Cluster::with_resources(&[&[("CPU", 2.0)]]).unwrap();
     let rt = connect(cluster.address());
     let heavy: Vec<_> = (0..2).map(|start| Counter::options().num_cpus(1).remote(start)).collect();
-    let light: Vec<_> = (0..4).map(Counter::remote).collect();
+    let light: Vec<_> = (0..4).map(|start| Counter::options().share_process(true).remote(start)).collect();
     let pid = |counter: &CounterHandle| rt.get(&counter.pid()).unwrap();
     let heavy_pids: BTreeSet<u32> = heavy.iter().map(pid).collect();
     let light_pids: BTreeSet<u32> = light.iter().map(pid).collect();
@@ -702,7 +702,7 @@ fn calls_that_fail_in_any_way_leave_nothing_on_a_cluster() {
             rt.graph().tasks.is_empty() && objects == 0 && actors.all(|actor| actor.state == ActorState::Dead)
         });
     });
-    // Actors without demands share the workers.
+    // New actors get the workers of the former ones.
     let observers = [(); 8].map(|()| Observer::remote());
     for observer in &observers {
         wait_until("nothing is left in the workers", || rt.get(&observer.tasks_left()).unwrap().is_empty());

@@ -242,7 +242,7 @@ fn the_lost_result_of_a_cancelled_task_is_not_computed_again() {
     let ((mut cluster, rt, there), folder) = (two_nodes(), tempfile::tempdir().unwrap());
     let best = until_cancelled.options().scheduling_strategy(there).remote(folder.path().to_owned());
     wait_until("the task runs", || runs(folder.path(), "search") == 1);
-    rt.cancel(&best);
+    rt.interrupt(&best);
     wait_until("the task has ended", || best.is_ready());
     cluster.nodes()[1].kill().unwrap();
     let error = rt.get_timeout(&best, PATIENCE).unwrap_err();

@@ -257,7 +257,7 @@ crate::both! {
 
 #[test]
 fn a_shutdown_ends_an_actor_on_its_arbiter() {
-    let rt = Runtime::init().unwrap();
+    let rt = crate::embedded().init().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let gateway = Gateway::remote(folder.path().to_owned());
     gateway.count().get_timeout(PATIENCE).unwrap();
@@ -268,7 +268,7 @@ fn a_shutdown_ends_an_actor_on_its_arbiter() {
 #[test]
 fn an_error_names_its_place_after_set_hook() {
     static HAS_RUN: AtomicBool = AtomicBool::new(false);
-    let _rt = Runtime::init().unwrap();
+    let _rt = crate::embedded().init().unwrap();
     let folder = tempfile::tempdir().unwrap();
     for _ in 0..2 {
         std::panic::set_hook(Box::new(|panic| {

@@ -17,7 +17,7 @@ macro_rules! both {
         $(mod $name {
             #[test]
             fn embedded() {
-                super::$name(actinic::Runtime::builder().num_cpus(4).init().unwrap());
+                super::$name($crate::embedded().num_cpus(4).init().unwrap());
             }
 
             #[test]
@@ -37,6 +37,11 @@ fn result<G: actinic::Get>(refs: G) -> Result<G::Value, TaskError> {
     let result = Runtime::current().unwrap().get_timeout(refs, processes::PATIENCE / 4);
     assert!(!result.as_ref().is_err_and(TaskError::is_timeout), "it hangs");
     result
+}
+
+/// This executable has entities, and the default folder of their storage serves one runtime at a time.
+fn embedded() -> actinic::RuntimeBuilder {
+    Runtime::builder().storage("control-store")
 }
 
 /// Starts nodes with these resources, and connects to the first one.

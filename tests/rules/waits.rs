@@ -215,7 +215,7 @@ fn fails_with(text: String) -> Result<u32, String> {
 fn an_unread_error_is_logged_at_a_bounded_rate() {
     if let Ok(mode) = std::env::var("UNREAD_ERRORS") {
         let cluster = (mode == "cluster").then(|| crate::cluster(&[&[("CPU", 2.0)]]));
-        let rt = cluster.as_ref().map_or_else(|| Runtime::init().unwrap(), |(_, rt)| rt.clone());
+        let rt = cluster.as_ref().map_or_else(|| crate::embedded().init().unwrap(), |(_, rt)| rt.clone());
         assert!(rt.get(sum.remote(fails_with.remote("handled"), 1)).is_err());
         (0..200).for_each(|_| drop(fails_with.remote("forgotten")));
         return assert!(rt.drain(crate::processes::PATIENCE));

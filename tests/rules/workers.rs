@@ -101,7 +101,8 @@ fn the_crash_of_an_actor_spares_the_others() {
 #[test]
 fn actors_share_processes_on_request_and_beyond_the_budget() {
     let cluster = Cluster::builder().actor_processes(3).start(NODE).unwrap();
-    let _rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    // A host of entities would take a place in the budget.
+    let _rt = Runtime::builder().address(cluster.address()).host_entities(false).init().unwrap();
     let sharing: Vec<_> = (0..20).map(|_| Counter::options().share_process(true).remote()).collect();
     let mut shared = BTreeSet::from_iter(processes_of(&sharing));
     let first: Vec<_> = (0..3).map(|_| Counter::remote()).collect();
@@ -234,7 +235,7 @@ fn variables_belong_to_one_task_or_actor() {
 
 #[test]
 fn an_embedded_runtime_refuses_variables() {
-    let _rt = Runtime::init().unwrap();
+    let _rt = crate::embedded().init().unwrap();
     let of_task = result(pid.options().env_var("A", "b").remote());
     let of_actor = result(Counter::options().env_var("A", "b").remote().process());
     assert!([of_task, of_actor]

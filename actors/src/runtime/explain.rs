@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
     engine::Engine,
-    task::{Object, Task, TaskKind, TaskState},
+    task::{Object, RunMark, Task, TaskKind, TaskState},
     wait_chain,
 };
 
@@ -50,7 +50,7 @@ pub(super) fn explain_task(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usiz
     let name = head.name();
     match head.state() {
         TaskState::Done => format!("`{name}` has just ended"),
-        TaskState::Running if runner_of(node, &**task).is_some() => {
+        TaskState::Running if head.run_mark() == RunMark::Elsewhere || runner_of(node, &**task).is_some() => {
             format!("`{name}` was sent to another process, and waits or runs there")
         }
         TaskState::Running | TaskState::Notified => {

@@ -417,11 +417,6 @@ impl WorkerPoolCore {
             }
         }
         ended.into_iter().for_each(|id| self.ask_to_exit(id, effects));
-        // The budget may have changed since a lease began to wait.
-        for job in self.jobs.iter().filter(|(_, job)| !job.waiting.is_empty()).map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.serve(job, effects);
-            self.start_missing(job, effects);
-        }
     }
 
     fn ask_to_exit(&mut self, id: WorkerId, effects: &mut Vec<WorkerPoolEffect>) {
