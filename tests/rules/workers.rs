@@ -187,6 +187,24 @@ fn a_parent_gets_the_crash_of_its_child() {
     }
 }
 
+#[remote]
+fn leaves_children(folder: PathBuf) -> (u32, Vec<ObjectRef<u32>>) {
+    (std::process::id(), (0..3).map(|_| holds.remote(folder.clone())).collect())
+}
+
+#[test]
+fn captured_children_outlive_the_worker_of_their_parent() {
+    let (_cluster, rt) = cluster(NODE);
+    let folder = tempfile::tempdir().unwrap();
+    let group = rt.placement_group(vec![ResourceSet::new().with("CPU", 1.0)], PlacementStrategy::Pack).unwrap();
+    let parent = leaves_children.options().max_retries(0).placement_group(&group, None).capture_child_tasks(true);
+    let (worker, children) = result(parent.remote(folder.path().to_owned())).unwrap();
+    assert!(Command::new("sh").args(["-c", &format!("kill -9 {worker}")]).status().unwrap().success());
+    wait_until("the worker ends", || has_ended(worker));
+    let_go(folder.path());
+    assert!(!result(children).unwrap().contains(&worker));
+}
+
 /// The processes of a binary tree of tasks.
 #[remote(max_retries = 0)]
 fn tree(depth: u32) -> Result<BTreeSet<u32>, TaskError> {

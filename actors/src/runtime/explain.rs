@@ -119,6 +119,9 @@ fn mailbox(node: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String
     if let Some(failure) = actor.constructor_failure() {
         text = format!("{text}; {failure}");
     }
+    if phase == ActorPhase::Creating && actor.is_restarted() {
+        return format!("{text}; its restart waits until the running calls have ended");
+    }
     if matches!(phase, ActorPhase::Pending | ActorPhase::Creating) && depth < CHAIN_MAX {
         text = format!("{text}; its constructor: {}", explain_task(node, &actor.creation(), depth + 1));
     }

@@ -70,6 +70,9 @@ mod actix_actors {}
 #[doc = include_str!("../../../docs/how-to/hooks-and-timers.md")]
 mod hooks_and_timers {}
 
+#[doc = include_str!("../../../docs/how-to/stop-stuck-work.md")]
+mod stop_stuck_work {}
+
 #[doc = include_str!("../../../docs/how-to/share-a-cluster.md")]
 mod share_a_cluster {}
 

@@ -96,7 +96,7 @@ impl CoreWorker {
             let call = match &own {
                 _ if tasks.contains(&object.task) => None,
                 Some(own) if own.is_ready() => None,
-                Some(own) => own.clone().producer().and_then(|task| InheritedCall::of(&*task)),
+                Some(own) => own.clone().producer().and_then(|task| InheritedCall::of(self, &*task)),
                 None => inheritance.call(object),
             };
             let value = own.map_or_else(|| inheritance.value(object), |own| own.encoded());

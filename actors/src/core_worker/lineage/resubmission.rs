@@ -16,7 +16,7 @@ use crate::{
     core_worker::{disconnected, task_submitter::class_of},
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
-    options::{SchedulingStrategy, TaskOptions},
+    options::TaskOptions,
     protocol::{BequeathedCall, ProcessId, RunTask, WireArg, WireValue},
     runtime::{
         cancel, dependencies,
@@ -66,12 +66,12 @@ impl TaskEncoder for EdgeEncoder {
 }
 
 impl InheritedCall {
-    /// `None` if the task must not run again, or may need a placement group that ends with this process. This runs user code.
-    pub(super) fn of(task: &dyn Task) -> Option<Arc<Self>> {
+    /// `None` if the task must not run again, or needs a placement group that ends with this process. This runs user code.
+    pub(super) fn of(core: &CoreWorker, task: &dyn Task) -> Option<Arc<Self>> {
         let head = task.head();
         let class = class_of(head.options.as_deref());
-        let is_in_group = matches!(class.strategy, SchedulingStrategy::PlacementGroup { .. });
-        if head.kind() != TaskKind::Function || head.is_cancelled() || !class.retriable || is_in_group {
+        let is_in_own_group = class.strategy.group().is_some_and(|group| core.owns_group(group));
+        if head.kind() != TaskKind::Function || head.is_cancelled() || !class.retriable || is_in_own_group {
             return None;
         }
         let encoder = EdgeEncoder::default();
