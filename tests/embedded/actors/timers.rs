@@ -152,6 +152,29 @@ fn ticks_do_not_pile_up_behind_a_slow_method() {
 }
 
 #[test]
+fn a_tick_waits_for_its_call_in_the_batch_of_a_slow_method() {
+    test(|| {
+        let rt = runtime(2);
+        let (log, first, second, ticks) = (Log::remote(), Gate::new(), Gate::new(), Gate::new());
+        drop(log.pass(first));
+        first.wait_for(1);
+        let slow = log.pass(second);
+        log.every(SOON, move |log| {
+            drop(log.push(1));
+            ticks.arrive();
+        });
+        ticks.wait_for(1);
+        first.open();
+        second.wait_for(1);
+        wait_for_ticks(30);
+        assert_eq!(ticks.arrived(), 1);
+        second.open();
+        rt.get_timeout(&slow, PATIENCE).unwrap();
+        ticks.wait_for(3);
+    });
+}
+
+#[test]
 fn timers_and_weak_handles_live_as_long_as_the_last_handle() {
     test(|| super::handles::timers_and_weak_handles_live_as_long_as_the_last_handle(&runtime(2)));
 }

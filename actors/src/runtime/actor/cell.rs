@@ -259,7 +259,7 @@ impl MethodRules {
 
 struct Inner<A> {
     core: MailboxCore<Arc<dyn Call<A>>>,
-    /// `None` until the first failure, tick of an own timer or the end, so that an idle actor stays small.
+    /// `None` until the first failure, tick of a timer or the end, so that an idle actor stays small.
     life_end: Option<Box<LifeEnd>>,
 }
 
@@ -273,11 +273,20 @@ struct LifeEnd {
     /// As `on_gone`, but never called while a call runs.
     after_drop: Vec<OnGone>,
     admission: Admission,
+    /// The callers of the batch that a turn has taken out of the mailbox. `None` until a repeating timer asks.
+    batch_callers: Option<Vec<TaskId>>,
 }
 
 impl<A> Inner<A> {
     fn life_end(&mut self) -> &mut LifeEnd {
         self.life_end.get_or_insert_default()
+    }
+
+    fn set_batch_callers(&mut self, callers: impl Iterator<Item = TaskId>) {
+        if let Some(known) = self.life_end.as_mut().and_then(|end| end.batch_callers.as_mut()) {
+            known.clear();
+            known.extend(callers);
+        }
     }
 
     fn died_of(&self) -> Option<&str> {

@@ -758,7 +758,10 @@ impl<A: Send + Sync + 'static> Timed for ActorCell<A> {
     }
 
     fn has_waiting(&self, caller: TaskId, places: &RangeInclusive<u64>) -> bool {
-        self.inner.lock().core.has_waiting(caller, places, |call| call.caller() == caller)
+        let mut inner = self.inner.lock();
+        let batch = inner.life_end().batch_callers.get_or_insert_default();
+        batch.iter().skip(self.running.begun()).any(|of| *of == caller)
+            || inner.core.has_waiting(caller, places, |call| call.caller() == caller)
     }
 
     fn callback_panicked(self: Arc<Self>, panic: &Panic) {
