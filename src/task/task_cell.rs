@@ -33,6 +33,7 @@ use actinic_actors::{
         engine::Engine,
         observer::{self, Ending},
         run_queue::Turn,
+        shutdown,
         slot::{ResultSlot, Waiter, WaiterKey},
         task::{
             CallsBefore, FunctionName, Object, RemoteStream, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState,
@@ -411,7 +412,7 @@ impl<K: Invoke> TaskCell<K> {
                     node.observer.on_end(&self.head, Ending::Retried(&error));
                     return node.retry(self.clone());
                 }
-                Ok(_) => error,
+                Ok(_) => shutdown::after_run(&self.head, node, error),
                 Err(panic) => self.panicked(panic),
             };
             return self.end_without_retry(node, error);

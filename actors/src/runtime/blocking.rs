@@ -212,9 +212,7 @@ pub fn help_or_wait(
 pub fn wait_here(object: &Arc<dyn Object>, deadline: Option<Instant>) -> Result<(), TaskError> {
     match context::with_thread(|thread| wait_ready(&thread.node, object, deadline)) {
         Ok(waited) => waited,
-        Err(_) if object.is_ready() => Ok(()),
-        Err(no_runtime) if object.clone().producer().is_none() => Err(no_runtime),
-        Err(_) => Err(shutdown::unavailable(object, None)),
+        Err(no_runtime) => shutdown::end_wait(object, None, no_runtime),
     }
 }
 
@@ -274,9 +272,11 @@ fn block_on(node: &Arc<Engine>, objects: &[Arc<dyn Object>], deadline: Option<In
     let has_engine = |object: &Arc<dyn Object>| {
         object.clone().producer().is_some_and(|task| context::engine_of(task.head()).is_some())
     };
-    if let Some(object) = node.is_down().then(|| missing().find(|object| !has_engine(object))).flatten() {
-        // The object was submitted during the shutdown. Its task will not run, and has no error yet.
-        return Err(shutdown::unavailable(object, Some(node)));
+    if node.is_down() {
+        // An object may have been submitted during the shutdown. Its task will not run, and has no error yet.
+        for object in missing().filter(|object| !has_engine(object)) {
+            shutdown::end_wait(object, Some(node), shutdown::not_run())?;
+        }
     }
     if let Some(cycle) =
         (context::depth() > 0).then(|| missing().find_map(|object| cycle_through_own_actor(node, object))).flatten()

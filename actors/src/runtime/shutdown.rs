@@ -191,10 +191,31 @@ pub(crate) fn end(task: &dyn Task, node: &Engine, reason: &str, unstarted: &Task
     task.fail(if never_ran { unstarted.clone() } else { interrupted(head, Some(node), reason) });
 }
 
-/// The error of an object that has no value because the runtime has ended. `node` is the engine of its task, if that still exists.
-pub(crate) fn unavailable(object: &Arc<dyn Object>, node: Option<&Engine>) -> TaskError {
-    let producer = object.clone().producer().filter(|task| task.head().has_begun());
-    producer.map_or_else(not_run, |task| interrupted(task.head(), node, SHUT_DOWN))
+/// Ends the wait for an object because the runtime has ended. `node` is the engine of its task, if that still exists.
+///
+/// # Errors
+/// Unless the object is ready. The error is `without_task` if no task computes it.
+pub(crate) fn end_wait(
+    object: &Arc<dyn Object>,
+    node: Option<&Engine>,
+    without_task: TaskError,
+) -> Result<(), TaskError> {
+    // Read first, since an object that becomes ready can release its task.
+    match object.clone().producer() {
+        _ if object.is_ready() => Ok(()),
+        Some(task) if task.head().has_begun() => Err(interrupted(task.head(), node, SHUT_DOWN)),
+        Some(_) => Err(not_run()),
+        None => Err(without_task),
+    }
+}
+
+/// The error of a task that has run. One that the shutdown has caused must not say that a retry is safe.
+#[must_use]
+pub fn after_run(head: &TaskHead, node: &Engine, error: TaskError) -> TaskError {
+    match error.kind() {
+        TaskErrorKind::NoRuntime { .. } if node.is_down() => interrupted(head, Some(node), SHUT_DOWN),
+        _ => error,
+    }
 }
 
 /// The error of a task that had not run before the shutdown.
