@@ -273,11 +273,12 @@ impl ClusterPort for CoreWorker {
         Self::explain(self, task)
     }
 
-    fn runner_of(&self, task: &TaskHead) -> Option<ProcessId> {
-        match task.kind() {
-            _ if task.is_kept_here() || task.state() != TaskState::Running => None,
-            TaskKind::Method(actor) => self.actors.find(actor)?.process_of(task),
-            _ => self.submitter.worker_of(task.id),
+    fn runner_of(&self, task: &dyn Task) -> Option<ProcessId> {
+        let head = task.head();
+        match head.kind() {
+            _ if head.is_kept_here() || head.state() != TaskState::Running => None,
+            TaskKind::Method(actor) => self.actors.find(task.forwarded_to().unwrap_or(actor))?.process_of(head),
+            _ => self.submitter.worker_of(head.id),
         }
     }
 

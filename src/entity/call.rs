@@ -208,6 +208,7 @@ pub(super) fn deliver<M: Method>(
     if delivery.urgency.is_essential || cell.kind.is_of_outbox() {
         cell.head.mark_essential();
     }
+    delivery.continue_in(Arc::downgrade(&cell) as Weak<dyn Task>);
     let _ = delivery.task.set(Arc::downgrade(&cell) as Weak<dyn Task>);
     offer(thread, activation.actor(), cell);
 }

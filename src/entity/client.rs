@@ -241,9 +241,13 @@ impl Client {
             call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
         let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
         // The message has its own trace. This thread may be in another one.
-        crate::task::trace::within(None, || {
+        let outcome = crate::task::trace::within(None, || {
             host.call(Request { generation: *generation, id, receipt, urgency, message })
-        })
+        });
+        if let Some(request) = outcome.as_object().producer() {
+            call.1.continue_in(Arc::downgrade(&request));
+        }
+        outcome
     }
 
     fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {

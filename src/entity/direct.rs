@@ -293,6 +293,7 @@ pub(super) fn park<M: Method>(
         Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
         outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),
     });
+    delivery.set_waiter(Arc::downgrade(&received.task));
     (received, delivery)
 }
 

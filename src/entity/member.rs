@@ -182,6 +182,9 @@ impl EntityHost {
         // Locked first: the release of the partition reports each open request as lost.
         let mut gate = self.member.gate(partition);
         let delivery = self.member.open_request((partition, id), receipt, urgency, |outcome| reply.send(outcome));
+        if let Some(call) = context::current_task() {
+            delivery.set_waiter(Arc::downgrade(&call));
+        }
         self.member.admit(&mut gate, Arrival { generation, message, delivery });
     }
 

@@ -119,6 +119,7 @@ impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
         let Self { task, to, method, args, urgency } = self;
         let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head());
+        let waiter = Arc::downgrade(&task);
         let on_outcome = move |outcome| {
             let results = match outcome {
                 Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
@@ -126,7 +127,9 @@ impl EncodedCall {
             };
             task.settle(&node, results);
         };
-        (message, Delivery::of_call(None, urgency, Box::new(on_outcome)))
+        let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
+        delivery.set_waiter(waiter);
+        (message, delivery)
     }
 }
 

@@ -146,6 +146,8 @@ pub(crate) struct Delivery {
     on_outcome: Mutex<Option<OnOutcome>>,
     /// The call that runs the message.
     pub(crate) task: OnceLock<Weak<dyn Task>>,
+    /// The call that ends with the outcome.
+    waiter: OnceLock<Weak<dyn Task>>,
 }
 
 impl Delivery {
@@ -154,7 +156,24 @@ impl Delivery {
     }
 
     pub(crate) fn of_call(receipt: Option<Receipt>, urgency: Urgency, on_outcome: OnOutcome) -> Arc<Self> {
-        Arc::new(Self { receipt, urgency, on_outcome: Mutex::new(Some(on_outcome)), task: OnceLock::new() })
+        Arc::new(Self {
+            receipt,
+            urgency,
+            on_outcome: Mutex::new(Some(on_outcome)),
+            task: OnceLock::new(),
+            waiter: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn set_waiter(&self, call: Weak<dyn Task>) {
+        let _ = self.waiter.set(call);
+    }
+
+    /// This call carries the message on, or runs it. The search for deadlocks follows it.
+    pub(super) fn continue_in(&self, call: Weak<dyn Task>) {
+        if let Some(waiter) = self.waiter.get().and_then(Weak::upgrade) {
+            waiter.head().set_stand_in(call);
+        }
     }
 
     /// Only the first outcome counts.

@@ -100,6 +100,29 @@ impl Peer {
     }
 }
 
+/// Calls of durable entities take another way than those of the others.
+macro_rules! relay {
+    ($kind:ident, $class:ident, $next:ident) => {
+        #[remote($kind)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        struct $class;
+
+        #[remote]
+        impl $class {
+            fn new(_key: u32) -> Self {
+                Self
+            }
+
+            fn ask(&mut self, mut keys: Vec<u32>) -> Result<(), TaskError> {
+                keys.pop().map_or(Ok(()), |key| $next::of(key).ask(keys).get())
+            }
+        }
+    };
+}
+
+relay!(entity, Buyer, Seller);
+relay!(durable, Seller, Buyer);
+
 #[remote(retry_exceptions = |_| true)]
 fn second_attempt() -> Result<Option<actinic::ids::TaskId>, String> {
     (actinic::attempt() == 1).then(actinic::task_id).ok_or_else(|| "too early".to_owned())
@@ -171,6 +194,18 @@ both! {
             assert!(cycle.len() >= 3 && cycle.iter().all(|name| name.starts_with("Peer.ask")), "{error}");
         }
         assert_eq!(result((a.push(1), b.push(2))).unwrap(), (vec![1], vec![2]));
+    }
+
+    fn a_cycle_of_entities_is_a_deadlock(_rt: Runtime) {
+        // Among these are cycles within a host and across both. The second round finds its routes known.
+        for _ in 0..2 {
+            let cycles: Vec<_> = (0..8).map(|key| Buyer::of(key).ask(vec![key, key])).collect();
+            for error in cycles.iter().map(|call| result(call).unwrap_err()) {
+                let TaskErrorKind::Deadlock { cycle } = error.origin().kind() else { panic!("{error}") };
+                assert!(cycle.iter().all(|name| name == "Buyer.ask" || name == "Seller.ask"), "{error}");
+            }
+        }
+        assert_eq!(result(Buyer::of(0_u32).ask(vec![1, 0])), Ok(()));
     }
 
     fn explain_follows_the_chain_of_waits(rt: Runtime) {

@@ -28,7 +28,7 @@ pub enum Hindrance {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitVertex {
-    /// The name of the task. Empty for an object.
+    /// The name of the task. Empty for an object, and for a task with a stand-in.
     pub name: String,
     pub hindrance: Hindrance,
     /// Whether all of `next` must end first. Otherwise one may suffice.

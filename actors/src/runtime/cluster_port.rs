@@ -12,12 +12,7 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use bytes::Bytes;
 
 use super::{
-    actor::AnyActor,
-    engine::Engine,
-    references::BorrowedRef,
-    slot::Latch,
-    task::{Task, TaskHead},
-    threads::leader::PollerState,
+    actor::AnyActor, engine::Engine, references::BorrowedRef, slot::Latch, task::Task, threads::leader::PollerState,
     wait_chain::core::Chains,
 };
 use crate::{
@@ -93,7 +88,7 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     fn explain(&self, task: &dyn Task) -> Option<String>;
 
     /// The process to which this one has sent a task or call.
-    fn runner_of(&self, task: &TaskHead) -> Option<ProcessId>;
+    fn runner_of(&self, task: &dyn Task) -> Option<ProcessId>;
     /// A task or call of another process that has no answer yet.
     fn received(&self, task: TaskId) -> Option<Arc<dyn Task>>;
     /// What a task or object waits for within its process. It blocks. `None` without an answer.

@@ -38,7 +38,7 @@ pub fn explain(node: &Arc<Engine>, object: &Arc<dyn Object>) -> String {
 }
 
 fn runner_of(node: &Engine, task: &dyn Task) -> Option<crate::protocol::ProcessId> {
-    node.config.cluster.as_ref()?.runner_of(task.head())
+    node.config.cluster.as_ref()?.runner_of(task)
 }
 
 fn is_elsewhere(node: &Engine, object: &super::RemoteObject) -> bool {

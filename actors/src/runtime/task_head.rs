@@ -15,12 +15,13 @@
 //! is still in a queue when its waiting caller runs it.
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
+use super::task::Task;
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
@@ -178,6 +179,7 @@ struct RareTaskFields {
     /// The argument of the latest [`TaskHead::set_attempts`].
     attempts_set: std::sync::atomic::AtomicU32,
     call_hash: std::sync::atomic::AtomicU64,
+    stand_in: parking_lot::Mutex<Option<Weak<dyn Task>>>,
 }
 
 /// The resources that were granted to a task.
@@ -505,6 +507,16 @@ impl TaskHead {
     #[must_use]
     pub fn call_hash(&self) -> Option<NonZeroU64> {
         NonZeroU64::new(self.rare.get()?.call_hash.load(Ordering::Acquire))
+    }
+
+    /// The task that does the work of this one, which ends after it.
+    #[must_use]
+    pub fn stand_in(&self) -> Option<Arc<dyn Task>> {
+        self.rare.get()?.stand_in.lock().as_ref()?.upgrade()
+    }
+
+    pub fn set_stand_in(&self, task: Weak<dyn Task>) {
+        *self.rare_or_default().stand_in.lock() = Some(task);
     }
 
     pub fn set_call_hash(&self, hash: u64) {

@@ -57,13 +57,16 @@ impl Walk<'_> {
         if let Some(borrowed) = object.borrowed() {
             return Some((Awaited::Object(object.id()), borrowed.wire().owner));
         }
-        let task = object.clone().producer()?;
+        Some(self.at_runner(object.clone().producer()?))
+    }
+
+    fn at_runner(&mut self, task: Arc<dyn Task>) -> WaitPoint {
         let id = task.head().id;
-        Some(match self.engine.config.cluster.as_ref().and_then(|cluster| cluster.runner_of(task.head())) {
+        match self.engine.config.cluster.as_ref().and_then(|cluster| cluster.runner_of(&*task)) {
             Some(runner) if runner != self.engine.process() => (Awaited::Task(id), runner),
             Some(_) => self.task(id, None),
             None => self.task(id, Some(task)),
-        })
+        }
     }
 
     fn waiting(
@@ -98,6 +101,10 @@ impl Walk<'_> {
 
     fn vertex(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitVertex {
         let task = task.or_else(|| self.engine.config.cluster.as_ref()?.received(id));
+        if let Some(stand_in) = task.as_ref().and_then(|task| task.head().stand_in()) {
+            let next = vec![self.at_runner(stand_in)];
+            return WaitVertex { name: String::new(), hindrance: Hindrance::None, needs_all: true, next };
+        }
         let is_unstarted = |task: &&dyn Task| {
             matches!(task.head().state(), TaskState::Waiting | TaskState::Queued) && !task.head().is_inflight()
         };
