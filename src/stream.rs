@@ -386,7 +386,9 @@ impl<T> Drop for ObjectRefStream<T> {
         inner.abandoned = true;
         inner.is_paused = false;
         let (items, producer) = (std::mem::take(&mut inner.items), Producer(inner.producer.take(), inner.due_credit()));
+        let reader = inner.take_reader();
         drop(inner);
+        reader.wake();
         producer.wake();
         // The task may run for long before its next value.
         drop(items);
@@ -410,19 +412,52 @@ impl<T: Data> ObjectRefStream<T> {
         self.task.as_ref().is_some_and(cancel::cancel)
     }
 
+    /// An object that is ready once `next` does not wait: an item has come, or the stream has ended. It takes no item.
+    ///
+    /// Use it for a timeout, or to wait for the first of several streams and other results.
+    ///
+    /// ```
+    /// use actinic::prelude::*;
+    ///
+    /// #[remote]
+    /// fn count(from: u32) -> impl Iterator<Item = u32> {
+    ///     from..
+    /// }
+    ///
+    /// # fn main() -> actinic::Result<()> {
+    /// let rt = Runtime::init()?;
+    /// let mut streams = [count.remote(10), count.remote(20)];
+    /// let ready = rt.wait_any(streams.each_ref().map(|stream| stream.ready()), 1, None)?;
+    /// let first = ready.iter().position(|is_ready| *is_ready).unwrap();
+    /// assert_eq!(rt.get(streams[first].next().unwrap())?, [10, 20][first]);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn ready(&self) -> ObjectRef<()> {
+        let id = context::with_thread(|thread| context::next_put(&thread.node).1);
+        id.map_or_else(ObjectRef::failed, |id| {
+            ObjectRef::of(self.next_arrival(id).unwrap_or_else(|| ObjectCell::filled(id, Ok(Stored::Live(())))))
+        })
+    }
+
+    /// The object that the next item or the end fills. `None` if either has come.
+    fn next_arrival(&self, id: ObjectId) -> Option<Arc<ObjectCell<()>>> {
+        let task = self.task.as_ref()?;
+        let mut inner = self.inner.lock();
+        let new = || {
+            let next = ObjectCell::pending(id);
+            next.set_producer(task.clone());
+            next
+        };
+        (inner.items.is_empty() && !inner.closed).then(|| inner.reading.get_or_insert_with(new).clone())
+    }
+
     /// Blocks until there is an item or the stream has ended. Returns at once if that may be the case already.
     fn wait(&self) -> Result<(), TaskError> {
-        let Some(task) = &self.task else { return Ok(()) };
-        let mut inner = self.inner.lock();
-        if !inner.items.is_empty() || inner.closed {
-            return Ok(());
-        }
-        let next = ObjectCell::pending(ObjectId::of_return(task.head().id, inner.delivered));
-        next.set_producer(task.clone());
-        inner.reading = Some(next.clone());
-        drop(inner);
-        let next: Arc<dyn Object> = next;
-        blocking::wait_here(&next, None)
+        let delivered = self.inner.lock().delivered;
+        let next =
+            self.task.as_ref().and_then(|task| self.next_arrival(ObjectId::of_return(task.head().id, delivered)));
+        next.map_or(Ok(()), |next| blocking::wait_here(&(next as Arc<dyn Object>), None))
     }
 }
 

@@ -128,6 +128,11 @@ fn second_attempt() -> Result<Option<actinic::ids::TaskId>, String> {
     (actinic::attempt() == 1).then(actinic::task_id).ok_or_else(|| "too early".to_owned())
 }
 
+#[remote]
+fn one_item(folder: PathBuf) -> impl Iterator<Item = u32> {
+    std::iter::once_with(move || hold(&folder))
+}
+
 both! {
     fn a_failure_ends_the_wait_for_a_list(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
@@ -230,6 +235,21 @@ both! {
         assert_eq!(result(b.push(0)).unwrap(), [0], "another caller does not wait");
         let_go(folder.path());
         assert_eq!(result(&second[0]).unwrap(), [0, result(slow).unwrap(), 2]);
+    }
+
+    fn a_wait_ends_at_the_first_item_of_any_stream(rt: Runtime) {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [slow, mut fast] = folders.each_ref().map(|folder| one_item.remote(folder.path().to_owned()));
+        let early = fast.ready();
+        assert!(early.get_timeout(Duration::from_millis(1)).unwrap_err().is_timeout());
+        let_go(folders[1].path());
+        assert_eq!(rt.wait_any([slow.ready(), fast.ready()], 1, None).unwrap(), [false, true]);
+        result((early, fast.next().unwrap(), fast.ready())).unwrap();
+        assert!(fast.next().is_none());
+        let of_dropped = slow.ready();
+        drop(slow);
+        assert!(of_dropped.is_ready());
+        let_go(folders[0].path());
     }
 
     fn a_task_knows_its_id_and_attempt(rt: Runtime) {
