@@ -133,15 +133,7 @@ fn instances(arguments: &Arguments, item: &ItemImpl) -> Result<Vec<(TokenStream,
                        `#[remote(for_types(u32, String))]`, with a tuple for several parameters";
         return Err(Error::new_spanned(&item.generics, message));
     }
-    let instance = |listed: &Type| {
-        let types: Vec<&Type> = match listed {
-            _ if params.len() == 1 => vec![listed],
-            Type::Tuple(tuple) if tuple.elems.len() == params.len() => tuple.elems.iter().collect(),
-            _ => return Err(Error::new_spanned(listed, format!("expected a tuple of {} types", params.len()))),
-        };
-        Ok((quote!(#(type #params = #types;)*), quote!(<#(#types),*>).to_string().replace(' ', "")))
-    };
-    arguments.types.iter().map(instance).collect()
+    arguments.instances(&params)
 }
 
 /// Finds the remote items of a block, and removes their attributes.

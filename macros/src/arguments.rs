@@ -25,6 +25,7 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
     "capture_child_tasks",
     "max_calls",
     "time_limit",
+    "for_types",
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
@@ -131,6 +132,19 @@ impl Arguments {
         self.single.is_some()
     }
 
+    /// For each entry of `for_types`: aliases that give these parameters their types, and the types as text.
+    pub(crate) fn instances(&self, params: &[&Ident]) -> Result<Vec<(TokenStream, String)>> {
+        let instance = |listed: &Type| {
+            let types: Vec<&Type> = match listed {
+                _ if params.len() == 1 => vec![listed],
+                Type::Tuple(tuple) if tuple.elems.len() == params.len() => tuple.elems.iter().collect(),
+                _ => return Err(Error::new_spanned(listed, format!("expected a tuple of {} types", params.len()))),
+            };
+            Ok((quote!(#(type #params = #types;)*), quote!(<#(#types),*>).to_string().replace(' ', "")))
+        };
+        self.types.iter().map(instance).collect()
+    }
+
     /// The name of an option, if it is given.
     pub(crate) fn find(&self, option: &str) -> Option<&Ident> {
         self.settings.iter().map(|setting| &setting.name).find(|name| *name == option)
@@ -171,7 +185,7 @@ impl Arguments {
         if let Some(unknown) = self.settings.iter().find(|setting| !known.iter().any(|name| setting.name == name)) {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));
         }
-        let calls = self.settings.iter().map(|Setting { name, values }| quote_spanned!(name.span()=> .#name(#values)));
-        Ok((!self.settings.is_empty()).then(|| quote!(#(#calls)*)))
+        let settings: Vec<_> = known.iter().copied().filter(|name| *name != "for_types").collect();
+        Ok(Some(self.calls_of(&settings)).filter(|calls| !calls.is_empty()))
     }
 }

@@ -10,6 +10,63 @@ use crate::{
 };
 
 pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
+    match arguments.find("for_types") {
+        Some(option) => generic(arguments, option, function),
+        None => concrete(arguments, &function.sig.ident.to_string(), function),
+    }
+}
+
+/// One remote function for each listed type, and a plain function that selects it: `name::<T>()`.
+///
+/// Each has a copy of the body, in which the parameters are aliases. So it can submit generic functions, including itself.
+fn generic(arguments: &Arguments, option: &syn::Ident, mut function: ItemFn) -> Result<TokenStream> {
+    let generics = std::mem::take(&mut function.sig.generics);
+    let name = std::mem::replace(&mut function.sig.ident, format_ident!("__Instance"));
+    let params: Vec<_> = generics.type_params().map(|param| &param.ident).collect();
+    if params.is_empty() || params.len() != generics.params.len() || arguments.types.is_empty() {
+        let message = "it lists the types of a generic function, which has neither lifetimes nor constants";
+        return Err(syn::Error::new_spanned(option, message));
+    }
+    let docs: Vec<_> = function.attrs.extract_if(.., |attribute| attribute.path().is_ident("doc")).collect();
+    let listed = format_ident!("__actinic_{}_types", name);
+    let mut instances = TokenStream::new();
+    for (aliases, types) in arguments.instances(&params)? {
+        let instance = concrete(arguments, &format!("{name}{types}"), function.clone())?;
+        instances.extend(quote! {
+            #[allow(unreachable_pub)]
+            const _: () = {
+                #aliases
+                #instance
+                impl #listed for (#(#params,)*) {
+                    type Function = __Instance;
+                    const FUNCTION: __Instance = __Instance;
+                }
+            };
+        });
+    }
+    let vis = &function.vis;
+    let bounds = generics.where_clause.as_ref().map(|clause| &clause.predicates);
+    let message = format!("`{name}` does not list these types in `for_types`");
+    Ok(quote! {
+        #[doc(hidden)]
+        #[allow(non_camel_case_types)]
+        #[diagnostic::on_unimplemented(message = #message)]
+        #vis trait #listed {
+            type Function;
+            const FUNCTION: Self::Function;
+        }
+
+        #(#docs)*
+        #[must_use]
+        #vis fn #name #generics() -> <(#(#params,)*) as #listed>::Function where (#(#params,)*): #listed, #bounds {
+            <(#(#params,)*) as #listed>::FUNCTION
+        }
+
+        #instances
+    })
+}
+
+fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<TokenStream> {
     let ItemFn { attrs, vis, sig, block } = function;
     signature::check(&sig)?;
     let params = signature::params(&sig)?;
@@ -24,7 +81,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
     let mut body = sig.clone();
     body.ident = format_ident!("__body");
     let text = signature::text(&sig);
-    let imp = implementation(name, name, &params, &returned, sig.asyncness.is_some(), &text);
+    let imp = implementation(name, shown, &params, &returned, sig.asyncness.is_some(), &text);
     let refs = returned.refs();
     let always = match &set {
         None => quote!(::std::option::Option::None),
@@ -41,8 +98,17 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
         ::std::option::Option::Some(::std::sync::Arc::new(self.options))
     };
     let remote_with = remote_method(&params, &refs, &quote!(self), &with_options);
-    let split =
-        split(&text, &vis, name, &options_name, &params, &returned.kind, returned.fallible, sig.asyncness.is_some());
+    let split = split(
+        &text,
+        shown,
+        &vis,
+        name,
+        &options_name,
+        &params,
+        &returned.kind,
+        returned.fallible,
+        sig.asyncness.is_some(),
+    );
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
     let entry = entry(name, &types, &refs);
     let output = &sig.output;
@@ -51,7 +117,7 @@ pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStr
         Some(asyncness) => (quote!(#asyncness), quote!(.await)),
         None => (quote!(), quote!()),
     };
-    let about = format!("Options of a call of `{name}`.");
+    let about = format!("Options of a call of `{shown}`.");
     Ok(quote! {
         #(#docs)*
         #[allow(non_camel_case_types, missing_docs)]
@@ -134,7 +200,7 @@ fn remote_method(params: &[Param], refs: &TokenStream, receiver: &TokenStream, o
 
 fn implementation(
     name: &syn::Ident,
-    shown: &syn::Ident,
+    shown: &str,
     params: &[Param],
     returned: &signature::Returned,
     is_async: bool,
@@ -142,7 +208,7 @@ fn implementation(
 ) -> TokenStream {
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
     let output = returned.output();
-    let shown = shown.to_string();
+
     let run = if is_async || returned.is_stream() {
         let wait = if is_async { quote!(.await) } else { quote!() };
         let given = returned.given(&quote!(__body(#(#names),*)#wait));
@@ -199,6 +265,7 @@ pub(crate) fn known_id(id_function: &TokenStream) -> TokenStream {
 #[allow(clippy::too_many_arguments)]
 fn split(
     text: &str,
+    shown: &str,
     vis: &syn::Visibility,
     name: &syn::Ident,
     options_name: &syn::Ident,
@@ -210,7 +277,7 @@ fn split(
     let Kind::Single(of) = kind else { return quote!() };
     let Some(item) = signature::inside_vec(of) else { return quote!() };
     let many = format_ident!("__actinic_{}_many", name);
-    let shown = name.to_string();
+
     let (names, types): (Vec<_>, Vec<_>) = params.iter().map(|param| (&param.name, &param.of)).unzip();
     let output: Type = syn::parse_quote!(::actinic::__private::Many<#item>);
     let wait = if is_async { quote!(.await) } else { quote!() };

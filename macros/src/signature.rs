@@ -39,7 +39,7 @@ pub(crate) fn check(signature: &Signature) -> Result<()> {
     if !signature.generics.params.is_empty() {
         return refuse(
             &signature.generics,
-            "a remote function or method cannot be generic: each needs a name of its own",
+            "a generic function lists its types: `#[remote(for_types(u32, String))]`; a method cannot be generic",
         );
     }
     if let Some(unsafety) = &signature.unsafety {

@@ -3,6 +3,7 @@
 
 use actinic::{cluster::Cluster, prelude::*};
 
+mod generics;
 mod groups;
 mod lives;
 mod owners;

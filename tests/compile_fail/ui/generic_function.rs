@@ -1,4 +1,4 @@
-//! A remote function cannot be generic.
+//! A generic function lists its types.
 
 use actinic::prelude::*;
 
