@@ -257,6 +257,7 @@ macro_rules! __actor_options {
             /// How often a call that crashed the actor is retried. The default is 0. -1 means no limit.
             ///
             /// On a cluster, the limit also applies to calls that are lost with the actor's worker.
+            /// A method with `#[remote(max_task_retries = n)]` has its own limit instead.
             ///
             /// A retried call waits for the restart, and so for the actor's resources. A call with a kept `Reply` is
             /// retried after the loss of its worker, but not after another restart.

@@ -25,6 +25,7 @@ struct RemoteMethod {
     is_event: bool,
     /// Whether its last parameter is a `Reply`, which is not in `params`.
     has_reply: bool,
+    max_task_retries: Option<syn::Expr>,
 }
 
 struct Constructor {
@@ -260,6 +261,9 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     if let Some(option) = arguments.find("inline").or(arguments.find("event")).filter(|_| returned.streams()) {
         return Err(Error::new_spanned(option, "a streaming method is neither inline nor an event"));
     }
+    if let Some(option) = arguments.find("inline").and(arguments.find("max_task_retries")) {
+        return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
+    }
     Ok(RemoteMethod {
         name: function.sig.ident.clone(),
         docs: attributes("doc"),
@@ -273,6 +277,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
         is_inline: arguments.find("inline").is_some(),
         is_event: arguments.find("event").is_some(),
         has_reply: reply.is_some(),
+        max_task_retries: arguments.value("max_task_retries").cloned(),
     })
 }
 
@@ -627,6 +632,14 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
     });
+    let retries = method.max_task_retries.as_ref().map(|times| {
+        quote_spanned! {name.span()=>
+            fn max_task_retries() -> ::std::option::Option<u32> {
+                const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, "a method of an entity has no `max_task_retries`");
+                ::std::option::Option::Some(::actinic::__private::retry_limit(#times))
+            }
+        }
+    });
     let clause = returned.data_clause(params);
     let (entry, refs) = (entry_name(of, method), returned.refs());
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
@@ -662,6 +675,8 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             const IS_FALLIBLE: bool = #is_fallible;
 
             #id
+
+            #retries
 
             fn run(__state: &mut #class, __params: #params_type) -> ::actinic::__private::Body<#value_type> {
                 #run

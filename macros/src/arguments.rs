@@ -29,7 +29,7 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
-pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event"];
+pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event", "max_task_retries"];
 
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];

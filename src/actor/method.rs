@@ -60,6 +60,11 @@ pub trait Method: Send + Sync + 'static {
     const IS_FALLIBLE: bool = false;
     /// Whether it is the request to stop an actor of another process.
     const IS_STOP: bool = false;
+    /// Its option `max_task_retries`, which replaces that of the actor.
+    #[must_use]
+    fn max_task_retries() -> Option<u32> {
+        None
+    }
     /// The id. The macro computes it once.
     fn id() -> FunctionId
     where
@@ -176,7 +181,15 @@ impl<M: Method> Invoke for MethodCall<M> {
 
     fn may_retry(cell: &TaskCell<Self>, error: Option<&TaskError>) -> bool {
         // After a crash the actor returns the call to its mailbox. This only keeps the arguments for it.
-        error.is_none() && cell.head.attempts() < cell.kind.actor.max_task_retries()
+        error.is_none() && cell.head.attempts() < Self::max_task_retries(cell)
+    }
+
+    fn max_task_retries(cell: &TaskCell<Self>) -> u32 {
+        M::max_task_retries().unwrap_or_else(|| cell.kind.actor.max_task_retries())
+    }
+
+    fn is_saved_change(cell: &TaskCell<Self>) -> bool {
+        M::INFO.exclusive && cell.kind.actor.saves_each_call()
     }
 }
 
@@ -430,6 +443,10 @@ impl<M: Method> Invoke for RemoteCall<M> {
         // The sender of the calls decides whether to retry after a loss. This only keeps the arguments for it.
         error.is_none() && cell.head.attempts() < cell.kind.max_retries
     }
+
+    fn max_task_retries(cell: &TaskCell<Self>) -> u32 {
+        cell.kind.max_retries
+    }
 }
 
 pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> <M::Out as Output>::Refs {
@@ -438,7 +455,7 @@ pub(crate) fn call_there<M: Method>(actor: &Arc<RemoteActor>, args: M::Args) -> 
         let cell = TaskCell::<RemoteCall<M>>::new(thread, &M::INFO.name, kind, args, None, |parent| RemoteCall {
             actor: Arc::downgrade(actor),
             caller: thread.caller(parent),
-            max_retries: actor.wire().max_task_retries,
+            max_retries: M::max_task_retries().unwrap_or(actor.wire().max_task_retries),
             method: PhantomData,
         });
         if M::IS_STOP {

@@ -591,6 +591,14 @@ impl<K: Invoke> Task for TaskCell<K> {
         K::forwarded_to(self)
     }
 
+    fn max_task_retries(&self) -> u32 {
+        K::max_task_retries(self)
+    }
+
+    fn is_saved_change(&self) -> bool {
+        K::is_saved_change(self)
+    }
+
     fn pass_to_actor(self: Arc<Self>) {
         K::pass_to_actor(&self);
     }

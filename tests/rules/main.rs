@@ -9,6 +9,7 @@ mod lives;
 mod owners;
 #[path = "../support/processes.rs"]
 mod processes;
+mod retries;
 mod waits;
 mod workers;
 

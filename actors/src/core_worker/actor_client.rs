@@ -114,7 +114,7 @@ impl QueuedCall for PendingCall {
 
     fn try_again(&self, has_started: bool) -> bool {
         let head = self.task.head();
-        let again = head.retries() < self.actor.wire.max_task_retries && !head.is_cancelled();
+        let again = head.retries() < self.task.max_task_retries() && !head.is_cancelled();
         if let Some(engine) = self.actor.core.upgrade().and_then(|core| core.engine()).filter(|_| again) {
             engine.observer.on_call_retried(head);
         }

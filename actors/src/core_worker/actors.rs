@@ -421,7 +421,7 @@ impl CoreWorker {
         let bytes = bytes + run.payload.len();
         // The method may drop a handle and await the end of that actor. Retries and stored values still need the arguments.
         let values = || run.args.iter().flat_map(WireArg::values);
-        let releases_args = actor.wire().max_task_retries == 0
+        let releases_args = task.max_task_retries() == 0
             && values().any(|value| !value.actors.is_empty())
             && values().all(|value| value.remote.is_none());
         let frame = WorkerToWorker::Call(actor.id(), run);
@@ -535,7 +535,7 @@ impl CoreWorker {
         self.on_constructor_args(host.new.owner, &host.args);
         let checkpoint_bytes_max = checkpoint_bytes_max(&host.args);
         let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
-        let is_repeating = host.new.spec.max_task_retries != Limit::NEVER;
+
         let mut answered = SavedAnswers::default();
         host.answers.iter().cloned().for_each(|answer| answered.add(answer));
         let (is_detached, unsaved) = (host.new.owner.is_manager(), Vec::new());
@@ -545,7 +545,7 @@ impl CoreWorker {
             is_detached,
             checkpoint_bytes_max,
             held,
-            is_repeating,
+
             answered,
             unsaved,
             deferred: None,

@@ -16,7 +16,10 @@ use crate::{
     error::TaskErrorKind,
     net::frame::decode,
     protocol::{ProcessId, SavedAnswer, WireOutcome, WireValue, WorkerToWorker},
-    runtime::{cancel, task::TaskState},
+    runtime::{
+        cancel,
+        task::{Task, TaskState},
+    },
 };
 
 /// Larger results are not saved with a checkpoint.
@@ -29,11 +32,52 @@ pub(super) struct Answer {
     pub(super) call: TaskId,
     pub(super) outcomes: Vec<WireOutcome>,
     pub(super) at_once: bool,
+    pub(super) repetition: Repetition,
+}
+
+/// What happens if the caller repeats a call that a checkpoint contains.
+#[derive(Clone, Copy)]
+pub(super) enum Repetition {
+    /// The call has no retries.
+    Never,
+    /// It gets the saved results. Without them, it runs again.
+    MayRun,
+    /// It gets the saved results, or an error. A second run of this method would change the state twice.
+    MustNotRun(&'static str),
+}
+
+impl Repetition {
+    pub(super) fn of(call: &dyn Task) -> Self {
+        match call.max_task_retries() {
+            0 => Self::Never,
+            _ if call.is_saved_change() => Self::MustNotRun(call.head().function()),
+            _ => Self::MayRun,
+        }
+    }
+}
+
+/// An error for the repetition of a call that has taken effect.
+fn lost_answer(call: TaskId, method: &str, reason: &str) -> Option<SavedAnswer> {
+    let actor = method.split('.').next().unwrap_or_default().to_owned();
+    let error = TaskErrorKind::ActorUnavailable { actor, method: method.to_owned(), reason: reason.to_owned() };
+    let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
+    Some(SavedAnswer { call, outcomes: rmp_serde::to_vec(&outcomes).ok()?.into() })
 }
 
 impl Answer {
-    /// The results in the form that another host can repeat. `None` if they contain references, or are large.
+    /// What goes into the checkpoint, for a repetition of the call.
     pub(super) fn saved(&self) -> Option<SavedAnswer> {
+        const LOST: &str = "the call has taken effect, but its result was lost with the worker; \
+                            only a result of up to 16 KiB and without references is saved";
+        match self.repetition {
+            Repetition::Never => None,
+            Repetition::MayRun => self.saved_results(),
+            Repetition::MustNotRun(method) => self.saved_results().or_else(|| lost_answer(self.call, method, LOST)),
+        }
+    }
+
+    /// The results in the form that another host can repeat. `None` if they contain references, or are large.
+    fn saved_results(&self) -> Option<SavedAnswer> {
         let has_refs = |value: &WireValue| !value.refs.is_empty() || value.remote.is_some();
         let values = || self.outcomes.iter().flatten();
         if values().any(has_refs) || values().map(WireValue::size_bytes).sum::<usize>() > SAVED_BYTES_MAX {
@@ -47,7 +91,7 @@ impl Answer {
 
 impl CoreWorker {
     pub(super) fn send_answer(self: &Arc<Self>, answer: Answer) {
-        let Answer { caller, actor, call, outcomes, at_once } = answer;
+        let Answer { caller, actor, call, outcomes, at_once, .. } = answer;
         if self.hosted.is_abandoned(actor) {
             // The actor restarts from a state that may lack the call, and the caller repeats it there.
             return self.take_back(caller, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
@@ -70,14 +114,9 @@ impl CoreWorker {
     /// If a call has kept its `Reply`: the error with which the next host answers a repetition, instead of running it again.
     fn answer_for_lost_reply(&self, actor: ActorId, call: TaskId) -> Option<SavedAnswer> {
         let task = self.receiver.task(call, ReplyTo::Call(actor))?;
-        let method = (task.head().state() == TaskState::Suspended).then(|| *task.head().function())?;
-        let error = TaskErrorKind::ActorUnavailable {
-            actor: method.split('.').next().unwrap_or_default().to_owned(),
-            method: method.to_owned(),
-            reason: "its `Reply` was lost with the worker, after the method had returned".to_owned(),
-        };
-        let outcomes: Vec<WireOutcome> = vec![Err(error.into())];
-        Some(SavedAnswer { call, outcomes: rmp_serde::to_vec(&outcomes).ok()?.into() })
+        let is_needed = task.head().state() == TaskState::Suspended && task.max_task_retries() > 0;
+        let method = is_needed.then(|| *task.head().function())?;
+        lost_answer(call, method, "its `Reply` was lost with the worker, after the method had returned")
     }
 
     /// The managing node has a checkpoint of a hosted actor, or there is none with this number.
@@ -111,7 +150,7 @@ impl CoreWorker {
         }
         let outcomes = self.hosted.answered_before(actor, call).and_then(|outcomes| decode(&outcomes).ok());
         let Some(outcomes) = outcomes else { return false };
-        self.send_answer(Answer { caller, actor, call, outcomes, at_once: true });
+        self.send_answer(Answer { caller, actor, call, outcomes, at_once: true, repetition: Repetition::Never });
         true
     }
 }

@@ -298,7 +298,7 @@ impl CoreWorker {
     fn enter_results(self: &Arc<Self>, task: &dyn Task, results: &[&Arc<RemoteObject>]) -> bool {
         self.objects.lineage.enter(task, results);
         let head = task.head();
-        let has_retries = |actor| self.actors.find(actor).is_some_and(|actor| actor.wire().max_task_retries > 0);
+        let has_retries = |actor| task.max_task_retries() > 0 && self.actors.find(actor).is_some();
         let refused = match (head.kind(), head.options.as_ref().and_then(|options| options.max_retries)) {
             (_, Some(0)) => "its task has `max_retries(0)`",
             _ if head.is_cancelled() => CANCELLED,
@@ -322,7 +322,7 @@ impl CoreWorker {
         let draft = if task.stream().is_some() {
             Draft::of(task, None)
         } else if head.state() == TaskState::Done {
-            let draft = Draft::of(task, RepeatableCall::of(self, head, worker));
+            let draft = Draft::of(task, RepeatableCall::of(self, &**task, worker));
             task.release_args();
             draft
         } else {

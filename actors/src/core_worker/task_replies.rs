@@ -13,7 +13,7 @@ use std::{
 use actinic_gcs::{ActorId, ObjectId, TaskId};
 
 use super::{
-    held_answers::Answer,
+    held_answers::{Answer, Repetition},
     task_receiver::{ExecutionKey, Finished},
     CoreWorker, ReceivedTask,
 };
@@ -35,6 +35,7 @@ impl CoreWorker {
             self.submitter.wake();
         }
         let completion = Arc::new(TaskReply {
+            repetition: Repetition::of(&*task),
             core: self.clone(),
             owner,
             to,
@@ -90,6 +91,7 @@ struct TaskReply {
     key: ExecutionKey,
     id: TaskId,
     task: Weak<dyn Task>,
+    repetition: Repetition,
     /// Whether it runs beside other tasks of its lease.
     is_additional: bool,
     /// The time of its arrival. `None` for a call, since its answer has no duration.
@@ -127,7 +129,14 @@ impl Dependent for TaskReply {
         let ran_us = u64::try_from(ran.as_micros()).unwrap_or(u64::MAX);
         let outcomes = self.outcomes();
         if let ReplyTo::Call(actor) = self.to {
-            let answer = Answer { caller: self.owner, actor, call: self.id, outcomes, at_once: is_last };
+            let answer = Answer {
+                caller: self.owner,
+                actor,
+                call: self.id,
+                outcomes,
+                at_once: is_last,
+                repetition: self.repetition,
+            };
             if let Some(answer) = self.core.hosted.hold(answer) {
                 self.core.send_answer(answer);
             }

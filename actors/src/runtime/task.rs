@@ -96,6 +96,16 @@ pub trait Task: std::any::Any + Send + Sync {
         None
     }
 
+    /// How often a call may run again after a crash of its actor: by the option of its method, or else of its actor.
+    fn max_task_retries(&self) -> u32 {
+        0
+    }
+
+    /// Whether this call can change an actor of this process that saves each change. It must then never run on that saved state.
+    fn is_saved_change(&self) -> bool {
+        false
+    }
+
     /// Passes a received call to its actor.
     fn pass_to_actor(self: Arc<Self>) {}
 

@@ -68,6 +68,14 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn forwarded_to(_cell: &TaskCell<Self>) -> Option<ActorId> {
         None
     }
+    /// See [`Task::max_task_retries`].
+    fn max_task_retries(_cell: &TaskCell<Self>) -> u32 {
+        0
+    }
+    /// See [`Task::is_saved_change`].
+    fn is_saved_change(_cell: &TaskCell<Self>) -> bool {
+        false
+    }
     /// See [`Task::pass_to_actor`].
     fn pass_to_actor(_cell: &Arc<TaskCell<Self>>) {}
     /// The last missing argument of a method call is ready.

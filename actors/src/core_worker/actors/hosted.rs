@@ -29,8 +29,6 @@ pub(super) struct Hosted {
     pub(super) checkpoint_bytes_max: usize,
     /// For an actor with checkpoints: its answers.
     pub(super) held: Option<HeldAnswers<Answer>>,
-    /// Whether a restart repeats calls, so that the results of those in a checkpoint are needed.
-    pub(super) is_repeating: bool,
     /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
     pub(super) answered: SavedAnswers,
     /// Goes with the next checkpoint: the answer to a repetition of the last call, which has kept its `Reply`.
@@ -208,7 +206,7 @@ impl HostedActors {
 
     /// A call has returned without an answer, and the next checkpoint contains its effect.
     pub(in crate::core_worker) fn on_deferred(&self, actor: ActorId, answer: SavedAnswer) {
-        if let Some(hosted) = self.state.lock().hosted.get_mut(&actor).filter(|hosted| hosted.is_repeating) {
+        if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
             hosted.deferred = Some(answer);
         }
     }
@@ -238,9 +236,8 @@ impl HostedActors {
                 hosted.unsaved.clear();
             }
             hosted.unsaved.extend(hosted.is_detached.then(|| (checkpoint, update.clone())));
-            let is_repeating = hosted.is_repeating;
             if let Some(held) = &mut hosted.held {
-                held.on_checkpoint(checkpoint, |answer| answers.extend(is_repeating.then(|| answer.saved()).flatten()));
+                held.on_checkpoint(checkpoint, |answer| answers.extend(answer.saved()));
             }
             answers.extend(hosted.deferred.take());
             for answer in &answers {
@@ -316,7 +313,7 @@ mod tests {
     /// Hosts the actor under the lease with this number.
     fn host(hosted: &HostedActors, number: u64) {
         let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
-        let (checkpoint_bytes_max, held, is_repeating) = (0, None, false);
+        let (checkpoint_bytes_max, held) = (0, None);
         let (lease, is_detached, unsaved) = (lease(number), false, Vec::new());
         let new = Hosted {
             managing_node,
@@ -324,7 +321,6 @@ mod tests {
             is_detached,
             checkpoint_bytes_max,
             held,
-            is_repeating,
             answered,
             unsaved,
             deferred: None,

@@ -14,7 +14,7 @@ use crate::{
     protocol::{ProcessId, RunTask},
     runtime::{
         blocking,
-        task::{Task, TaskHead, TaskKind},
+        task::{Task, TaskKind},
     },
 };
 
@@ -22,6 +22,7 @@ const SURVIVED: &str = "the state of its actor may contain the call, so another 
 
 pub(super) struct RepeatableCall {
     pub(super) actor: ActorId,
+    pub(super) retries_max: u32,
     /// It has received each move of the actor since the call.
     handle: Weak<RemoteActor>,
     /// The process of the last run.
@@ -31,10 +32,16 @@ pub(super) struct RepeatableCall {
 
 impl RepeatableCall {
     /// `None` for a function.
-    pub(super) fn of(core: &CoreWorker, head: &TaskHead, host: ProcessId) -> Option<Self> {
-        let TaskKind::Method(actor) = head.kind() else { return None };
+    pub(super) fn of(core: &CoreWorker, task: &dyn Task, host: ProcessId) -> Option<Self> {
+        let TaskKind::Method(actor) = task.head().kind() else { return None };
         let handle = core.actors.find(actor).as_ref().map(Arc::downgrade).unwrap_or_default();
-        Some(Self { actor, handle, host: Mutex::new(host), refusal: Mutex::new(None) })
+        Some(Self {
+            actor,
+            retries_max: task.max_task_retries(),
+            handle,
+            host: Mutex::new(host),
+            refusal: Mutex::new(None),
+        })
     }
 
     /// Submits the recomputation of the call, or fails it. This waits for the control store.

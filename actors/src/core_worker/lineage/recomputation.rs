@@ -114,6 +114,10 @@ impl Task for Recomputation {
         }
     }
 
+    fn max_task_retries(&self) -> u32 {
+        self.recipe.call.as_ref().map_or(0, |call| call.retries_max)
+    }
+
     fn each_dependency(&self, visit: &mut dyn FnMut(Arc<dyn Object>)) {
         self.recipe.kept.iter().cloned().for_each(visit);
     }

@@ -424,6 +424,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.options.max_task_retries
     }
 
+    /// Whether a checkpoint or an entry of the log follows each call.
+    #[must_use]
+    pub fn saves_each_call(&self) -> bool {
+        self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.saves_each_call())
+    }
+
     /// Sets a saved state that replaces the first call of the constructor, and the calls that have followed it.
     pub fn begin_with(&self, saved: Option<Parts>, log: Vec<Bytes>) {
         if let Some(checkpoints) = &self.checkpoints {

@@ -82,6 +82,10 @@ impl<A> Checkpoints<A> {
         saved
     }
 
+    pub(super) fn saves_each_call(&self) -> bool {
+        self.log.is_some() || self.functions.every == 1
+    }
+
     /// Whether the next life begins with a saved state.
     pub(super) fn has_saved(&self) -> bool {
         self.saved.lock().1.is_some()

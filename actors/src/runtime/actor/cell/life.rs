@@ -317,7 +317,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Returns an interrupted call to the mailbox, if it may run again.
     pub(super) fn try_again(&self, inner: &mut Inner<A>, call: &Arc<dyn Call<A>>, group: usize) -> bool {
         let head = call.head();
-        let again = head.attempts() < self.options.max_task_retries
+        let again = head.attempts() < call.max_task_retries()
             && !self.is_built_once()
             && !head.is_cancelled()
             && inner.core.phase() != ActorPhase::Dead;
