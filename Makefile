@@ -99,6 +99,7 @@ soak: setup ## Everything at once for ten minutes; FOR=seconds for another time.
 
 model: ## Random programs against the public API, checked by a sequential model; FOR=seconds for another time, SEED=x for the same ones.
 	$(CARGO) run --release -p actinic-model -- --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
+	$(CARGO) run --release -p actinic-model -- --machine losses --seconds $(or $(FOR),600) --seed $(or $(SEED),$(shell date +%s))
 
 interleavings: ## The concurrent data structures in all orders of their operations; PREEMPTIONS=n for a deeper search.
 	LOOM_MAX_PREEMPTIONS=$(or $(PREEMPTIONS),3) $(CARGO) test --release -p actinic-actors --lib -- --nocapture interleavings

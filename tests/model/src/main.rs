@@ -1,7 +1,7 @@
 //! Random programs against the public API of Actinic, checked by a sequential model.
 //!
 //! ```text
-//! actinic-model [--seconds N] [--seed N] [--machine 1|2|8|cluster|clusters] [--limit-ms N] [--faults N]
+//! actinic-model [--seconds N] [--seed N] [--machine 1|2|8|cluster|clusters|losses] [--limit-ms N] [--faults N]
 //! actinic-model --print SEED-OF-A-PROGRAM
 //! actinic-model [--machine ..] --repeat SEED-OF-A-PROGRAM
 //! ```
@@ -13,6 +13,7 @@ mod hunt;
 mod interpret;
 mod leaks;
 mod library;
+mod losses;
 mod model;
 mod print;
 mod program;
@@ -49,6 +50,7 @@ fn main() -> ExitCode {
         faults_max: usize::MAX,
         programs_max: usize::MAX,
     };
+    let mut has_losses = false;
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return usage() };
         let number = value.parse::<u64>().unwrap_or(0);
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
             "--repeat" => return repeat(&hunt, number),
             "--programs" => hunt.programs_max = number as usize,
             "--faults" => hunt.faults_max = number as usize,
+            "--machine" if value == "losses" => has_losses = true,
             "--machine" => {
                 hunt.machines = vec![match value.as_str() {
                     "cluster" => Machine::Cluster(1),
@@ -76,6 +79,9 @@ fn main() -> ExitCode {
         }
     }
     println!("seed {}", hunt.seed);
+    if has_losses {
+        return ExitCode::from(u8::from(!losses::hunt((hunt.seed..).take(hunt.programs_max), hunt.time)));
+    }
     let (found, count) = hunt.run();
     for (number, found) in found.iter().enumerate() {
         println!("fault {}: after {} programs, seed {}", number + 1, found.after, found.seed);
@@ -104,7 +110,7 @@ fn repeat(hunt: &hunt::Hunt, seed: u64) -> ExitCode {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: actinic-model [--seconds N] [--seed N] [--machine CPUS|cluster|clusters] [--limit-ms N] [--faults N]"
+        "usage: actinic-model [--seconds N] [--seed N] [--machine CPUS|cluster|clusters|losses] [--limit-ms N] [--faults N]"
     );
     ExitCode::FAILURE
 }

@@ -16,3 +16,13 @@ fn random_programs_give_the_results_of_the_model() {
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "a program shows a fault; seed {seed}");
 }
+
+#[test]
+fn random_programs_survive_crashes_and_lost_nodes() {
+    let mut model = Command::new(env!("CARGO_BIN_EXE_actinic-model"));
+    assert!(model
+        .args(["--machine", "losses", "--seed", "401", "--programs", "3"])
+        .status()
+        .expect("it starts")
+        .success());
+}
