@@ -188,9 +188,12 @@ pub fn task_id() -> Option<ids::TaskId> {
 }
 
 /// The number of earlier attempts of the current task or call. In a constructor: the number of earlier lives.
+///
+/// Each computation of a lost result counts as a further attempt.
 #[must_use]
 pub fn attempt() -> u32 {
-    context::current_task().map_or(0, |task| actinic_actors::runtime::actor::cell::life_of(task.head()))
+    use actinic_actors::runtime::{actor::cell::life_of, task::runs_before};
+    context::current_task().map_or(0, |task| runs_before(life_of(task.head())))
 }
 
 /// Whether the current method runs again to rebuild the state of its actor (option `replay_calls`). Its result is discarded then.

@@ -32,7 +32,7 @@ use actinic_actors::{
         counters::{Count, Counters},
         engine::Engine,
         polling, recursion,
-        references::{BorrowedRef, OwnedRef},
+        references::{BorrowedRef, OwnedRef, Untyped},
         remote_object::Fetching,
         slot::{Outcome, ResultSlot, Stored, Waiter, WaiterKey},
         task::{Object, Task},
@@ -215,6 +215,9 @@ impl<T: Data> ObjectRef<T> {
     /// If it is not a reference, or has another type.
     pub(crate) fn from_any(any: AnyRef) -> Result<Self, &'static str> {
         let typed = match any.downcast::<OwnedRef>() {
+            Ok(shared) if shared.typed.is::<Untyped>() => {
+                return borrowed::retyped(&(shared as AnyRef)).ok_or("it has no value")
+            }
             Ok(shared) => shared.typed.clone(),
             Err(other) => {
                 let borrowed =

@@ -26,7 +26,7 @@ use std::{
 };
 
 use actinic_gcs::{
-    spec::{ActorDeath, ActorInfo, ActorState, Limit},
+    spec::{ActorDeath, ActorInfo, ActorState},
     tables::{ActorStep, ActorWrite},
     ActorId, FunctionId, NodeId, ObjectId, TaskId,
 };

@@ -14,7 +14,7 @@
 //! - A *recipe* has everything that the task needs to run again: small arguments as they were encoded, and the ids of large ones. It
 //!   does not keep large arguments alive if tasks of this process have computed them, since these can run again, too. It keeps the
 //!   others, such as values of `put`.
-//! - References within arguments do not keep their objects. If such an object is freed, the task cannot run again.
+//! - The same applies to the objects of references within arguments ([`inner_refs`]).
 //! - The [`core`] decides what runs, and in which order. [`Recomputation`] is the task that runs.
 //! - Items of streams ([`items`]) and results of methods ([`calls`]) are computed again only for a reader, so recipes keep them.
 //! - A returned object outlives its owner at its heir ([`inheritance`]). If the heir has lost it, too, the task that has returned it
@@ -26,6 +26,7 @@ mod calls;
 pub mod core;
 pub(super) mod fingerprints;
 mod inheritance;
+mod inner_refs;
 mod items;
 mod lost_arguments;
 mod orphans;
@@ -320,9 +321,9 @@ impl CoreWorker {
     pub(super) fn encode_recipe(self: &Arc<Self>, task: &Arc<dyn Task>, worker: ProcessId) {
         let head = task.head();
         let draft = if task.stream().is_some() {
-            Draft::of(task, None)
+            Draft::of(task, None, &self.objects.lineage.inheritance)
         } else if head.state() == TaskState::Done {
-            let draft = Draft::of(task, RepeatableCall::of(self, &**task, worker));
+            let draft = Draft::of(task, RepeatableCall::of(self, &**task, worker), &self.objects.lineage.inheritance);
             task.release_args();
             draft
         } else {

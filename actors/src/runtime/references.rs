@@ -33,6 +33,9 @@ pub struct OwnedRef {
     pub typed: Arc<dyn Any + Send + Sync>,
 }
 
+/// [`OwnedRef::typed`] of a ready object that has only its encoded value. Each reader gives it a type.
+pub struct Untyped;
+
 /// Called with the value of an object, or its error.
 pub type OnFetched = Box<dyn FnOnce(Result<WireForm, TaskError>) + Send>;
 

@@ -23,6 +23,17 @@ use crate::{
     },
 };
 
+/// Attempts of one recovery have numbers from a range of their own, so that the children of each attempt have new ids.
+pub(crate) const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
+/// Each heir has its own range of attempts, so that the children of each attempt have new ids.
+pub(crate) const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
+
+/// The number of runs before the attempt with this number. Each range counts as one.
+#[must_use]
+pub fn runs_before(attempt: u32) -> u32 {
+    attempt / ATTEMPTS_OF_RECOVERY + attempt % ATTEMPTS_OF_RECOVERY / ATTEMPTS_OF_HEIR + attempt % ATTEMPTS_OF_HEIR
+}
+
 /// Encodes the arguments of a task for another process.
 pub trait TaskEncoder {
     /// Encodes a value.

@@ -1,7 +1,6 @@
 //! What a task needs to run again.
 
 use std::{
-    any::Any,
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -13,58 +12,26 @@ use std::{
 use actinic_gcs::{ObjectId, TaskId};
 use bytes::Bytes;
 
-use super::{calls::RepeatableCall, core::NewRecipe};
+use super::{calls::RepeatableCall, core::NewRecipe, inheritance::Inheritance, inner_refs::InnerRef};
 use crate::{
     data::codec::{AnyRef, Parts},
     error::TaskError,
     options::TaskOptions,
     protocol::{RunTask, WireArg, WireValue},
     runtime::{
-        references::OwnedRef,
         task::FunctionName,
+        task::ATTEMPTS_OF_RECOVERY,
         task::{Object, Task, TaskEncoder},
         RemoteObject, WireForm,
     },
 };
-
-/// Attempts of one recovery have numbers from a range of their own, so that the children of each attempt have new ids.
-const ATTEMPTS_OF_RECOVERY: u32 = 1 << 16;
-
-/// A reference within an argument. It does not keep its object alive.
-enum WeakRef {
-    /// To an object of this process.
-    Owned(Weak<dyn Object>),
-    Other(Weak<dyn Any + Send + Sync>),
-}
-
-impl WeakRef {
-    fn of(reference: &AnyRef) -> Self {
-        let any: &(dyn Any + Send + Sync) = &**reference;
-        match any.downcast_ref::<OwnedRef>() {
-            Some(owned) => Self::Owned(Arc::downgrade(&owned.object)),
-            None => Self::Other(Arc::downgrade(reference)),
-        }
-    }
-
-    /// `None` if the object was freed.
-    fn upgrade(&self) -> Option<AnyRef> {
-        match self {
-            Self::Owned(object) => {
-                let object = object.upgrade()?;
-                let typed = object.clone().typed_ref()?;
-                Some(Arc::new(OwnedRef { object, typed }))
-            }
-            Self::Other(reference) => reference.upgrade(),
-        }
-    }
-}
 
 /// The value of an argument.
 enum Value {
     Small {
         meta: Bytes,
         buffers: Vec<Bytes>,
-        refs: Vec<WeakRef>,
+        refs: Vec<InnerRef>,
     },
     /// A result of another task, which can run again, too.
     Computed(ObjectId),
@@ -75,11 +42,18 @@ enum Value {
 }
 
 impl Value {
-    fn small(parts: &Parts) -> Self {
+    fn small(parts: &Parts, inner: impl Fn(&AnyRef) -> InnerRef) -> Self {
         // A buffer can be a view of a large object, which would be kept with it.
         let buffers = parts.buffers.iter().map(|buffer| Bytes::copy_from_slice(buffer)).collect();
         let meta = Bytes::copy_from_slice(&parts.meta);
-        Self::Small { meta, buffers, refs: parts.refs.iter().map(WeakRef::of).collect() }
+        Self::Small { meta, buffers, refs: parts.refs.iter().map(inner).collect() }
+    }
+
+    fn inner_refs(&mut self) -> &mut [InnerRef] {
+        match self {
+            Self::Small { refs, .. } => refs,
+            _ => &mut [],
+        }
     }
 
     /// The size of the encoded value, if the recipe contains it.
@@ -113,15 +87,15 @@ pub(super) struct Draft {
 }
 
 /// Collects the values of a task.
-#[derive(Default)]
-struct RecipeEncoder {
+struct RecipeEncoder<'a> {
+    inner: &'a dyn Fn(&AnyRef) -> InnerRef,
     values: RefCell<Vec<Value>>,
 }
 
-impl TaskEncoder for RecipeEncoder {
+impl TaskEncoder for RecipeEncoder<'_> {
     fn value(&self, value: WireForm) -> Result<WireValue, TaskError> {
         self.values.borrow_mut().push(match value {
-            WireForm::Inline(parts) => Value::small(&parts),
+            WireForm::Inline(parts) => Value::small(&parts, self.inner),
             WireForm::Remote(remote) => Value::Kept(remote),
         });
         Ok(WireValue::default())
@@ -133,8 +107,16 @@ impl Draft {
     ///
     /// # Errors
     /// Why it cannot be encoded.
-    pub(super) fn of(task: &Arc<dyn Task>, call: Option<RepeatableCall>) -> Result<Self, String> {
-        let encoder = RecipeEncoder::default();
+    pub(super) fn of(
+        task: &Arc<dyn Task>,
+        call: Option<RepeatableCall>,
+        inheritance: &Inheritance,
+    ) -> Result<Self, String> {
+        // See `Value::Unkept`.
+        let is_call = call.is_some();
+        let inner =
+            |inner: &AnyRef| if is_call { InnerRef::weak(inner) } else { InnerRef::keeping(inner, inheritance) };
+        let encoder = RecipeEncoder { inner: &inner, values: RefCell::default() };
         let run = *task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
@@ -173,8 +155,20 @@ impl Draft {
             inputs.insert(object);
             unused.push(std::mem::replace(value, Value::Computed(object)));
         }
-        let (needed, others) = dependencies.into_iter().partition(|object| kept.contains_key(&object.id()));
+        let (needed, mut others): (_, Vec<_>) =
+            dependencies.into_iter().partition(|object| kept.contains_key(&object.id()));
         recipe.kept = needed;
+        for inner in recipe.values.iter_mut().flat_map(Value::inner_refs) {
+            let Some(found) = &inner.kept else { continue };
+            let object = found.object.id();
+            if found.is_large && !object.is_put() && is_computed(object) {
+                inputs.insert(object);
+                inner.computed = Some(object);
+                others.extend(inner.kept.take().map(|found| found.object));
+            } else {
+                kept.insert(object, found.size_bytes);
+            }
+        }
         let bytes = size_of::<Recipe>() as u64 + recipe.values.iter().map(Value::size_bytes).sum::<u64>();
         (NewRecipe { recipe: Arc::new(recipe), inputs, bytes, kept }, Unused(unused, others))
     }
@@ -220,7 +214,7 @@ impl Recipe {
         for (place, value) in values.zip(&self.values) {
             let form = match value {
                 Value::Small { meta, buffers, refs } => {
-                    let refs = refs.iter().map(WeakRef::upgrade).collect::<Option<Vec<AnyRef>>>();
+                    let refs = refs.iter().map(|inner| inner.upgrade(inputs)).collect::<Option<Vec<AnyRef>>>();
                     let refs = refs.ok_or_else(|| {
                         missing("an object to which its arguments refer was freed; keep a reference to it, or a handle to its actor")
                     })?;

@@ -23,13 +23,10 @@ use crate::{
         engine::Engine,
         references::{BorrowedRef, OnFetched, OwnedRef},
         slot::{ResultSlot, Stored, Waiter, WaiterKey},
-        task::{Object, Task, TaskEncoder, TaskHead, TaskKind},
+        task::{Object, Task, TaskEncoder, TaskHead, TaskKind, ATTEMPTS_OF_HEIR},
         task_registry, RemoteObject, WireForm,
     },
 };
-
-/// Each heir has its own range of attempts, so that the children of each attempt have new ids.
-const ATTEMPTS_OF_HEIR: u32 = 1 << 10;
 
 type CallResults = Result<Vec<WireForm>, TaskError>;
 

@@ -1,0 +1,133 @@
+//! References within the arguments of a recipe.
+//!
+//! The object of such a reference is treated like an argument: it is computed again if it can be, and kept otherwise.
+//!
+//! Invariant: a recipe keeps no actor alive through such a reference. So it keeps no handle, and no object with further references.
+
+use std::{
+    any::Any,
+    sync::{Arc, Weak},
+};
+
+use actinic_gcs::ObjectId;
+
+use super::{fingerprints::refs_of, inheritance::Inheritance};
+use crate::{
+    data::codec::AnyRef,
+    error::TaskError,
+    runtime::{
+        references::{OwnedRef, Untyped},
+        slot::{Waiter, WaiterKey},
+        task::{Object, Task},
+        WireForm,
+    },
+};
+
+enum WeakRef {
+    /// To an object of this process.
+    Owned(Weak<dyn Object>),
+    Other(Weak<dyn Any + Send + Sync>),
+}
+
+impl WeakRef {
+    fn of(reference: &AnyRef) -> Self {
+        let any: &(dyn Any + Send + Sync) = &**reference;
+        match any.downcast_ref::<OwnedRef>() {
+            Some(owned) => Self::Owned(Arc::downgrade(&owned.object)),
+            None => Self::Other(Arc::downgrade(reference)),
+        }
+    }
+
+    /// `None` if the object was freed.
+    fn upgrade(&self) -> Option<AnyRef> {
+        match self {
+            Self::Owned(object) => {
+                let object = object.upgrade()?;
+                let typed = object.clone().typed_ref()?;
+                Some(Arc::new(OwnedRef { object, typed }))
+            }
+            Self::Other(reference) => reference.upgrade(),
+        }
+    }
+}
+
+pub(super) struct KeptObject {
+    pub(super) object: Arc<dyn Object>,
+    pub(super) size_bytes: u64,
+    pub(super) is_large: bool,
+}
+
+pub(super) struct InnerRef {
+    weak: WeakRef,
+    pub(super) kept: Option<KeptObject>,
+    /// Set if the object is among the inputs of the recipe.
+    pub(super) computed: Option<ObjectId>,
+}
+
+impl InnerRef {
+    pub(super) fn weak(reference: &AnyRef) -> Self {
+        Self { weak: WeakRef::of(reference), kept: None, computed: None }
+    }
+
+    /// Keeps the object, if this process has its value. This can run user code.
+    pub(super) fn keeping(reference: &AnyRef, inheritance: &Inheritance) -> Self {
+        let kept = reference.downcast_ref::<OwnedRef>().and_then(|OwnedRef { object, .. }| {
+            let value = object.encoded().or_else(|| inheritance.value(object.id()))?.ok()?;
+            let (size_bytes, is_large) = match &value {
+                _ if refs_of(&[&value]).next().is_some() => return None,
+                WireForm::Inline(parts) => {
+                    (parts.buffers.iter().chain([&parts.meta]).map(|part| part.len() as u64).sum(), false)
+                }
+                WireForm::Remote(remote) => (remote.size_bytes(), true),
+            };
+            Some(KeptObject { object: object.clone(), size_bytes, is_large })
+        });
+        Self { kept, ..Self::weak(reference) }
+    }
+
+    /// `None` if the object was freed, and is not among the recovered `inputs`.
+    pub(super) fn upgrade(&self, inputs: &[(ObjectId, WireForm)]) -> Option<AnyRef> {
+        self.weak.upgrade().or_else(|| {
+            let (id, value) = inputs.iter().find(|(input, _)| Some(*input) == self.computed)?.clone();
+            Some(Arc::new(OwnedRef { object: Arc::new(Recovered { id, value }), typed: Arc::new(Untyped) }))
+        })
+    }
+}
+
+/// A freed object that was computed again.
+struct Recovered {
+    id: ObjectId,
+    value: WireForm,
+}
+
+impl Object for Recovered {
+    fn id(&self) -> ObjectId {
+        self.id
+    }
+
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn error(&self) -> Option<TaskError> {
+        None
+    }
+
+    fn register(&self, _waiter: Waiter) -> Option<WaiterKey> {
+        None
+    }
+
+    fn unregister(&self, _key: WaiterKey) {}
+
+    fn producer(self: Arc<Self>) -> Option<Arc<dyn Task>> {
+        None
+    }
+
+    fn encoded(&self) -> Option<Result<WireForm, TaskError>> {
+        Some(Ok(self.value.clone()))
+    }
+
+    fn typed_ref(self: Arc<Self>) -> Option<Arc<dyn Any + Send + Sync>> {
+        Some(Arc::new(Untyped))
+    }
+}
