@@ -21,6 +21,7 @@ use actinic_actors::{
     error::TaskError,
     options::TaskOptions,
     panics,
+    protocol::CancelMode,
     runtime::{
         blocking, cancel,
         context::{self, PendingAwait},
@@ -407,7 +408,8 @@ impl<T: Data> ObjectRefStream<T> {
     /// Cancels the task of the stream with its children, as [`Runtime::cancel`](crate::Runtime::cancel) does. Returns `false` if the task
     /// has ended.
     ///
-    /// The items so far remain. The error `Cancelled` follows them.
+    /// The items so far remain. The error `Cancelled` follows them. For a stalled task, pass the stream to
+    /// [`Runtime::force_cancel`](crate::Runtime::force_cancel).
     pub fn cancel(&self) -> bool {
         self.task.as_ref().is_some_and(cancel::cancel)
     }
@@ -458,6 +460,16 @@ impl<T: Data> ObjectRefStream<T> {
         let next =
             self.task.as_ref().and_then(|task| self.next_arrival(ObjectId::of_return(task.head().id, delivered)));
         next.map_or(Ok(()), |next| blocking::wait_here(&(next as Arc<dyn Object>), None))
+    }
+}
+
+impl<T: Data> crate::Cancel for &ObjectRefStream<T> {
+    fn cancel(self) -> bool {
+        self.cancel_as(CancelMode::Settle)
+    }
+
+    fn cancel_as(self, mode: CancelMode) -> bool {
+        self.task.as_ref().is_some_and(|task| cancel::cancel_as(task, mode))
     }
 }
 

@@ -476,6 +476,9 @@ impl CoreWorker {
 
     /// Cancels a task at its worker, and the children of its earlier attempts.
     pub fn cancel(self: &Arc<Self>, head: &TaskHead) {
+        if head.is_forced() && head.kind() == TaskKind::Function {
+            self.ended_parents.on_forced(head.id);
+        }
         self.cancel_children_of(head.id);
         let is_done = head.state() == TaskState::Done;
         match head.kind() {

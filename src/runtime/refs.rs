@@ -156,7 +156,7 @@ get_tuple!(A 0, B 1, C 2, D 3);
 get_tuple!(A 0, B 1, C 2, D 3, E 4);
 get_tuple!(A 0, B 1, C 2, D 3, E 4, F 5);
 
-/// A reference or several references, for [`Runtime::cancel`].
+/// A reference, several references or a stream, for [`Runtime::cancel`].
 pub trait Cancel {
     /// Cancels their tasks. Returns whether there was a task to cancel.
     fn cancel(self) -> bool;

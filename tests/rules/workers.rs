@@ -161,6 +161,68 @@ fn a_forced_cancel_ends_stuck_tasks_and_children() {
     }
 }
 
+#[remote]
+fn stalls(folder: PathBuf) -> impl Iterator<Item = u32> {
+    std::iter::once_with(move || hold(&folder))
+}
+
+#[remote]
+fn leaves_stuck(folder: PathBuf) -> Vec<ObjectRef<u32>> {
+    vec![holds.options().num_cpus(0.5).remote(folder)]
+}
+
+/// Unlike `wait_until`, this fails before the stuck code gives up.
+fn assert_ends(process: u32) {
+    let began = std::time::Instant::now();
+    wait_until("its process ends", || has_ended(process) || began.elapsed() > crate::processes::PATIENCE / 4);
+    assert!(has_ended(process));
+}
+
+#[test]
+fn force_reaches_streams_and_the_children_of_ended_tasks() {
+    let (_cluster, rt) = cluster(NODE);
+    for is_cancelled_first in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let stream = stalls.remote(folder.path().to_owned());
+        let process = process_in(folder.path());
+        is_cancelled_first.then(|| stream.cancel());
+        rt.force_cancel(&stream);
+        assert_ends(process);
+
+        let folder = tempfile::tempdir().unwrap();
+        let parent = leaves_stuck.remote(folder.path().to_owned());
+        let _child = result(&parent).unwrap();
+        let process = process_in(folder.path());
+        is_cancelled_first.then(|| rt.cancel(&parent));
+        rt.force_cancel(&parent);
+        assert_ends(process);
+    }
+}
+
+#[remote]
+fn lends() -> Result<Vec<ObjectRef<u32>>, TaskError> {
+    Ok(vec![actinic::put(std::process::id())?])
+}
+
+#[remote(max_retries = 0)]
+fn abandons_stuck(folder: PathBuf) {
+    let _child = holds.options().resource("far", 1).remote(folder.clone());
+    actinic::block_in_place(|| process_in(&folder));
+    std::process::exit(1);
+}
+
+#[test]
+fn force_reaches_the_child_of_a_crashed_task() {
+    let (_cluster, rt) = cluster(&[&[("CPU", 1.0), ("near", 1.0)], &[("CPU", 1.0), ("far", 1.0)]]);
+    // A worker that owns an object outlives the owner of its task.
+    let _lent = result(lends.options().resource("far", 1).remote()).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let parent = abandons_stuck.options().resource("near", 1).remote(folder.path().to_owned());
+    assert!(result(&parent).is_err());
+    rt.force_cancel(&parent);
+    assert_ends(process_in(folder.path()));
+}
+
 both! {
     fn a_time_limit_ends_a_task(_rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();

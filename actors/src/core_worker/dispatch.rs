@@ -88,12 +88,12 @@ impl CoreWorker {
             WorkerToWorker::Credit(task, credit) => self.on_credit(from, task, credit),
             WorkerToWorker::Item { task, index, outcome } => self.on_item(from, task, index, outcome),
             // The owner has settled the result, if that is due.
-            WorkerToWorker::Cancel(task) => self.cancel_here(task, CancelMode::Interrupt),
-            WorkerToWorker::ForceCancel(task) => self.cancel_here(task, CancelMode::Force),
+            WorkerToWorker::Cancel(task) => self.cancel_here(from, task, CancelMode::Interrupt),
+            WorkerToWorker::ForceCancel(task) => self.cancel_here(from, task, CancelMode::Force),
             WorkerToWorker::NotStarted(actor, calls) => {
                 _ = self.actors.find(actor).map(|actor| actor.on_not_started(calls))
             }
-            WorkerToWorker::HasChildren(task) => self.remember_worker(task, from),
+            WorkerToWorker::HasChildren(task) => self.on_has_children(task, from),
             WorkerToWorker::Call(actor, run) => self.run_call(from, actor, *run),
             WorkerToWorker::Answer { actor, task, outcomes } => {
                 let task = self.actors.on_answer(actor, task).map(PendingCall::into_task);
@@ -288,12 +288,12 @@ impl CoreWorker {
         });
     }
 
-    fn cancel_here(&self, task: TaskId, mode: CancelMode) {
+    fn cancel_here(self: &Arc<Self>, owner: ProcessId, task: TaskId, mode: CancelMode) {
         // Together with all tasks that they have submitted, in any process.
         for task in self.receiver.executions(task) {
             cancel::cancel_as(&task, mode);
         }
-        self.cancel_children_here(task);
+        self.cancel_children_here(owner, task, mode);
     }
 
     /// A process has ended.
@@ -328,7 +328,9 @@ impl CoreWorker {
             self.recover_orphan(object, None, reason.to_owned(), Box::new(then));
         }
         // No process reads their results. A worker that has lent objects could otherwise run them for ever.
-        for task in self.receiver.take_tasks(process).into_iter().chain(self.receiver.streams_of(process)) {
+        let orphans = self.receiver.take_tasks(process);
+        self.remember_orphans(&orphans);
+        for task in orphans.into_iter().chain(self.receiver.streams_of(process)) {
             cancel::cancel(&task);
         }
         self.submitter.wake();

@@ -1,9 +1,14 @@
 //! Attempts of tasks that ended before the tasks that they have submitted.
 //!
 //! A cancel of such a task has to reach its children. Its worker keeps the list of them and notifies the owner of the task, which
-//! remembers the worker. Invariant: both remember the latest tasks only.
+//! remembers the worker. If that worker is lost, those of the running children take its place.
+//!
+//! Invariant: all processes remember the latest tasks only.
 
-use std::sync::{Arc, Weak};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use actinic_gcs::TaskId;
 use parking_lot::Mutex;
@@ -11,7 +16,7 @@ use smallvec::SmallVec;
 
 use super::CoreWorker;
 use crate::{
-    protocol::{ProcessId, WorkerToWorker},
+    protocol::{CancelMode, ProcessId, WorkerToWorker},
     recent::Recent,
     runtime::{
         cancel,
@@ -30,6 +35,8 @@ pub(super) struct EndedParents {
     children: Mutex<Recent<TaskId, Children, ENDED_MAX>>,
     /// The workers of tasks of this process. Each attempt may have had another one.
     workers: Mutex<Recent<TaskId, Workers, ENDED_MAX>>,
+    /// The functions of this process that were cancelled with force. A worker can report their children afterwards.
+    forced: Mutex<Recent<TaskId, (), ENDED_MAX>>,
 }
 
 type Workers = SmallVec<[ProcessId; 1]>;
@@ -53,6 +60,14 @@ impl EndedParents {
         all.insert(task, workers);
     }
 
+    pub(super) fn on_forced(&self, task: TaskId) {
+        self.forced.lock().insert(task, ());
+    }
+
+    fn is_forced(&self, task: TaskId) -> bool {
+        self.forced.lock().get(&task).is_some()
+    }
+
     fn take_workers(&self, task: TaskId) -> Workers {
         self.workers.lock().remove(&task).unwrap_or_default()
     }
@@ -63,11 +78,37 @@ impl CoreWorker {
     pub(super) fn remember_children(self: &Arc<Self>, task: &Weak<dyn Task>, owner: ProcessId) {
         let Some(task) = task.upgrade() else { return };
         let (id, Some(children)) = (task.head().id, task.head().children()) else { return };
+        self.keep_children(id, children, &[owner]);
+    }
+
+    /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
+    pub(super) fn remember_orphans(self: &Arc<Self>, orphans: &[Arc<dyn Task>]) {
+        let mut by_parent: BTreeMap<TaskId, Children> = BTreeMap::new();
+        for head in orphans.iter().map(|task| task.head()).filter(|head| head.state() == TaskState::Running) {
+            by_parent.entry(head.parent).or_default().add(head.live());
+        }
+        for (parent, children) in by_parent {
+            let mut peers = self.peers.processes();
+            peers.retain(|peer| !peer.is_manager());
+            self.keep_children(parent, &children, &peers);
+        }
+    }
+
+    fn keep_children(self: &Arc<Self>, id: TaskId, children: &Children, notified: &[ProcessId]) {
         if children.of(id).iter().all(|child| child.head().state() == TaskState::Done) {
             return;
         }
         self.ended_parents.add_children(id, children.take());
-        let _ = self.to_process_soon(owner, &WorkerToWorker::HasChildren(id), false);
+        for process in notified {
+            let _ = self.to_process_soon(*process, &WorkerToWorker::HasChildren(id), false);
+        }
+    }
+
+    pub(super) fn on_has_children(self: &Arc<Self>, task: TaskId, worker: ProcessId) {
+        self.remember_worker(task, worker);
+        if self.ended_parents.is_forced(task) {
+            self.run_user_code(move |core| core.cancel_children_of(task));
+        }
     }
 
     /// An attempt of a task of this process is about to end at a worker, or was lost. Its children may run.
@@ -80,14 +121,20 @@ impl CoreWorker {
         for worker in self.ended_parents.take_workers(task) {
             self.cancel_lineage(task);
             self.cancel_inherited_from(task);
-            let _ = self.to_process(worker, &WorkerToWorker::Cancel(task));
+            let cancel =
+                if self.ended_parents.is_forced(task) { WorkerToWorker::ForceCancel } else { WorkerToWorker::Cancel };
+            let _ = self.to_process(worker, &cancel(task));
         }
     }
 
     /// Cancels the children of a task that has ended here.
-    pub(super) fn cancel_children_here(&self, task: TaskId) {
-        let children = self.ended_parents.children.lock().remove(&task);
-        children.iter().for_each(|children| cancel::cancel_children_of_ended(children, task));
+    pub(super) fn cancel_children_here(self: &Arc<Self>, owner: ProcessId, task: TaskId, mode: CancelMode) {
+        let Some(children) = self.ended_parents.children.lock().remove(&task) else { return };
+        cancel::cancel_children_as(&children, task, mode);
+        if mode != CancelMode::Force {
+            // A forced cancel may follow.
+            self.keep_children(task, &children, &[owner]);
+        }
     }
 }
 

@@ -65,8 +65,13 @@ fn cancel_below(mut parents: Vec<Arc<dyn Task>>) {
 
 /// Cancels the children of a task that has ended.
 pub fn cancel_children_of_ended(children: &Children, parent: TaskId) {
+    cancel_children_as(children, parent, CancelMode::Settle);
+}
+
+/// As [`cancel_children_of_ended`], in the mode of the parent's cancel.
+pub(crate) fn cancel_children_as(children: &Children, parent: TaskId, mode: CancelMode) {
     let mut cancelled = Vec::new();
-    cancel_children(children, parent, false, false, &mut cancelled);
+    cancel_children(children, parent, false, mode == CancelMode::Force, &mut cancelled);
     cancel_below(cancelled);
 }
 
