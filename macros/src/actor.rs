@@ -239,7 +239,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     let reply = params.last().and_then(|last| signature::inside(&last.of, "Reply"));
     let (exclusive, is_async) = (receiver.mutability.is_some(), function.sig.asyncness.is_some());
     let returned = match &reply {
-        None => signature::returned(&function.sig.output, arguments.single())?,
+        None => signature::returned(&arguments.resolved(&function.sig.output), arguments.single())?,
         Some(_) if is_async || !matches!(function.sig.output, ReturnType::Default) => {
             return Err(Error::new_spanned(
                 &function.sig,

@@ -26,10 +26,11 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
     "max_calls",
     "time_limit",
     "for_types",
+    "fallible",
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
-pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event", "max_task_retries"];
+pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event", "max_task_retries", "fallible"];
 
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];
@@ -44,7 +45,7 @@ pub(crate) const OF_ENTITIES: &[&str] = &["idle_timeout", "entity_name"];
 pub(crate) const OF_DURABLE: &[&str] = &["version", "upcast", "upcast_event"];
 
 /// Options without a value.
-const FLAGS: &[&str] = &["entity", "durable", "inline", "event", "extends", "arbiter"];
+const FLAGS: &[&str] = &["entity", "durable", "inline", "event", "extends", "arbiter", "fallible"];
 
 /// Options that are allowed on types: those of the generated `options()`.
 pub(crate) const OF_ACTORS: &[&str] = &[
@@ -145,6 +146,18 @@ impl Arguments {
         self.types.iter().map(instance).collect()
     }
 
+    /// The return type as `Result<T, E>`, if the option `fallible` says that it is an alias of that.
+    pub(crate) fn resolved(&self, output: &syn::ReturnType) -> syn::ReturnType {
+        match output {
+            syn::ReturnType::Type(_, of)
+                if self.find("fallible").is_some() && crate::signature::inside_result(of).is_none() =>
+            {
+                syn::parse_quote!(-> Result<<#of as ::std::iter::IntoIterator>::Item, _>)
+            }
+            other => other.clone(),
+        }
+    }
+
     /// The name of an option, if it is given.
     pub(crate) fn find(&self, option: &str) -> Option<&Ident> {
         self.settings.iter().map(|setting| &setting.name).find(|name| *name == option)
@@ -185,7 +198,7 @@ impl Arguments {
         if let Some(unknown) = self.settings.iter().find(|setting| !known.iter().any(|name| setting.name == name)) {
             return Err(Error::new_spanned(&unknown.name, format!("unknown option; known here: {}", known.join(", "))));
         }
-        let settings: Vec<_> = known.iter().copied().filter(|name| *name != "for_types").collect();
+        let settings: Vec<_> = known.iter().copied().filter(|name| !["for_types", "fallible"].contains(name)).collect();
         Ok(Some(self.calls_of(&settings)).filter(|calls| !calls.is_empty()))
     }
 }

@@ -73,7 +73,7 @@ fn concrete(arguments: &Arguments, shown: &str, function: ItemFn) -> Result<Toke
     if sig.receiver().is_some() {
         return Err(syn::Error::new_spanned(&sig, "put #[remote] on the impl block to make methods remote"));
     }
-    let returned = signature::returned(&sig.output, arguments.single())?;
+    let returned = signature::returned(&arguments.resolved(&sig.output), arguments.single())?;
     let set = arguments.calls(arguments::OF_FUNCTIONS)?;
     let name = &sig.ident;
     let options_name = format_ident!("__actinic_{}_options", name);

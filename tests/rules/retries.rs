@@ -1,4 +1,4 @@
-//! Which calls run again after a crash of their actor.
+//! Which tasks and calls run again.
 
 use actinic::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,18 @@ fn check_limits(exits: bool) {
     }
 }
 
+type Parsed<T> = Result<T, std::num::ParseIntError>;
+
+#[remote(fallible, retry_exceptions = |_| true)]
+fn parse_next(texts: Vec<String>) -> Parsed<u32> {
+    texts[actinic::attempt() as usize].parse()
+}
+
 both! {
+    fn an_alias_of_result_can_be_an_error(_rt: Runtime) {
+        assert_eq!(result(parse_next.remote(["one", "2"].map(str::to_owned).to_vec())), Ok(2));
+    }
+
     fn a_method_has_its_own_retries_after_a_panic(_rt: Runtime) {
         check_limits(false);
     }
