@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-const SURVIVED: &str = "the state of its actor may contain the call, so another run could have a second effect";
+const SURVIVED: &str =
+    "the state of its actor may contain the call, so another run could have a second effect or another result";
 
 pub(super) struct RepeatableCall {
     pub(super) actor: ActorId,
