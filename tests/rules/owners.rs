@@ -42,7 +42,7 @@ type Blocks = Vec<ObjectRef<Vec<u64>>>;
 
 /// The sum of the first numbers, in a large value that also returns the first reference.
 #[remote(num_returns = 1)]
-fn total(blocks: Blocks) -> Result<(Vec<u64>, Blocks), TaskError> {
+fn sum_of_firsts(blocks: Blocks) -> Result<(Vec<u64>, Blocks), TaskError> {
     let sum = actinic::get(&blocks)?.iter().map(|block| block[0]).sum();
     // Only the new run returns it, since it would keep the object.
     Ok((vec![sum; LARGE], blocks.into_iter().take(1).filter(|_| (1..10).contains(&actinic::attempt())).collect()))
@@ -53,7 +53,7 @@ fn a_lost_result_recovers_the_freed_objects_in_its_arguments() {
     let (mut cluster, rt) = apart();
     let computed = [vec![0_u64; LARGE], vec![19]].map(|block| incremented.remote(block));
     let stored = [vec![300; LARGE], vec![4_000]].map(|block| rt.put(block).unwrap());
-    let sum = total.remote([computed, stored].concat());
+    let sum = sum_of_firsts.remote([computed, stored].concat());
     wait_until("it has run", || sum.is_ready());
     replace_node(&mut cluster);
     let (sum, returned) = read(&sum);

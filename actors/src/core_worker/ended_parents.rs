@@ -65,7 +65,7 @@ impl EndedParents {
     }
 
     fn is_forced(&self, task: TaskId) -> bool {
-        self.forced.lock().get(&task).is_some()
+        self.forced.lock().contains(&task)
     }
 
     fn take_workers(&self, task: TaskId) -> Workers {
