@@ -21,7 +21,7 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 use once_cell::race::OnceBox;
 
 use super::sync::atomic::{fence, AtomicU16, AtomicU32, AtomicU64, AtomicU8, Ordering};
-use super::task::Task;
+use crate::runtime::task::Task;
 use crate::{
     error::{TaskError, TaskErrorKind},
     options::{GroupContext, TaskOptions},
