@@ -180,6 +180,8 @@ impl NodeRunDir {
 
     /// Removes the folder, so that no process finds the node any more.
     pub fn remove(&self) {
+        // With a process id and without its descriptor, the node would count as starting.
+        let _ = self._lock.set_len(0);
         for _ in 0..REMOVALS_MAX {
             // Another process can create a file between the deletion of the contents and that of the folder.
             match fs::remove_dir_all(&self.path) {
