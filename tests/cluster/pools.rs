@@ -27,6 +27,8 @@ fn a_pool_skips_an_actor_that_cannot_restart() {
     let mut pool = ActorPool::new(actors.to_vec());
     cluster.nodes()[1].kill().unwrap();
     wait_until("the loss is known", || actors.iter().any(|actor| actor.raw().node_id().is_none()));
+    // The news of the node's death makes this process request the status again.
+    wait_until("the node is dead", || rt.list_nodes().unwrap().iter().any(|node| !node.is_alive()));
     let map = std::thread::spawn(move || pool.map(0..10, |actor, n| actor.successor(n)).flatten().sum::<i64>());
     wait_until("the map has ended", || map.is_finished());
     assert_eq!(map.join().unwrap(), 55);

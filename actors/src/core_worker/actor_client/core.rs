@@ -303,6 +303,10 @@ impl<T: QueuedCall + Clone> ActorCallCore<T> {
             }
             return;
         }
+        // A managing node also answers `Pending` while a restart waits for resources.
+        if matches!((&self.place, &place), (ActorStatus::Unavailable { .. }, ActorStatus::Pending)) {
+            return;
+        }
         let stays = match (&self.place, &place) {
             (ActorStatus::Alive { process: before, .. }, ActorStatus::Alive { process, .. }) => before == process,
             _ => false,
