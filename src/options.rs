@@ -347,12 +347,12 @@ macro_rules! __actor_options {
             /// references and handles.
             ///
             /// If the state cannot be encoded, the runtime reports that on the error output and still answers calls. A
-            /// restart then loses their effects. Changes by `stopping` are never saved.
+            /// restart would then lose their effects, so an actor that saves each call ends instead. Changes by `stopping`
+            /// are never saved.
             ///
             /// On a cluster, a saved or logged call is answered when the managing node has that record, or the control
-            /// store for a detached actor. A checkpoint that exceeds 28 MiB with the constructor's arguments is
-            /// reported, and does not survive the worker. Neither do the timers of the constructor; set them in
-            /// `started`.
+            /// store for a detached actor. A state over 512 MiB does not survive the worker. Neither do the timers of
+            /// the constructor; set them in `started`.
             ///
             /// The objects that the actor has created are lost with its worker. A checkpoint restores those that were
             /// ready, have at most 100 KiB and contain no references, for the actor and the arguments of its tasks.

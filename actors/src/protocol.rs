@@ -38,9 +38,8 @@ pub mod workload;
 pub use self::objects::{Locator, StoredId};
 pub use self::{
     actor::{
-        checkpoint_bytes_max, ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor,
-        NewActor, SavedAnswer, SavedAnswers, StateUpdate, SupervisorCommand, ANSWERS_BYTES_MAX, ANSWERS_MAX,
-        LOG_BYTES_MAX,
+        ActorNotice, ActorRequest, ActorStatus, ExitReport, Failure, HostActor, LinkedActor, NewActor, SavedAnswer,
+        SavedAnswers, StateUpdate, SupervisorCommand, ANSWERS_BYTES_MAX, ANSWERS_MAX, LOG_BYTES_MAX,
     },
     checkpoint::CheckpointHeader,
     hello::{anonymous_namespace, is_anonymous, Caller, Hello, HelloReply, DEFAULT_NAMESPACE, ENTITY_NAMESPACE},

@@ -111,11 +111,11 @@ fn a_detached_actor_restarts_after_losing_host_and_manager() {
 #[test]
 fn a_checkpoint_of_several_megabytes_outlives_the_head() {
     let (mut cluster, _rt) = cluster(true);
-    let account = durable("large", 3 << 20);
+    let account = durable("large", 36 << 20);
     assert_eq!([value(account.deposit()), value(account.deposit())], [1, 2]);
     cluster.nodes()[0].kill().unwrap();
     cluster.add_node(&[("CPU", 1.0), ("seat", 1.0)]).unwrap();
-    assert_eq!((value(account.deposit()), value(account.padding_bytes())), (3, 3 << 20));
+    assert_eq!((value(account.deposit()), value(account.padding_bytes())), (3, 36 << 20));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use actinic::{cluster::Cluster, prelude::*};
 
+mod checkpoints;
 mod generics;
 mod groups;
 mod lives;

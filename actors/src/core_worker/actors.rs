@@ -42,8 +42,8 @@ use crate::{
     net::connection::SendError,
     options::Lifetime,
     protocol::{
-        checkpoint_bytes_max, ActorRequest, ActorStatus, HostActor, LeaseId, NewActor, ProcessId, Query, QueryResult,
-        RunTask, SavedAnswers, WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
+        ActorRequest, ActorStatus, HostActor, LeaseId, NewActor, ProcessId, Query, QueryResult, RunTask, SavedAnswers,
+        WireActor, WireArg, WireRef, WireValue, WorkerToNode, WorkerToWorker,
     },
     runtime::{
         actor::{is_dropping_here, AnyActor},
@@ -533,7 +533,7 @@ impl CoreWorker {
         let (actor, lease, managing_node) = (host.new.spec.id, host.lease, host.managing_node);
         log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
         self.on_constructor_args(host.new.owner, &host.args);
-        let checkpoint_bytes_max = checkpoint_bytes_max(&host.args);
+
         let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
 
         let mut answered = SavedAnswers::default();
@@ -543,7 +543,7 @@ impl CoreWorker {
             managing_node,
             lease,
             is_detached,
-            checkpoint_bytes_max,
+            unconfirmed: Default::default(),
             held,
 
             answered,

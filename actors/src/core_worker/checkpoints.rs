@@ -15,6 +15,7 @@ use super::{actors::KeptRefs, CoreWorker};
 use crate::{
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
+    net::frame::STATE_BYTES_MAX,
     protocol::{ActorRequest, CheckpointHeader, ProcessId, StateUpdate, WireValue},
     runtime::{
         actor::TimerHandle,
@@ -51,9 +52,10 @@ fn ids(value: &WireValue) -> Vec<ObjectId> {
 impl CoreWorker {
     /// See [`ClusterPort::export_checkpoint`](crate::runtime::cluster_port::ClusterPort::export_checkpoint).
     pub(super) fn export_checkpoint(self: &Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
-        let Some((owner, bytes_max)) = self.hosted.checkpoint_terms(actor) else {
-            return Err("it has ended".to_owned());
-        };
+        if let Some(engine) = self.engine().filter(|_| self.hosted.is_ahead(actor)) {
+            blocking::blocked(&engine, || shutdown::wait_until(None, || !self.hosted.is_ahead(actor)));
+        }
+        let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
         let values = (0..).zip(state.refs.iter()).filter_map(|(index, inner)| Some((index, own_value(inner)?)));
         let values = values.collect();
         let refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
@@ -62,15 +64,11 @@ impl CoreWorker {
         let keeper = (!refs.refs.is_empty() && !owner.is_manager()).then_some(owner);
         let header = CheckpointHeader { keeper, refs, values };
         let checkpoint = header.encode(&state.meta, &state.buffers);
-        if keeper.is_none() || checkpoint.len() > bytes_max {
+        if keeper.is_none() || checkpoint.len() > STATE_BYTES_MAX {
             self.not_gone_out(owner, &ids(&header.refs));
         }
-        if checkpoint.len() > bytes_max {
-            return Err(format!(
-                "its {} bytes exceed the limit of {bytes_max} bytes on a cluster; a restart in another worker continues \
-                 from the last smaller checkpoint",
-                checkpoint.len()
-            ));
+        if checkpoint.len() > STATE_BYTES_MAX {
+            return Err(format!("its {} bytes exceed the limit of {STATE_BYTES_MAX} on a cluster", checkpoint.len()));
         }
         Ok(checkpoint)
     }
@@ -101,7 +99,7 @@ impl CoreWorker {
     /// # Errors
     /// If it is damaged.
     pub fn import_checkpoint(self: &Arc<Self>, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
-        let damaged = || TaskErrorKind::codec("a checkpoint", "it is damaged, or of another version".to_owned());
+        let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
         let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
         let (objects, from) = (ids(&state), ProcessId::manager(managing_node));
         let WireForm::Inline(state) = self.import(from, state) else { return Err(damaged()) };

@@ -22,7 +22,7 @@ impl CoreWorker {
     /// A hosted actor as the end of a link.
     #[must_use]
     pub fn linked_hosted(&self, actor: ActorId) -> Option<LinkedActor> {
-        self.hosted.checkpoint_terms(actor).map(|(owner, _)| LinkedActor { id: actor, owner })
+        self.hosted.owner_of(actor).map(|owner| LinkedActor { id: actor, owner })
     }
 
     /// Links two actors, or removes their link. Waits for both actor managers, so that the link covers all later calls.

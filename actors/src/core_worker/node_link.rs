@@ -23,6 +23,7 @@ use super::connect::{self, ConnectError};
 use crate::{
     net::{
         connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
+        frame::FRAME_BYTES_MAX,
         session::DELAY_MS_MAX,
     },
     protocol::{relay_bytes_max, Caller, ClusterStatus, ProcessId, WorkerToNode, WorkerToWorker},
@@ -92,6 +93,9 @@ impl NodeLink {
     /// Sends to another process through the nodes. A node without room returns the message.
     pub(super) fn relay(&self, to: ProcessId, frame: &WorkerToWorker) -> Result<(), SendError> {
         let body = rmp_serde::to_vec(frame).map_err(|_| SendError::Unencodable)?;
+        if body.len() > FRAME_BYTES_MAX {
+            return Err(SendError::TooLong { bytes: body.len() });
+        }
         let is_refusable = frame.is_refusable();
         self.sender
             .send_within(relay_bytes_max(is_refusable), &WorkerToNode::Relay { to, body: body.into(), is_refusable })

@@ -16,7 +16,7 @@ use serde::{de::DeserializeOwned, Serialize};
 use tokio::{io::AsyncRead, net::UnixStream, time::timeout};
 
 use crate::net::{
-    frame::{decode, FrameError, FRAME_BYTES_MAX, PROTOCOL_VERSION},
+    frame::{decode, FrameError, FRAME_BYTES_MAX, NODE_FRAME_BYTES_MAX, PROTOCOL_VERSION},
     frame_reader::FrameReader,
     frame_writer::{FrameWriter, WriteError},
 };
@@ -59,7 +59,7 @@ impl FrameSender {
     /// A sender without a connection. Frames wait until [`Connection::start_on`] is called with it.
     #[must_use]
     pub fn new() -> Self {
-        Self(Arc::new(FrameWriter::new(OUTGOING_BYTES_MAX)))
+        Self(Arc::new(FrameWriter::with_frames_up_to(OUTGOING_BYTES_MAX, NODE_FRAME_BYTES_MAX)))
     }
 
     /// Queues a frame, however many bytes are unsent.
@@ -174,7 +174,7 @@ impl Actor for Connection {
 
 /// Returns why the connection has ended.
 async fn read_until_closed(reading: Reading, handler: &mut dyn FrameHandler) -> String {
-    let mut incoming = FrameReader::new(reading, FRAME_BYTES_MAX);
+    let mut incoming = FrameReader::new(reading, NODE_FRAME_BYTES_MAX);
     loop {
         let mut frames = match incoming.frames().await {
             Ok(Some(frames)) => frames,

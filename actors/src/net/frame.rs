@@ -40,6 +40,10 @@ pub const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
 /// Size limit of any other frame.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
+/// Size limit of an actor's saved state.
+pub const STATE_BYTES_MAX: usize = 512 << 20;
+/// Size limit of a frame to or from a node. It has room for such a state beside the arguments of the constructor.
+pub const NODE_FRAME_BYTES_MAX: usize = STATE_BYTES_MAX + FRAME_BYTES_MAX;
 /// The size of a frame's length field.
 pub(crate) const LENGTH_BYTES: usize = 4;
 

@@ -48,6 +48,7 @@ pub(crate) type WriteNow = Box<dyn Fn(&[u8]) -> io::Result<usize> + Send + Sync>
 pub(crate) struct FrameWriter {
     queue: Mutex<Queue>,
     bytes_max: usize,
+    frame_bytes_max: usize,
     filled: Notify,
     drained: Notify,
     now: OnceLock<WriteNow>,
@@ -56,7 +57,18 @@ pub(crate) struct FrameWriter {
 impl FrameWriter {
     /// An empty queue that accepts frames up to `bytes_max` bytes in total.
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { queue: Mutex::default(), bytes_max, filled: Notify::new(), drained: Notify::new(), now: OnceLock::new() }
+        Self::with_frames_up_to(bytes_max, FRAME_BYTES_MAX)
+    }
+
+    pub(crate) fn with_frames_up_to(bytes_max: usize, frame_bytes_max: usize) -> Self {
+        Self {
+            queue: Mutex::default(),
+            bytes_max,
+            frame_bytes_max,
+            filled: Notify::new(),
+            drained: Notify::new(),
+            now: OnceLock::new(),
+        }
     }
 
     /// Queues a frame.
@@ -99,7 +111,7 @@ impl FrameWriter {
             drop(queue);
             return self.push_within(usize::MAX, body);
         };
-        encode_frame(&mut queue.waiting, |bytes| encode_body(bytes, body))?;
+        encode_frame(&mut queue.waiting, self.frame_bytes_max, |bytes| encode_body(bytes, body))?;
         // The reader and the writing task will notice any error of the socket.
         if let Ok(written) = now(&queue.waiting) {
             queue.waiting.advance(written);
@@ -121,7 +133,7 @@ impl FrameWriter {
         }
         // The writing task sleeps only after it has found the queue empty.
         let was_empty = queue.waiting.is_empty();
-        encode_frame(&mut queue.waiting, encode)?;
+        encode_frame(&mut queue.waiting, self.frame_bytes_max, encode)?;
         if was_empty {
             self.filled.notify_one();
         }
@@ -213,11 +225,12 @@ pub(crate) fn encode_body(bytes: &mut BytesMut, body: &impl Serialize) -> Result
 /// Appends a frame, or nothing on an error.
 fn encode_frame(
     waiting: &mut BytesMut,
+    bytes_max: usize,
     encode: impl FnOnce(&mut BytesMut) -> Result<(), WriteError>,
 ) -> Result<(), WriteError> {
     let start = waiting.len();
     waiting.put_u32_le(0);
-    let sealed = encode(waiting).and_then(|()| seal_frame(&mut waiting[start..]));
+    let sealed = encode(waiting).and_then(|()| seal_frame(&mut waiting[start..], bytes_max));
     if sealed.is_err() {
         waiting.truncate(start);
     }
@@ -225,9 +238,9 @@ fn encode_frame(
 }
 
 /// Writes the length of a frame into the space that was left for it before the body.
-pub(crate) fn seal_frame(frame: &mut [u8]) -> Result<(), WriteError> {
+pub(crate) fn seal_frame(frame: &mut [u8], bytes_max: usize) -> Result<(), WriteError> {
     let bytes = frame.len() - LENGTH_BYTES;
-    if bytes > FRAME_BYTES_MAX {
+    if bytes > bytes_max {
         return Err(WriteError::TooLong { bytes });
     }
     let length = u32::try_from(bytes).unwrap_or(u32::MAX).to_le_bytes();

@@ -8,7 +8,7 @@ use actinic_gcs::{spec::ActorSpec, ActorId, NodeId, TaskId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Endpoints, LeaseId, ProcessId, WireArg, WireValue, VALUES_BYTES_MAX};
+use super::{Endpoints, LeaseId, ProcessId, WireArg, WireValue};
 use crate::{options::ActorOptions, supervision::Exit};
 
 /// A request to create an actor.
@@ -106,13 +106,6 @@ impl SavedAnswers {
     pub fn to_vec(&self) -> Vec<SavedAnswer> {
         self.answers.iter().cloned().collect()
     }
-}
-
-/// The maximum size of a checkpoint of an actor with these arguments, since one [`HostActor`] contains both.
-#[must_use]
-pub fn checkpoint_bytes_max(args: &[WireArg]) -> usize {
-    let args_bytes: usize = args.iter().flat_map(WireArg::values).map(WireValue::size_bytes).sum();
-    VALUES_BYTES_MAX.saturating_sub(args_bytes)
 }
 
 /// The state and location of an actor, as sent to processes with a handle.

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::{ProcessId, WireValue};
 use crate::net::frame::decode;
 
+/// In place of the length: the state could not be saved, and the reason follows.
+const UNSAVED: [u8; 4] = [0xff; 4];
+
 /// The references of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CheckpointHeader {
@@ -29,6 +32,21 @@ fn split(checkpoint: &Bytes) -> Option<(CheckpointHeader, Vec<usize>, Bytes)> {
 }
 
 impl CheckpointHeader {
+    /// The checkpoint that replaces an outdated one, so that no actor continues from that.
+    #[must_use]
+    pub fn unsaved(reason: &str) -> Bytes {
+        [&UNSAVED, reason.as_bytes()].concat().into()
+    }
+
+    /// Why [`CheckpointHeader::decode`] fails.
+    #[must_use]
+    pub fn defect(checkpoint: &[u8]) -> String {
+        checkpoint
+            .strip_prefix(&UNSAVED)
+            .map_or("it is damaged, or of another version".into(), String::from_utf8_lossy)
+            .into_owned()
+    }
+
     /// The header of a checkpoint. `None` if that is damaged.
     #[must_use]
     pub fn of(checkpoint: &Bytes) -> Option<Self> {

@@ -1,5 +1,6 @@
 //! The actors that a process hosts for managing nodes, and their answers.
 
+use std::collections::VecDeque;
 use std::sync::{
     atomic::{AtomicBool, Ordering},
     Arc,
@@ -21,12 +22,17 @@ use crate::{
 
 /// Number of ended actors that are remembered.
 const ENDED_MAX: usize = 16_384;
+/// An actor waits while its unconfirmed checkpoints exceed this size.
+const UNCONFIRMED_BYTES_MAX: usize = 32 << 20;
+/// Smaller checkpoints do not count towards that limit.
+const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 pub(super) struct Hosted {
     pub(super) managing_node: NodeId,
     pub(super) lease: LeaseId,
     pub(super) is_detached: bool,
-    pub(super) checkpoint_bytes_max: usize,
+    /// The number and size of each large checkpoint that the managing node has not confirmed.
+    pub(super) unconfirmed: VecDeque<(u64, usize)>,
     /// For an actor with checkpoints: its answers.
     pub(super) held: Option<HeldAnswers<Answer>>,
     /// The encoded results of the latest calls that are in a checkpoint, also of those in earlier hosts.
@@ -215,6 +221,7 @@ impl HostedActors {
         let mut state = self.state.lock();
         let Some(hosted) = state.hosted.get_mut(&actor) else { return Vec::new() };
         hosted.unsaved.retain(|(calls, _)| *calls > checkpoint);
+        hosted.unconfirmed.retain(|(calls, _)| *calls > checkpoint);
         hosted.held.as_mut().map(|held| held.on_saved(checkpoint)).unwrap_or_default()
     }
 
@@ -232,7 +239,8 @@ impl HostedActors {
     ) -> Vec<SavedAnswer> {
         let mut answers = Vec::new();
         if let Some(hosted) = self.state.lock().hosted.get_mut(&actor) {
-            if matches!(update, StateUpdate::Checkpoint(_)) {
+            if let StateUpdate::Checkpoint(state) = update {
+                hosted.unconfirmed.extend((state.len() >= COUNTED_BYTES_MIN).then_some((checkpoint, state.len())));
                 hosted.unsaved.clear();
             }
             hosted.unsaved.extend(hosted.is_detached.then(|| (checkpoint, update.clone())));
@@ -266,11 +274,16 @@ impl HostedActors {
         self.state.lock().hosted.get(&actor).map(|hosted| (hosted.managing_node, hosted.lease))
     }
 
-    /// The actor's owner, and the size limit of a checkpoint.
-    pub(in crate::core_worker) fn checkpoint_terms(&self, actor: ActorId) -> Option<(ProcessId, usize)> {
+    /// The process with which the actor ends.
+    pub(in crate::core_worker) fn owner_of(&self, actor: ActorId) -> Option<ProcessId> {
+        Some(self.state.lock().hosted.get(&actor)?.description.as_ref()?.1)
+    }
+
+    /// Whether the actor saves its state faster than its managing node receives it.
+    pub(in crate::core_worker) fn is_ahead(&self, actor: ActorId) -> bool {
         let state = self.state.lock();
-        let hosted = state.hosted.get(&actor)?;
-        Some((hosted.description.as_ref()?.1, hosted.checkpoint_bytes_max))
+        let unconfirmed = state.hosted.get(&actor).into_iter().flat_map(|hosted| &hosted.unconfirmed);
+        unconfirmed.map(|(_, bytes)| bytes).sum::<usize>() > UNCONFIRMED_BYTES_MAX && !state.ended.contains(&actor)
     }
 
     pub(in crate::core_worker) fn saver_of(&self, actor: ActorId) -> Option<StateSaver> {
@@ -313,14 +326,14 @@ mod tests {
     /// Hosts the actor under the lease with this number.
     fn host(hosted: &HostedActors, number: u64) {
         let (managing_node, answered) = (NodeId(1), SavedAnswers::default());
-        let (checkpoint_bytes_max, held) = (0, None);
+
         let (lease, is_detached, unsaved) = (lease(number), false, Vec::new());
         let new = Hosted {
             managing_node,
             lease,
             is_detached,
-            checkpoint_bytes_max,
-            held,
+            unconfirmed: VecDeque::new(),
+            held: None,
             answered,
             unsaved,
             deferred: None,

@@ -188,7 +188,7 @@ impl CoreWorker {
     /// The process with which a hosted actor ends.
     #[must_use]
     pub fn owner_of_hosted(&self, actor: ActorId) -> Option<ProcessId> {
-        Some(self.hosted.checkpoint_terms(actor)?.0)
+        self.hosted.owner_of(actor)
     }
 
     /// The children of an ended task were cancelled.

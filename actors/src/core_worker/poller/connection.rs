@@ -511,7 +511,7 @@ impl Outgoing {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; LENGTH_BYTES]);
         let encoded = compact::encode(message, &mut self.bytes).map_err(|_| WriteError::Unencodable);
-        let sealed = encoded.and_then(|()| seal_frame(&mut self.bytes[start..]));
+        let sealed = encoded.and_then(|()| seal_frame(&mut self.bytes[start..], FRAME_BYTES_MAX));
         if sealed.is_err() {
             self.bytes.truncate(start);
         }

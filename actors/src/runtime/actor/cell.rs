@@ -14,6 +14,7 @@ mod inline;
 mod life;
 mod prefetch;
 mod running;
+mod saving;
 mod turn;
 
 use std::{

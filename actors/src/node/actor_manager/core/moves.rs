@@ -22,7 +22,7 @@ use bytes::Bytes;
 use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
 use crate::{
     options::SchedulingStrategy,
-    protocol::{checkpoint_bytes_max, ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
+    protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
 };
 
 /// The time limit of the first round, and the pause after it.
@@ -191,11 +191,7 @@ impl ActorManagerCore {
             effects.extend(stay);
             return self.cancel_move(actor, effects);
         }
-        let bytes_max = checkpoint_bytes_max(&record.args);
-        let is_kept = state.and_then(|state| {
-            let is_kept = record.update(host, StateUpdate::Checkpoint(state), bytes_max, effects);
-            is_kept.then_some(()).ok_or_else(|| "its state is too large".to_owned())
-        });
+        let is_kept = state.map(|state| record.update(host, StateUpdate::Checkpoint(state), effects));
         if let Err(obstacle) = is_kept {
             effects.extend(stay);
             return self.rest(now, actor, obstacle, effects);

@@ -6,9 +6,7 @@ use actinic_gcs::ActorId;
 use bytes::Bytes;
 
 use super::{journal::Journal, ActorManagerCore, ActorManagerEffect, Record};
-use crate::protocol::{
-    checkpoint_bytes_max, ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate,
-};
+use crate::protocol::{ActorNotice, CheckpointHeader, LeaseId, ProcessId, SavedAnswer, SavedAnswers, StateUpdate};
 
 #[derive(Default)]
 pub(super) struct SavedState {
@@ -32,20 +30,16 @@ pub(super) fn refuse(actor: ActorId, host: ProcessId, state: &Bytes, effects: &m
 }
 
 impl Record {
-    /// Returns false if the update is not kept: a state above `bytes_max`, or a call behind such a state.
+    /// Returns false if the update is not kept: a call behind a gap in the log.
     pub(super) fn update(
         &mut self,
         host: ProcessId,
         update: StateUpdate,
-        bytes_max: usize,
+
         effects: &mut Vec<ActorManagerEffect>,
     ) -> bool {
         let (actor, saved) = (self.new.spec.id, &mut self.saved);
         match update {
-            StateUpdate::Checkpoint(state) if state.len() > bytes_max => {
-                refuse(actor, host, &state, effects);
-                return false;
-            }
             StateUpdate::Checkpoint(state) => {
                 let refs = CheckpointHeader::of(&state).and_then(|header| header.keeper.and(Some(header.refs)));
                 if std::mem::replace(&mut saved.has_refs, refs.is_some()) || refs.is_some() {
@@ -68,7 +62,7 @@ impl Record {
 
 impl ActorManagerCore {
     /// The host saved the actor's state after so many calls. Unless the actor is detached, it is kept in memory only, because
-    /// the actor ends with this node. A state that is too large to be sent to the next host does not replace the last one.
+    /// the actor ends with this node.
     pub fn on_checkpoint(
         &mut self,
         actor: ActorId,
@@ -85,8 +79,8 @@ impl ActorManagerCore {
             }
             return;
         };
-        let bytes_max = checkpoint_bytes_max(&record.args);
-        if updates.into_iter().all(|update| record.update(host, update, bytes_max, effects)) {
+
+        if updates.into_iter().all(|update| record.update(host, update, effects)) {
             record.saved.journal.iter_mut().for_each(|journal| journal.on_answers(answers.len()));
             answers.into_iter().for_each(|answer| record.saved.answers.add(answer));
             if record.save(|unsaved| unsaved.checkpoint = Some((lease, calls)), effects) {

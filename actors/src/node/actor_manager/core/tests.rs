@@ -225,15 +225,15 @@ fn an_actor_restarts_from_a_checkpoint_of_any_size() {
 }
 
 #[test]
-fn a_checkpoint_without_room_in_a_message_does_not_replace_the_last_one() {
+fn a_checkpoint_can_exceed_the_frames_of_calls() {
     let mut world = World::new();
     world.core.on_declare(owner(), new(1, None), code(), &mut world.effects);
     let value = WireValue { meta: Bytes::from(vec![1; 1 << 20]), ..WireValue::default() };
     world.core.on_construct(ActorId(1), vec![WireArg::Value(value)], &mut world.effects);
     world.core.place(Millis(0), &mut world.effects);
     let lease = world.grant(5)[0];
-    let largest = Bytes::from(vec![7; VALUES_BYTES_MAX - (1 << 20)]);
-    for state in [largest.clone(), Bytes::from(vec![8; VALUES_BYTES_MAX])] {
+    let largest = Bytes::from(vec![7; FRAME_BYTES_MAX]);
+    for state in [Bytes::from(vec![8; VALUES_BYTES_MAX]), largest.clone()] {
         world.core.on_checkpoint(
             ActorId(1),
             (owner(), lease),
@@ -251,7 +251,7 @@ fn a_checkpoint_without_room_in_a_message_does_not_replace_the_last_one() {
     });
     let hosted = hosted.expect("the actor restarts");
     assert!(hosted.checkpoint.as_ref() == Some(&largest));
-    assert!(rmp_serde::to_vec(&NodeToWorker::Host(hosted)).unwrap().len() <= FRAME_BYTES_MAX);
+    assert!(rmp_serde::to_vec(&NodeToWorker::Host(hosted)).unwrap().len() <= crate::net::frame::NODE_FRAME_BYTES_MAX);
 }
 
 #[test]

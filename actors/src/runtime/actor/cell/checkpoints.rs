@@ -17,10 +17,13 @@ use crate::{
     runtime::references::{BorrowedRef, OwnedRef},
 };
 
+/// A state, or why a restart would lose answered calls.
+pub(super) type SavedOrLost = Result<Parts, String>;
+
 pub(super) struct Checkpoints<A> {
     functions: CheckpointFns<A>,
     /// The latest checkpoint, with the number of calls that had ended. Its references keep their objects and actors alive.
-    saved: Mutex<(u64, Option<Parts>)>,
+    saved: Mutex<(u64, Option<SavedOrLost>)>,
     calls_done: AtomicU64,
     has_replayed: AtomicBool,
     /// `None` if calls are not replayed.
@@ -53,7 +56,7 @@ impl<A> Checkpoints<A> {
     /// Sets the first state, which replaces the constructor, and the calls that have followed it.
     pub(super) fn begin_with(&self, saved: Option<Parts>, calls: Vec<Bytes>) {
         let takes_calls = !saved.as_ref().is_some_and(has_objects);
-        self.saved.lock().1 = saved;
+        self.saved.lock().1 = saved.map(Ok);
         if let Some(log) = &self.log {
             *log.lock() = CallLog::of(calls, takes_calls);
         }
@@ -64,12 +67,12 @@ impl<A> Checkpoints<A> {
     ///
     /// Returns the state that is not kept. Its drop can run user code.
     #[must_use]
-    pub(super) fn set(&self, done: u64, state: Parts, record: impl FnOnce() -> bool) -> Option<Parts> {
+    pub(super) fn set(&self, done: u64, state: SavedOrLost, record: impl FnOnce() -> bool) -> Option<SavedOrLost> {
         let mut saved = self.saved.lock();
         if done <= saved.0 {
             return Some(state);
         }
-        let takes_calls = record() && !has_objects(&state);
+        let takes_calls = record() && state.as_ref().is_ok_and(|state| !has_objects(state));
         self.log.iter().for_each(|log| log.lock().on_checkpoint(takes_calls));
         std::mem::replace(&mut *saved, (done, Some(state))).1
     }
@@ -77,7 +80,7 @@ impl<A> Checkpoints<A> {
     /// Removes the saved state of a dead actor. Its drop can run user code.
     #[must_use]
     pub(super) fn clear(&self) -> Option<Parts> {
-        let saved = self.saved.lock().1.take();
+        let saved = self.saved.lock().1.take().and_then(Result::ok);
         self.begin_with(None, Vec::new());
         saved
     }
@@ -94,7 +97,7 @@ impl<A> Checkpoints<A> {
     /// Loads the saved state, if there is one. Runs user code.
     pub(super) fn load(&self) -> Option<Result<A, String>> {
         let saved = self.saved.lock().1.clone()?;
-        Some((self.functions.load)(&saved))
+        Some(saved.and_then(|saved| (self.functions.load)(&saved)))
     }
 
     /// Runs the logged calls on a new state. Runs user code.

@@ -3,24 +3,16 @@
 
 use std::{
     collections::VecDeque,
-    sync::{atomic::Ordering, Arc, LazyLock},
-    time::{Duration, Instant},
+    sync::{atomic::Ordering, Arc},
 };
 
 use actinic_gcs::resources::CPU;
 use parking_lot::MutexGuard;
 
-use super::{
-    call_log,
-    checkpoints::{Checkpoints, Due},
-    ActorCell, AnyActor, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET,
-};
+use super::{ActorCell, AnyActor, Call, Inner, Ran, TURN_BATCH, TURN_BUDGET};
 use crate::{
-    data::codec::Parts,
     error::TaskErrorKind,
-    log_rate::LogRateLimit,
     panics::Panic,
-    protocol::{CheckpointHeader, StateUpdate},
     runtime::{
         actor::{
             inflight::{End, Inflight},
@@ -392,78 +384,6 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             ),
         }
         self.end_if_drained();
-    }
-
-    fn no_checkpoint(&self, error: &str) {
-        tracing::error!(actor = %self.label(), error, "a checkpoint could not be saved");
-        // A restart would now lose calls, so a program without a subscriber must see it, too.
-        static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(1, Duration::from_secs(60)));
-        if LINES.on_event(Instant::now()).is_some() {
-            eprintln!("actinic: the state of {} is not checkpointed: {error}", self.label());
-        }
-    }
-
-    /// A call starts. Encodes it if calls are logged, since the method consumes its arguments.
-    #[inline]
-    fn log_start(&self, call: &Arc<dyn Call<A>>) {
-        if let Some(checkpoints) = &self.checkpoints {
-            let may_replay = self.extras.as_ref().is_none_or(|extras| extras.hooks.allow_replay());
-            let encode =
-                || (may_replay && self.rules.runs_alone(call.method())).then(|| call_log::encode(&**call)).flatten();
-            checkpoints.on_start(call.head().id, encode);
-        }
-    }
-
-    /// A call has ended. Saves the state if that is due; there is none if another call changes it.
-    pub(super) fn count_and_checkpoint(&self, head: &TaskHead, state: Option<&A>) {
-        let (Some(checkpoints), call) = (&self.checkpoints, head.id) else { return };
-        if head.is_cancelled() {
-            // It may have ended early, which a replay would not.
-            checkpoints.on_start(call, || None);
-        }
-        let ((done, due), cluster) = (checkpoints.on_call(call), self.node.managing_worker(self.id()));
-        let state = state.filter(|_| matches!(due, Due::Checkpoint));
-        if let Some(cluster) = cluster {
-            let is_saved = state.is_some() || matches!(due, Due::Entry(_));
-            cluster.hosted_call_ended(self.id(), call, is_saved.then_some(done));
-            if let Due::Entry(entry) = due {
-                cluster.hosted_checkpoint(self.id(), done, entry);
-            }
-        }
-        let Some(state) = state else { return };
-        let (error, entry) = match checkpoints.save(state).map(|state| self.set_checkpoint(checkpoints, done, state)) {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => (error, None),
-            Err(error) => (error, checkpoints.on_save_failed()),
-        };
-        self.no_checkpoint(&error);
-        match (cluster, entry) {
-            (Some(cluster), Some(entry)) => cluster.hosted_checkpoint(self.id(), done, entry),
-            (Some(cluster), None) => cluster.hosted_checkpoint_done(self.id(), done),
-            (None, _) => {}
-        }
-    }
-
-    /// Keeps a state for restarts, and records it outside of the process. If that fails, a restart in this process still uses it.
-    fn set_checkpoint(&self, checkpoints: &Checkpoints<A>, done: u64, state: Parts) -> Result<(), String> {
-        let cluster = self.node.managing_worker(self.id());
-        let mut encoded = match cluster {
-            Some(cluster) => cluster.clone().export_checkpoint(self.id(), &state).map(Some),
-            None => Ok(Some(CheckpointHeader::default().encode(&state.meta, &state.buffers))),
-        };
-        let record = || {
-            let Some(bytes) = encoded.as_mut().ok().and_then(Option::take) else { return false };
-            match cluster {
-                Some(cluster) => cluster.hosted_checkpoint(self.id(), done, StateUpdate::Checkpoint(bytes)),
-                None => self.node.gcs.checkpoint(self.id(), done, &bytes),
-            }
-            true
-        };
-        crate::panics::contain_drop(checkpoints.set(done, state, record));
-        if let (Some(unsent), Some(cluster)) = (encoded?, cluster) {
-            cluster.clone().discard_checkpoint(&unsent);
-        }
-        Ok(())
     }
 }
 
