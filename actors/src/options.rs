@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::run_settings::{GroupContext, RunSettings, Variables};
 use crate::{
     error::TaskError,
-    supervision::{Backoff, RestartPolicy},
+    supervision::{ActorSpec, Backoff, RestartLimit, RestartPolicy, Role},
 };
 
 /// Retries of a task after the loss of its worker, unless its options set another number (as in Ray).
@@ -120,6 +120,13 @@ pub struct RestartOptions {
     pub policy: RestartPolicy,
     /// The wait before a restart.
     pub backoff: Backoff,
+}
+
+impl RestartOptions {
+    pub(crate) fn spec(&self, role: Role) -> ActorSpec {
+        let limit = RestartLimit { max_restarts: self.max, window: self.window };
+        ActorSpec { policy: self.policy, limit, backoff: self.backoff, trap_exits: false, role }
+    }
 }
 
 impl Default for RestartOptions {

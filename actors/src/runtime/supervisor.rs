@@ -35,8 +35,8 @@ use crate::{
         task::TaskHead,
     },
     supervision::{
-        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, RestartLimit, Role, SupervisionCore,
-        SupervisionError, SupervisorId, SupervisorSpec,
+        ActorSpec, DeadLetter, DeadLetterReason, DeadLetters, Effect, Exit, Role, SupervisionCore, SupervisionError,
+        SupervisorId, SupervisorSpec,
     },
 };
 
@@ -94,12 +94,6 @@ pub struct SupervisorPort {
     restarts: AtomicU64,
 }
 
-fn spec_of(options: &ActorOptions, role: Role) -> Box<ActorSpec> {
-    let restarts = &options.restarts;
-    let limit = RestartLimit { max_restarts: restarts.max, window: restarts.window };
-    Box::new(ActorSpec { policy: restarts.policy, limit, backoff: restarts.backoff, trap_exits: false, role })
-}
-
 /// Converts between the ids of a child and of its proxy. They differ, because the supervisor's process can also host the child.
 fn proxy_of(actor: ActorId) -> ActorId {
     ActorId(!actor.0)
@@ -113,13 +107,13 @@ impl SupervisorPort {
             (true, None) => (Role::Reporting, None),
             (true, Some(_)) => (Role::Delegating, None),
         };
-        self.events.push(SupervisorEvent::Added(actor, supervisor, spec_of(options, role)));
+        self.events.push(SupervisorEvent::Added(actor, supervisor, options.restarts.spec(role).into()));
     }
 
     /// A child of a supervisor of this process is created in another process.
     pub fn added_remote(&self, actor: ActorId, options: &ActorOptions) {
         let supervisor = options.supervisor.map(SupervisorId);
-        self.events.push(SupervisorEvent::AddedRemote(actor, supervisor, spec_of(options, Role::Alone)));
+        self.events.push(SupervisorEvent::AddedRemote(actor, supervisor, options.restarts.spec(Role::Alone).into()));
     }
 
     /// Such a child is dead for good.

@@ -102,17 +102,23 @@ impl Record {
     }
 }
 
-/// The restarts of an actor outside of any supervision tree.
+/// The restarts of an actor in all its workers, by the rules of a supervisor.
 #[derive(Clone, Debug, Default)]
 pub struct RestartCounter {
     spec: ActorSpec,
     record: Record,
+    salt: u128,
 }
 
 impl RestartCounter {
     #[must_use]
     pub fn new(spec: ActorSpec) -> Self {
-        Self { spec, record: Record::default() }
+        Self::of_actor(spec, 0)
+    }
+
+    /// `salt` determines the jitter.
+    pub(crate) fn of_actor(spec: ActorSpec, salt: u128) -> Self {
+        Self { spec, record: Record::default(), salt }
     }
 
     /// The actor has completed a message since its last start.
@@ -120,10 +126,26 @@ impl RestartCounter {
         self.record.streak.end();
     }
 
-    /// The actor crashed at `now`. Returns the time of its restart, or `None` if it has exceeded its limit.
+    /// The actor has not run since its last restart, so that time does not reset the back-off.
+    pub(crate) fn on_failed_start(&mut self, now: Duration) {
+        self.record.streak.started(now);
+    }
+
+    /// A supervisor has decided on a restart.
+    pub(crate) fn on_restart(&mut self, now: Duration) {
+        self.record.allow(now, &self.spec.limit);
+    }
+
+    /// The limit for the supervisor in the next worker.
+    pub(crate) fn left(&self) -> Option<u32> {
+        Some(self.spec.limit.max_restarts? - self.record.counted)
+    }
+
+    /// The actor crashed at `now`. Returns the time of its restart, or `None` if its policy or its limit allows none.
     pub fn on_crash(&mut self, now: Duration) -> Option<Duration> {
-        let at =
-            self.record.allow(now, &self.spec.limit).then(|| self.record.streak.due(now, &self.spec.backoff, 0, 0))?;
+        let restarts =
+            self.spec.policy.restarts(&Exit::Failed(String::new())) && self.record.allow(now, &self.spec.limit);
+        let at = restarts.then(|| self.record.streak.due(now, &self.spec.backoff, 0, self.salt))?;
         self.record.streak.started(at);
         Some(at)
     }

@@ -28,7 +28,10 @@ mod saved;
 mod targets;
 mod ties;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use actinic_gcs::{
     spec::{ActorDeath, ActorLocation, Lifetime},
@@ -45,7 +48,10 @@ use crate::{
         Endpoints, ExecutableHash, HostActor, JobCode, LeaseId, LinkedActor, NewActor, ProcessId, WireArg,
     },
     recent::Recent,
-    supervision::{Exit, RestartStreak},
+    supervision::{
+        life::{ActorPhase, LifeEvent},
+        Exit, RestartCounter, Role,
+    },
 };
 
 /// Actors with the same requirements that wait for a lease at the same time; others are queued.
@@ -130,8 +136,7 @@ struct HostLease {
     up: bool,
     /// Whether the host has built the actor's state at least once.
     is_built: bool,
-    /// Whether the host builds the actor's state, for the first time or again.
-    is_building: bool,
+
     /// The round of a move, while callers must pause.
     moving: Option<u32>,
 }
@@ -158,9 +163,8 @@ struct Record {
     phase: HostingPhase,
     declared_by: ProcessId,
     incarnation: u32,
-    /// Times of restarts within the restart window.
-    restarts: VecDeque<Millis>,
-    streak: RestartStreak,
+    life: ActorPhase,
+    restarts: RestartCounter,
     saved: SavedState,
     watchers: BTreeSet<ProcessId>,
     drain: bool,
@@ -194,11 +198,9 @@ impl Record {
         }
     }
 
-    /// Counts a restart, if their number is limited.
-    fn count_restart(&mut self, now: Millis) {
-        if self.new.options.restarts.max.is_some() {
-            self.restarts.push_back(now);
-        }
+    /// Whether a life has ended, and the next one has not begun.
+    fn is_down(&self) -> bool {
+        self.life == ActorPhase::Crashed
     }
 }
 
@@ -298,14 +300,14 @@ impl ActorManagerCore {
         effects.extend(is_detached.then(|| ActorManagerEffect::Keep(Box::new(code.clone()))));
         Record {
             requirements: requirements_of(&new),
+            restarts: RestartCounter::of_actor(new.options.restarts.spec(Role::Alone), actor.0),
             new,
             code,
             args: Vec::new(),
             phase: HostingPhase::Declared,
             declared_by,
             incarnation: 0,
-            restarts: VecDeque::new(),
-            streak: RestartStreak::default(),
+            life: ActorPhase::Pending,
             saved: SavedState { journal: is_detached.then(Box::default), ..SavedState::default() },
             watchers,
             drain: false,
@@ -417,18 +419,14 @@ impl ActorManagerCore {
             effects.push(ActorManagerEffect::Notify(record.declared_by, actor, ActorNotice::Granted(gpus.clone())));
         }
         self.of_process.insert((host, actor));
-        let restarts = &record.new.options.restarts;
-        // With a window, the earlier restarts do not count for ever.
-        let used = if restarts.window.is_some() { 0 } else { record.restarts.len() as u32 };
-        let restarts_left = restarts.max.map(|max| max.saturating_sub(used));
-        let held = HostLease { lease, host, endpoints, up: false, is_built: false, is_building: true, moving: None };
+        let held = HostLease { lease, host, endpoints, up: false, is_built: false, moving: None };
         self.phases.turn(actor, record, HostingPhase::Held(held));
         let hosted = HostActor {
             new: record.new.clone(),
             managing_node,
             args: record.args.clone(),
             lease,
-            restarts_left,
+            restarts_left: record.restarts.left(),
             incarnation: record.incarnation,
             gpus,
             checkpoint: record.saved.checkpoint.clone(),
@@ -440,7 +438,8 @@ impl ActorManagerCore {
             let reason = "no handle to it was left".to_owned();
             effects.push(ActorManagerEffect::End { host, actor, reason, drain: true });
         }
-        record.ties.is_down = false;
+        record.life.apply(LifeEvent::Placed);
+        record.life.apply(LifeEvent::Restart);
         let stopped_by = record.ties.stopped_by.take();
         effects.extend(stopped_by.map(|origin| ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(origin))));
         if record.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::Unschedulable)).is_some() {
@@ -468,7 +467,7 @@ impl ActorManagerCore {
         record.obstacle = None;
         let HostingPhase::Held(held) = &mut record.phase else { return };
         // A host repeats its report to a node that has taken over.
-        if !std::mem::take(&mut held.is_building) {
+        if !record.life.apply(LifeEvent::Built) {
             return;
         }
         let first = !std::mem::replace(&mut held.is_built, true);
@@ -517,11 +516,8 @@ impl ActorManagerCore {
         let Some(record) = self.held(actor, lease) else { return };
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
-        record.count_restart(now);
-        record.ties.is_down = false;
-        if let HostingPhase::Held(held) = &mut record.phase {
-            held.is_building = true;
-        }
+        record.restarts.on_restart(Duration::from_millis(now.0));
+        record.life.apply(LifeEvent::Restart);
     }
 
     /// The actor has ended for good in its host.

@@ -30,22 +30,8 @@ use self::{
     holders::Holders,
     queues::{ConcurrencyGroup, Overflow, Queued, Stalled},
 };
-use crate::options::OverflowPolicy;
-
-/// The phase of an actor's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ActorPhase {
-    /// Arguments or resources of the constructor are missing.
-    Pending,
-    /// The state is being built, or will be as soon as possible.
-    Creating,
-    /// The actor accepts calls.
-    Alive,
-    /// The actor has crashed, and the supervisor has not decided yet.
-    Crashed,
-    /// The actor never accepts calls again.
-    Dead,
-}
+pub use crate::supervision::life::ActorPhase;
+use crate::{options::OverflowPolicy, supervision::life::LifeEvent};
 
 /// How a call uses the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -535,17 +521,14 @@ impl<C> MailboxCore<C> {
 
     /// Arguments and resources of the constructor are available. Returns whether to queue a turn.
     pub fn allow_creation(&mut self) -> bool {
-        if self.phase == ActorPhase::Pending {
-            self.phase = ActorPhase::Creating;
-        }
+        self.phase.apply(LifeEvent::Placed);
         self.wants_turn()
     }
 
     /// Builds the state again, once no call runs on the present one. Returns whether to queue a turn.
     pub fn restart(&mut self) -> bool {
         // A state that was never built is built when the constructor's arguments are ready.
-        if !matches!(self.phase, ActorPhase::Pending | ActorPhase::Dead) {
-            self.phase = ActorPhase::Creating;
+        if self.phase.apply(LifeEvent::Restart) {
             self.create_again = self.creating;
         }
         self.wants_turn()
@@ -562,10 +545,8 @@ impl<C> MailboxCore<C> {
         self.exclusive = false;
         self.creating = false;
         self.life = Life { has_state: alive, ..Life::default() };
-        let counts = self.awaits_constructor();
-        if counts {
-            self.phase = if alive { ActorPhase::Alive } else { ActorPhase::Crashed };
-        }
+        let counts =
+            self.awaits_constructor() && self.phase.apply(if alive { LifeEvent::Built } else { LifeEvent::Stop });
         self.create_again = false;
         counts
     }
@@ -601,25 +582,17 @@ impl<C> MailboxCore<C> {
 
     /// Ends the current life by a crash. Returns `false` if it was over already, so that nothing is reported.
     pub fn crashed(&mut self) -> bool {
-        let was_alive = self.phase == ActorPhase::Alive;
-        if was_alive {
-            self.phase = ActorPhase::Crashed;
-        }
-        was_alive
+        self.phase.apply(LifeEvent::Crash)
     }
 
     /// Ends the current or starting life for the supervisor. Returns `false` if a crash has ended it, which is reported separately.
     pub fn stop(&mut self) -> bool {
-        let had_crashed = self.phase == ActorPhase::Crashed;
-        if matches!(self.phase, ActorPhase::Alive | ActorPhase::Creating) {
-            self.phase = ActorPhase::Crashed;
-        }
-        !had_crashed
+        self.phase.apply(LifeEvent::Stop) || self.phase != ActorPhase::Crashed
     }
 
     /// Ends the actor. Returns all waiting calls in their order.
     pub fn die(&mut self) -> Vec<C> {
-        self.phase = ActorPhase::Dead;
+        self.phase.apply(LifeEvent::End);
         self.pending = 0;
         let mut calls: Vec<Queued<C>> = Vec::new();
         for group in &mut self.groups {

@@ -5,7 +5,7 @@
 //! - Callers learn of a host only after the record names it.
 //! - A host learns that a checkpoint is saved only after the record contains it.
 
-use std::collections::VecDeque;
+use std::time::Duration;
 
 use actinic_gcs::{
     spec::{ActorInfo, ActorState},
@@ -15,7 +15,7 @@ use actinic_gcs::{
 
 use super::{
     journal::{self, LoadedActor, Unsaved},
-    notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostLease, HostingPhase, Record,
+    notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostLease, HostingPhase, Record,
 };
 use crate::protocol::{Endpoints, ProcessId};
 
@@ -69,16 +69,16 @@ impl ActorManagerCore {
         // A request that has arrived before the actor was answered after a time limit.
         self.dead.remove(&actor);
         let counted = new.options.restarts.max.is_some() && new.options.restarts.window.is_none();
-        let restarts = VecDeque::from(vec![now; if counted { info.incarnation as usize } else { 0 }]);
         let mut record = self.new_record(me, new, root.code, effects);
-        (record.args, record.saved, record.restarts, record.incarnation) = (args, saved, restarts, info.incarnation);
+        (record.args, record.saved, record.incarnation) = (args, saved, info.incarnation);
+        (0..info.incarnation).take_while(|_| counted).for_each(|_| record.restarts.on_restart(Duration::ZERO));
         record.ties.links = root.links.into_iter().collect();
         let is_alive = info.state == ActorState::Alive;
+        record.life = if is_alive { ActorPhase::Alive } else { ActorPhase::Creating };
         let host = root.host.filter(|(host, _)| host.node == self.me && !self.gone.contains(host));
         if let Some((host, lease)) = host {
             let endpoints = Endpoints::default();
-            let held =
-                HostLease { lease, host, endpoints, up: true, is_built: true, is_building: !is_alive, moving: None };
+            let held = HostLease { lease, host, endpoints, up: true, is_built: true, moving: None };
             self.phases.turn(actor, &mut record, HostingPhase::Held(held));
             self.of_process.insert((host, actor));
             effects.push(ActorManagerEffect::TakeOver { host, actor, lease });

@@ -10,11 +10,11 @@ use actinic_gcs::{
     ActorId, Millis, NodeId,
 };
 
-use super::{unwanted, ActorManagerCore, ActorManagerEffect, HostingPhase, ORPHANED_MS_MAX};
+use super::{unwanted, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, ORPHANED_MS_MAX};
 use crate::{
     placement::GROUP_REMOVED,
     protocol::{ActorStatus, ExitReport, LeaseId, ProcessId},
-    supervision::{Exit, RestartPolicy},
+    supervision::Exit,
 };
 
 impl ActorManagerCore {
@@ -138,7 +138,7 @@ impl ActorManagerCore {
             let exit = Exit::Failed(message.clone());
             return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
         }
-        let is_building = matches!(&record.phase, HostingPhase::Held(held) if held.is_building);
+        let is_building = record.life == ActorPhase::Creating;
         if std::mem::take(&mut record.ties.is_stuck) && is_building {
             // This restart is decided and counted already.
             return self.place_again(actor, now, reason, effects);
@@ -147,29 +147,20 @@ impl ActorManagerCore {
             ExitReport { exit: Exit::Failed(message.clone()), has_served: false, is_requested: false },
             effects,
         );
-        let (options, is_supervised) = (&record.new.options, record.is_supervised());
-        if let Some(window) = options.restarts.window {
-            let since = now.0.saturating_sub(u64::try_from(window.as_millis()).unwrap_or(u64::MAX));
-            record.restarts.retain(|at| at.0 >= since);
-        }
-        let spent = options.restarts.max.is_some_and(|max| record.restarts.len() as u64 >= u64::from(max));
-        if !is_supervised && (spent || options.restarts.policy == RestartPolicy::Never) {
-            let exit = Exit::Failed(message.clone());
-            return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
-        }
         let lost_at = Duration::from_millis(now.0);
         if is_building {
-            // The actor has not run, so this does not reset the back-off. Otherwise a constructor that ends its worker would run again
-            // without any pause.
-            record.streak.started(lost_at);
+            // Otherwise a constructor that ends its worker would run again without any pause.
+            record.restarts.on_failed_start(lost_at);
         }
-        let due = record.streak.due(lost_at, &options.restarts.backoff, 0, actor.0);
-        record.streak.started(due);
+        let due = record.restarts.on_crash(lost_at);
+        // A supervised actor waits for the command.
+        let Some(due) = record.is_supervised().then_some(Duration::MAX).or(due) else {
+            let exit = Exit::Failed(message.clone());
+            return self.bury(actor, &message.clone(), exit, ActorDeath::RestartsSpent { message }, effects);
+        };
         effects.push(ActorManagerEffect::Step(actor, record.incarnation, ActorStep::Restarting));
         record.incarnation += 1;
-        record.count_restart(now);
-        // A supervised actor waits for the command.
-        let mut until = Millis(u64::try_from(due.as_millis()).ok().filter(|_| !is_supervised).unwrap_or(u64::MAX));
+        let mut until = Millis(u64::try_from(due.as_millis()).unwrap_or(u64::MAX));
         if record.saved.journal.is_some() && record.host().is_some_and(|host| !self.gone.contains(&host)) {
             until = until.max(now.after(ORPHANED_MS_MAX));
         }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use actinic_gcs::{tables::ActorStep, ActorId, Millis};
 use bytes::Bytes;
 
-use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
+use super::{is_light, notify_all_watchers, ActorManagerCore, ActorManagerEffect, ActorPhase, HostingPhase, Record};
 use crate::{
     options::SchedulingStrategy,
     protocol::{ActorNotice, LeaseId, ProcessId, StateUpdate, ENTITY_NAMESPACE},
@@ -79,7 +79,7 @@ impl Record {
     }
 
     fn is_ending(&self) -> bool {
-        self.drain || self.ties.is_stopping || self.ties.is_down || self.ties.verdict.is_some()
+        self.drain || self.ties.is_stopping || self.is_down() || self.ties.verdict.is_some()
     }
 
     fn set_round(&mut self, round: Option<u32>, effects: &mut Vec<ActorManagerEffect>) {
@@ -109,7 +109,7 @@ impl ActorManagerCore {
         };
         let Some(record) = self.actors.get(&actor) else { return };
         let earlier = self.moves.get(&actor).filter(|earlier| earlier.lease == lease);
-        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up && !held.is_building);
+        let runs = matches!(&record.phase, HostingPhase::Held(held) if held.up) && record.life == ActorPhase::Alive;
         let can_move = record.immobility().is_none() && runs && !record.is_ending();
         let is_due = earlier.is_none_or(|earlier| earlier.step == MoveStep::Resting && now >= earlier.until);
         let is_resting = !is_due && earlier.is_some_and(|earlier| earlier.step == MoveStep::Resting);

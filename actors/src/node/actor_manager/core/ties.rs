@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId};
 
-use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, Record};
+use super::{ActorManagerCore, ActorManagerEffect, HostingPhase, LifeEvent, Record};
 use crate::{
     protocol::{ActorNotice, ActorRequest, ExitReport, Failure, LeaseId, LinkedActor, SupervisorCommand},
     supervision::Exit,
@@ -37,8 +37,7 @@ pub(super) struct Ties {
     pub(super) links: BTreeSet<LinkedActor>,
     /// The latest failures that have reached the actor.
     failures: VecDeque<Failure>,
-    /// Whether a life has ended, and the next one has not begun.
-    pub(super) is_down: bool,
+
     /// Whether its host ends in order to stop a call of the former life.
     pub(super) is_stuck: bool,
     /// Whether the actor was told to stop after its accepted calls.
@@ -91,7 +90,7 @@ impl Record {
 
     /// The present life has ended.
     pub(super) fn on_exit(&mut self, report: ExitReport, effects: &mut Vec<ActorManagerEffect>) {
-        if std::mem::replace(&mut self.ties.is_down, true) {
+        if !self.life.apply(LifeEvent::Stop) {
             return;
         }
         if !report.is_requested && report.exit.is_abnormal() {
@@ -106,7 +105,7 @@ impl Record {
         let is_new = match exit {
             Exit::Normal => false,
             Exit::Killed => self.ties.verdict.is_none(),
-            Exit::Failed(_) => !self.ties.is_down,
+            Exit::Failed(_) => !self.is_down(),
         };
         if is_new {
             self.ties.spread(death_of(me.id), effects);
@@ -128,6 +127,9 @@ impl ActorManagerCore {
         effects: &mut Vec<ActorManagerEffect>,
     ) {
         if let Some(record) = self.held(actor, lease) {
+            if exit.has_served {
+                record.restarts.on_served();
+            }
             record.on_exit(exit, effects);
             self.cancel_move(actor, effects);
             self.apply_postponed(actor, effects);
@@ -136,7 +138,7 @@ impl ActorManagerCore {
 
     /// A caller without the address of an actor requests its restart.
     pub fn on_restart_request(&mut self, actor: ActorId, reason: String, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
         if let Some(postponed) = &mut record.ties.postponed {
             // Each other request ends the life, too.
             postponed.extend(postponed.is_empty().then_some(Postponed::Restart(reason)));
@@ -170,7 +172,7 @@ impl ActorManagerCore {
             return postponed.push(Postponed::Command(command));
         }
         match (command, record.host()) {
-            (SupervisorCommand::Stop, _) if record.ties.is_down => {}
+            (SupervisorCommand::Stop, _) if record.is_down() => {}
             (SupervisorCommand::Stop, Some(host)) => {
                 effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Stop(actor)));
             }
@@ -180,15 +182,17 @@ impl ActorManagerCore {
                 let report = ExitReport { exit: Exit::Killed, has_served: false, is_requested: true };
                 record.notify_supervisor(ActorNotice::Exited(report), effects);
             }
-            (SupervisorCommand::Restart, host) => match (std::mem::take(&mut record.ties.is_down), host) {
-                (true, Some(host)) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
-                (true, None) => {
-                    let phase = self.phases.last_turn();
-                    self.phases.turn(actor, record, phase);
+            (SupervisorCommand::Restart, host) => {
+                match (record.is_down() && record.life.apply(LifeEvent::Restart), host) {
+                    (true, Some(host)) => effects.push(ActorManagerEffect::Notify(host, actor, ActorNotice::Restart)),
+                    (true, None) => {
+                        let phase = self.phases.last_turn();
+                        self.phases.turn(actor, record, phase);
+                    }
+                    (false, _) if record.built_host().is_some() => record.notify_supervisor(ActorNotice::Up, effects),
+                    (false, _) => {}
                 }
-                (false, _) if record.built_host().is_some() => record.notify_supervisor(ActorNotice::Up, effects),
-                (false, _) => {}
-            },
+            }
             (SupervisorCommand::End { reason, exit }, host) => {
                 match host {
                     // The host drops the state first.
@@ -249,14 +253,14 @@ impl ActorManagerCore {
 
     /// A failure has reached an actor over a link.
     pub fn on_link_failed(&mut self, actor: ActorId, failure: Failure, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
         if record.ties.spread(failure, effects) {
             self.stop_for_link(actor, failure.origin, effects);
         }
     }
 
     fn stop_for_link(&mut self, actor: ActorId, origin: ActorId, effects: &mut Vec<ActorManagerEffect>) {
-        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.ties.is_down) else { return };
+        let Some(record) = self.actors.get_mut(&actor).filter(|record| !record.is_down()) else { return };
         match (record.host(), &mut record.ties.postponed) {
             (_, Some(postponed)) => {
                 postponed.retain(|request| matches!(request, Postponed::Command(_)));
