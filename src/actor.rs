@@ -11,7 +11,6 @@ pub(crate) mod remote;
 pub(crate) mod replay;
 pub(crate) mod stop;
 pub(crate) mod supervisor;
-pub(crate) mod timers;
 
 pub use self::create::{checkpoint_fns, child_watcher, create, try_create, Creation};
 pub(crate) use self::place::Place;
@@ -33,7 +32,10 @@ use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     protocol::LinkedActor,
     runtime::{
-        actor::{mailbox::ActorPhase, open_watch::OpenWatch, ActorCell, AnyActor, CheckpointFns, Hooks, TimerHandle},
+        actor::{
+            mailbox::ActorPhase, open_watch::OpenWatch, timer::LatestCall, ActorCell, AnyActor, CheckpointFns, Hooks,
+            TimerHandle,
+        },
         blocking,
         cluster_port::disconnected,
         context,
@@ -46,7 +48,7 @@ use actinic_actors::{
 use actinic_gcs::{spec, ActorId};
 use serde::{de, ser, Deserialize, Deserializer, Serialize, Serializer};
 
-use self::{create::typed, place::Referent, timers::LatestCall};
+use self::{create::typed, place::Referent};
 use crate::{
     data::Data,
     entity::address::{EntityRef, TypedEntity},
@@ -185,7 +187,7 @@ pub trait Handle: Clone + Send + Sync + 'static {
 
     /// Cancels the timer with this name, and its call if that still waits in this process. Returns whether there was either.
     fn cancel_timer(&self, name: &str) -> bool {
-        let cancel = |actor| self.raw().engine().map(|node| Services::of(&node).timers.cancel(actor, name));
+        let cancel = |actor| self.raw().engine().map(|node| node.actors.timers.cancel(actor, name));
         self.raw().id().and_then(cancel).unwrap_or(false)
     }
 }
@@ -568,7 +570,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         tick: impl Fn(&Self) -> bool + Send + Sync + 'static,
     ) -> TimerHandle {
         match self.place() {
-            Ok(Place::Here(cell)) if cell.runs_here() => return timers::start_own(cell, period, repeat, tick),
+            Ok(Place::Here(cell)) if cell.runs_here() => return start_own_timer(cell, period, repeat, tick),
             _ => {}
         }
         let weak = self.downgrade();
@@ -602,8 +604,24 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
             }
             true
         });
-        let _ = self.engine().map(|node| Services::of(&node).timers.insert(actor, name, timer, latest));
+        let _ = self.engine().map(|node| node.actors.timers.name(actor, name, timer, latest));
     }
+}
+
+/// As [`ActorHandle::timer`], within the actor. The timer needs no handle, since an accepted call may wait for it.
+fn start_own_timer<A: Send + Sync + 'static>(
+    cell: &Arc<ActorCell<A>>,
+    period: Duration,
+    repeat: bool,
+    tick: impl Fn(&ActorHandle<A>) -> bool + Send + Sync + 'static,
+) -> TimerHandle {
+    let weak = Arc::downgrade(cell);
+    let own_tick = move || {
+        let Some(cell) = weak.upgrade() else { return false };
+        let is_skipped = cell.is_taken_down() && cell.node().has_ended(&*cell);
+        is_skipped || cell.run_own_tick(false, &|| ActorHandle::to(&cell, true).is_some_and(|own| tick(&own) && repeat))
+    };
+    cell.clone().start_timer(period, repeat, Box::new(own_tick))
 }
 
 /// The result of a watch. If it is dropped before the actor has ended, its readers get an error.

@@ -22,7 +22,6 @@
 //! | `ReferenceTable` | references that this process shares with others |
 //! | `Lineage` | how lost objects of this process are computed again |
 //! | `ActorClient`, `HostedActors` | actors of other processes, and actors of this one |
-//! | `ActorTimers` | timers for actors of other processes |
 //! | [`ObjectClient`] | large objects |
 //! | `LogOutput` | the output of a driver's workers |
 //!
@@ -36,7 +35,7 @@
 //! - When the node ends, every waiting thread gets an error.
 
 pub mod actor_client;
-pub mod actor_timers;
+
 mod actors;
 mod checkpoints;
 pub mod connect;

@@ -4,25 +4,24 @@ use std::{
     any::TypeId,
     cell::Cell,
     fmt,
-    ops::{Deref, RangeInclusive},
+    ops::Deref,
     sync::{atomic::Ordering, Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use actinic_actors::{
-    core_worker::actor_timers,
     error::{TaskError, TaskErrorKind},
-    panics::Panic,
     runtime::{
         actor::{
-            timer::{Tick, Timed, Timers},
+            timer::{self, Tick, TimerOwner, TimerTarget},
             AnyActor, TimerHandle,
         },
         context,
+        engine::Engine,
     },
     supervision::Exit,
 };
-use actinic_gcs::{ActorId, TaskId};
+use actinic_gcs::ActorId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_128, xxh3_64};
@@ -193,10 +192,9 @@ pub(crate) struct EntityRef {
 
 actinic_actors::thread_safe!(EntityRef { class, address, target, made_in, timers });
 
-struct HandleTimers {
-    timers: Arc<Timers>,
-    entity: Address,
-}
+/// The engines that have such timers.
+#[derive(Default)]
+struct HandleTimers(parking_lot::Mutex<Vec<Weak<Engine>>>);
 
 thread_local! {
     /// Whether this thread has encoded a handle with timers.
@@ -214,27 +212,34 @@ fn local_activation(entity: &Address) -> Option<Arc<Activation>> {
     context::with_thread(|thread| system::local_host(&thread.node)?.find(entity)).ok().flatten()
 }
 
-impl Timed for HandleTimers {
-    fn is_dead(&self) -> bool {
-        false
+impl HandleTimers {
+    fn owner(&self) -> TimerOwner {
+        TimerOwner::Local(std::ptr::from_ref(self).addr())
     }
 
-    fn latest_call(&self) -> u64 {
-        local_activation(&self.entity).map_or(0, |activation| activation.cell.latest_call())
+    fn engines(&self) -> Vec<Arc<Engine>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    fn has_waiting(&self, caller: TaskId, places: &RangeInclusive<u64>) -> bool {
-        local_activation(&self.entity).is_some_and(|activation| activation.cell.has_waiting(caller, places))
-    }
-
-    fn callback_panicked(self: Arc<Self>, panic: &Panic) {
-        tracing::warn!(at = %panic.location, message = %panic.message, "the callback of an entity's timer panicked");
+    fn target(&self, engine: &Arc<Engine>, entity: &EntityRef) -> TimerTarget {
+        if !self.engines().iter().any(|known| Arc::ptr_eq(known, engine)) {
+            self.0.lock().push(Arc::downgrade(engine));
+        }
+        let address = entity.address.clone();
+        TimerTarget {
+            owner: self.owner(),
+            has_id: Box::new(move |id| {
+                id == address.id() || local_activation(&address).is_some_and(|own| own.cell.id() == id)
+            }),
+            remote_concurrency: engine.config.cluster.is_some().then(|| entity.class.concurrency()),
+            crash: Box::new(|reason| tracing::warn!("{reason}")),
+        }
     }
 }
 
 impl Drop for HandleTimers {
     fn drop(&mut self) {
-        actinic_actors::panics::contain_drop(self.timers.end_all());
+        self.engines().iter().for_each(|engine| engine.actors.timers.end(self.owner()));
     }
 }
 
@@ -270,7 +275,8 @@ impl EntityRef {
 
     /// The key, for an encoded handle.
     pub(crate) fn encoded(&self) -> Bytes {
-        if self.timers.get().is_some_and(|own| !own.timers.is_empty()) {
+        if self.timers.get().is_some_and(|own| own.engines().iter().any(|engine| engine.actors.timers.has(own.owner())))
+        {
             HAS_ENCODED_TIMERS.set(true);
         }
         Bytes::copy_from_slice(self.address.key())
@@ -294,20 +300,14 @@ impl EntityRef {
         self.address.id()
     }
 
-    /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox. On a
-    /// cluster, a tick is also skipped while an earlier call has no answer.
+    /// The tick of a repeating timer. One from outside is skipped while the entity must stop, which needs an empty mailbox.
     fn repeating(&self, tick: Tick) -> Tick {
         let entity = self.address.clone();
         let is_own = self.own_activation().is_some();
-        let tick =
-            Box::new(move || match local_activation(&entity).filter(|own| own.must_stop.load(Ordering::Relaxed)) {
-                Some(own) => !is_own || own.cell.run_own_tick(true, &tick),
-                None => tick(),
-            });
-        match context::with_thread(|thread| thread.node.config.cluster.is_some()) {
-            Ok(true) => actor_timers::skipping(self.id(), self.class.concurrency(), tick),
-            _ => tick,
-        }
+        Box::new(move || match local_activation(&entity).filter(|own| own.must_stop.load(Ordering::Relaxed)) {
+            Some(own) => !is_own || own.cell.run_own_tick(true, &tick),
+            None => tick(),
+        })
     }
 
     pub(crate) fn start_timer(&self, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
@@ -317,11 +317,11 @@ impl EntityRef {
                 .upgrade()
                 .map(|own| own.cell.clone().start_timer(period, repeat, own_timer::bind(&own, tick))),
             None => {
-                let timers = self
-                    .timers
-                    .get_or_init(|| Arc::new(HandleTimers { timers: Arc::default(), entity: self.address.clone() }));
-                let owner = Arc::downgrade(timers) as Weak<dyn Timed>;
-                context::with_thread(|thread| timers.timers.start(&thread.node, owner, (period, repeat), tick)).ok()
+                let timers = self.timers.get_or_init(Arc::default);
+                context::with_thread(|thread| {
+                    timer::start(&thread.node, timers.target(&thread.node, self), (period, repeat), tick)
+                })
+                .ok()
             }
         };
         started.unwrap_or_else(TimerHandle::ended)

@@ -11,7 +11,7 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::{actor_timers, CoreWorker},
+    core_worker::CoreWorker,
     data::codec::{self, Encoded},
     error::TaskError,
     panics,
@@ -202,7 +202,7 @@ pub(super) fn submit<M: Method>(
     origin: Origin,
     args: M::Args,
 ) -> <M::Out as Output>::Refs {
-    let (id, kind) = (to.id, TaskKind::Method(origin.own_actor.unwrap_or(to.id)));
+    let kind = TaskKind::Method(origin.own_actor.unwrap_or(to.id));
     let cell = TaskCell::<ToHost<M>>::with(thread, &M::INFO.name, kind, Some(args), None, |parent| ToHost {
         to,
         caller: thread.caller(parent),
@@ -218,9 +218,7 @@ pub(super) fn submit<M: Method>(
         cell.head.claim_new();
     }
     let refs = M::Out::refs(&cell);
-    let weak = || Arc::downgrade(&cell) as Weak<dyn Task>;
-    thread.node.register_weak(&cell.head, weak(), thread);
-    actor_timers::on_call(id, cell.kind.caller, weak);
+    thread.node.register_weak(&cell.head, Arc::downgrade(&cell) as Weak<dyn Task>, thread);
     thread.counters.add(Count::ActorCalls, 1);
     if leaves_now {
         cell.send_claimed(&thread.node);

@@ -1,4 +1,4 @@
-//! The state of one runtime that belongs to this crate: entities, named timers, and what a drain needs.
+//! The state of one runtime that belongs to this crate: entities, watches, and what a drain needs.
 
 use std::{
     any::Any,
@@ -28,7 +28,6 @@ use slab::Slab;
 use tokio::sync::watch;
 
 use crate::{
-    actor::timers::NamedTimers,
     entity::system::{self, EntitySystem},
     message::{forwarder::Forwarders, lives::LocalActors, proxy::ValueHosts},
     object_ref::ObjectRef,
@@ -79,7 +78,7 @@ impl Stop {
 pub(crate) struct Services {
     node: Weak<Engine>,
     pub(crate) entities: EntitySystem,
-    pub(crate) timers: NamedTimers,
+
     pub(crate) value_hosts: ValueHosts,
     /// The watches of living actors.
     pub(crate) watches: Mutex<BTreeMap<ActorId, ObjectRef<Exit>>>,
@@ -106,7 +105,7 @@ impl Services {
             Arc::new(Self {
                 node: Arc::downgrade(node),
                 entities: EntitySystem::default(),
-                timers: NamedTimers::default(),
+
                 value_hosts: ValueHosts::default(),
                 watches: Mutex::default(),
                 forwarders: Forwarders::default(),

@@ -27,7 +27,7 @@ use actinic_actors::{
     runtime::{
         actor::{
             inflight::{End, Inflight},
-            AnyActor,
+            timer, AnyActor,
         },
         context::{self, Frame, ThreadState},
         engine::Engine,
@@ -170,8 +170,11 @@ impl<K: Invoke> TaskCell<K> {
         #[cfg(feature = "opentelemetry")]
         let head = head.with_trace_context(crate::telemetry::current());
         let cell = Arc::new(Self { head, args: Mutex::new(args.map(Args::Own)), out, kind });
-        if matches!(task_kind, TaskKind::Method(_)) && thread.is_essential(parent) {
-            cell.head.mark_essential();
+        if let TaskKind::Method(actor) = task_kind {
+            timer::on_call(parent, actor, || Arc::<Self>::downgrade(&cell));
+            if thread.is_essential(parent) {
+                cell.head.mark_essential();
+            }
         }
         cell
     }

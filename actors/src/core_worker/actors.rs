@@ -320,7 +320,7 @@ impl CoreWorker {
     /// Whether a detached actor lives. Asks the control store if this process receives no status of it.
     fn lives(&self, actor: ActorId) -> Result<bool, NoAnswer> {
         // Timers end with the actor.
-        if self.actors.find(actor).is_some() || self.actors.timers.has(actor) {
+        if self.actors.find(actor).is_some() || self.timers_for(actor).is_some() {
             return Ok(true);
         }
         let Some(node) = self.engine().filter(|_| !self.is_gone()) else { return Ok(false) };
@@ -477,10 +477,12 @@ impl CoreWorker {
         if place != ActorStatus::Pending {
             self.actors.on_start_over(actor);
         }
-        self.actors.timers.on_status(actor, place);
+
         if let Some(exit) = exit {
             self.notify_of_death(actor, &exit);
-            self.end_timers(actor);
+            while let Some((engine, owner)) = self.engine().zip(self.timers_for(actor)) {
+                engine.actors.timers.end_on_workers(owner, &engine);
+            }
             let Some(dependants) = self.actors.take_dependants(actor) else { return };
             if let Some(engine) = self.engine().filter(|_| dependants.is_supervised) {
                 engine.supervisor.remote_dead(actor);
@@ -500,7 +502,7 @@ impl CoreWorker {
     /// The own node has ended: no remote actor can be reached or watched.
     pub(super) fn all_actors_lost(self: &Arc<Self>, reason: &str) {
         let mut actors = self.actors.ids();
-        actors.extend(self.actors.timers.ids());
+        actors.extend(self.timed_from(ActorId(0)).map(|(actor, _)| actor));
         for actor in actors {
             self.update_actor(actor, node_ended(reason));
         }
@@ -510,7 +512,9 @@ impl CoreWorker {
     pub(super) fn managing_node_died(self: &Arc<Self>, node: NodeId, reason: &str) {
         let reason = format!("its managing node was lost: {reason}");
         self.queries.on_lost(|_, to| to == ProcessId::manager(node));
-        for (actor, owner) in self.actors.owners() {
+        let mut owners = self.actors.owners();
+        owners.extend(self.timed_from(ActorId(0)));
+        for (actor, owner) in owners {
             if owner.is_manager() {
                 // The lost node may have taken the actor over, so the last request may be lost.
                 if self.has_ended(actor) {

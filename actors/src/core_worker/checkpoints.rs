@@ -151,7 +151,7 @@ impl CoreWorker {
             if !is_quiet() {
                 blocking::blocked(&node, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
             }
-            let state = match core.actors.timers.runs_for(actor) {
+            let state = match core.timers_for(actor).is_some() {
                 true => Err("its process has set timers for it, which end with that process".to_owned()),
                 false => save(cell).and_then(|state| core.export_checkpoint(actor, &state)),
             };

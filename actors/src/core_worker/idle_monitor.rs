@@ -293,7 +293,7 @@ impl CoreWorker {
     /// Whether this process must not exit although it is idle: it owns or has lent objects that other processes can reach, it owns
     /// a placement group, it has timers, or it waits for tasks that it has submitted.
     pub(super) fn is_needed(&self) -> bool {
-        if self.is_owner() || self.actors.timers.is_needed() || self.has_calls() {
+        if self.is_owner() || self.has_timers() || self.has_calls() {
             return true;
         }
         let Some(node) = self.engine() else { return false };
@@ -323,7 +323,7 @@ impl CoreWorker {
             has_unsent: self.peers.poller().has_unsent(),
             uses_workers: self.submitter.uses_workers(),
             is_for_actor: self.receiver.is_for_actor() && departure != Some(Departure::Moved),
-            uses_actors: self.actors.timers.is_needed() || self.has_calls(),
+            uses_actors: self.has_timers() || self.has_calls(),
             runs_task,
             runs_call,
             has_state: self.hosted.has_any_state(),

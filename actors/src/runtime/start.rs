@@ -225,6 +225,7 @@ impl RunningEngine {
         self.node.shut_down();
         // Drops and callbacks may have created further ones.
         self.end_actors();
+        self.node.actors.timers.end_all();
         let until = until.max(Instant::now() + THREADS_GRACE);
         while self.node.threads.alive() > 0 && Instant::now() < until {
             while self.node.run_queue.wake_one() {}

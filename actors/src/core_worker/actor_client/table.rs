@@ -12,7 +12,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{OnDeath, PendingCall, RemoteActor};
 use crate::{
-    core_worker::{actor_timers::ActorTimers, actors::KeptRefs},
+    core_worker::actors::KeptRefs,
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::{push_pruned, Recent},
@@ -21,8 +21,6 @@ use crate::{
 #[derive(Default)]
 pub(in crate::core_worker) struct ActorClient {
     state: Mutex<RemoteActors>,
-    /// Timers for these actors.
-    pub(in crate::core_worker) timers: ActorTimers,
 }
 
 #[derive(Default)]
@@ -294,13 +292,13 @@ impl ActorClient {
         self.all().into_iter().filter(|actor| outlives(actor) && is_uncertain(actor)).collect()
     }
 
-    /// The actors that this process calls, watches or has timers for, with their owners.
+    /// The actors that this process calls or watches, with their owners.
     pub(in crate::core_worker) fn owners(&self) -> BTreeMap<ActorId, ProcessId> {
         // Dropped without the lock: dropping the last handle takes it again.
-        let (known, timed) = (self.all(), self.timers.owners());
+        let known = self.all();
         let state = self.state.lock();
         let watched = state.watched.iter().map(|(id, (owner, _))| (*id, *owner));
-        known.iter().map(|actor| (actor.id(), actor.owner())).chain(watched).chain(timed).collect()
+        known.iter().map(|actor| (actor.id(), actor.owner())).chain(watched).collect()
     }
 
     /// All actors that this process calls or watches, each once.

@@ -26,13 +26,13 @@ use std::{
 use actinic_gcs::{ActorId, FunctionId, TaskId};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use once_cell::race::OnceBox;
+
 use parking_lot::{Mutex, RwLock};
 
 use self::{
     admission::Admission,
     checkpoints::Checkpoints,
-    constructor::{Constructor, TimerSpan},
+    constructor::Constructor,
     running::{RunningCalls, TurnSignals},
 };
 pub use self::{
@@ -45,7 +45,7 @@ use super::{
     arbiter::OwnArbiter,
     inflight::Inflight,
     mailbox::{Access, ActorPhase, MailboxCore, Offer},
-    timer::{Tick, Timed, TimerHandle, Timers},
+    timer::{Tick, TimerHandle, TimerOwner},
 };
 use crate::{
     data::codec::Parts,
@@ -134,7 +134,7 @@ pub type Replay<A> = fn(&StateLock<A>, FunctionId, Vec<WireArg>) -> Result<(), S
 pub type OnGone = Box<dyn FnOnce() + Send>;
 
 /// An actor of any class.
-pub trait AnyActor: Timed {
+pub trait AnyActor: Send + Sync {
     fn id(&self) -> ActorId;
     /// The class, and the actor's name if it has one.
     fn label(&self) -> &str;
@@ -145,6 +145,8 @@ pub trait AnyActor: Timed {
     /// Returns the actor as `Any`, to downcast it to its class.
     fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync>;
     fn prefetch_hint(&self) -> PrefetchHint;
+    /// The number of the latest call.
+    fn latest_call(&self) -> u64;
     /// The number of waiting and of running calls.
     fn load(&self) -> (usize, usize);
     /// The cycle that a wait for room in the full mailbox would close on this thread. `None` if another call can start meanwhile.
@@ -153,8 +155,8 @@ pub trait AnyActor: Timed {
     fn runs_alone_in(&self, frames: &[(TaskId, &'static str)]) -> Option<usize>;
     /// The constructor, as a task.
     fn creation(self: Arc<Self>) -> Arc<dyn Task>;
-    /// The constructor has started a timer, for this actor or another one.
-    fn on_constructor_timer(&self, timer: TimerHandle);
+    /// The part of its start that runs now. It owns the timers that it sets, for this actor or another one.
+    fn running_start(&self) -> TimerOwner;
     /// The timers that end with the present life, such as those of the hook `started`. They do not prevent a move.
     fn timers_of_life(&self) -> Vec<TimerHandle>;
     /// A copy of the state continues in another process. The hook `stopping` must not act on this one.
@@ -274,20 +276,11 @@ struct LifeEnd {
     /// As `on_gone`, but never called while a call runs.
     after_drop: Vec<OnGone>,
     admission: Admission,
-    /// The callers of the batch that a turn has taken out of the mailbox. `None` until a repeating timer asks.
-    batch_callers: Option<Vec<TaskId>>,
 }
 
 impl<A> Inner<A> {
     fn life_end(&mut self) -> &mut LifeEnd {
         self.life_end.get_or_insert_default()
-    }
-
-    fn set_batch_callers(&mut self, callers: impl Iterator<Item = TaskId>) {
-        if let Some(known) = self.life_end.as_mut().and_then(|end| end.batch_callers.as_mut()) {
-            known.clear();
-            known.extend(callers);
-        }
     }
 
     fn died_of(&self) -> Option<&str> {
@@ -332,7 +325,7 @@ pub struct ActorCell<A> {
     running: RunningCalls,
     constructor: Constructor<A>,
     myself: Weak<Self>,
-    timers: OnceBox<Arc<Timers>>,
+
     inner: Mutex<Inner<A>>,
 }
 
@@ -392,7 +385,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             state: Arc::default(),
             constructor: Constructor::new(factory, dependencies),
             checkpoints: checkpoints.map(|functions| Box::new(Checkpoints::new(functions, options.replay_calls))),
-            timers: OnceBox::new(),
+
             extras,
             myself: myself.clone(),
             options: shared(options),
@@ -449,10 +442,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
             let is_idle = inner.core.phase() == ActorPhase::Alive && inner.core.pending() + inner.core.running() == 0;
             is_idle.then(|| inner.core.next_sequence())
         };
-        if self.timers.get().is_some_and(|timers| !timers.are_paused()) {
+        if !self.node.actors.timers.are_paused(TimerOwner::Local(self.address())) {
             return Err("it has set timers for itself, which end with its process; set them in `started`".to_owned());
         }
-        if self.constructor.timers(TimerSpan::Constructor).iter().any(|timer| !timer.has_ended()) {
+        if self.node.actors.timers.has(TimerOwner::Constructor(self.address())) {
             return Err("its constructor has set timers, which end with its process; set them in `started`".to_owned());
         }
         if self.node.actors.open_watches.lock().contains_key(&self.id()) {
@@ -657,6 +650,10 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     #[inline]
     fn arbiter(&self) -> Option<&Arc<OwnArbiter>> {
         self.extras.as_ref()?.arbiter.as_ref()
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
     fn queue_turn(self: &Arc<Self>, thread: Option<&context::ThreadState>) {

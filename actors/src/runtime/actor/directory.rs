@@ -14,7 +14,7 @@ use actix::Addr;
 use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashMap;
 
-use super::{cell::AnyActor, user_actor::UserActor};
+use super::{cell::AnyActor, timer::TimerTable, user_actor::UserActor};
 use crate::runtime::{services::ServicePort, task::Task};
 
 /// Returns the function that fails a call of a dead actor, if that actor still runs a batch.
@@ -50,6 +50,7 @@ pub struct Directory {
     pub(crate) ended_hooks: AtomicUsize,
     /// The services that build on the actors.
     pub port: ServicePort,
+    pub timers: TimerTable,
 }
 
 impl Directory {

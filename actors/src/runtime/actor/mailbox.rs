@@ -18,10 +18,7 @@
 mod holders;
 mod queues;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::RangeInclusive,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 use actinic_gcs::TaskId;
 use smallvec::SmallVec;
@@ -232,21 +229,6 @@ impl<C> MailboxCore<C> {
     #[must_use]
     pub fn running(&self) -> usize {
         self.shared as usize + usize::from(self.exclusive)
-    }
-
-    /// Whether a call of `caller` with a number in `places` still waits. `is_callers` recognises its calls.
-    pub fn has_waiting(
-        &self,
-        caller: TaskId,
-        places: &RangeInclusive<u64>,
-        is_callers: impl Fn(&C) -> bool + Copy,
-    ) -> bool {
-        let in_queue = |group: &ConcurrencyGroup<C>| {
-            let first = group.queue.partition_point(|queued| queued.sequence < *places.start());
-            let within = group.queue.range(first..).take_while(|queued| queued.sequence <= *places.end());
-            within.into_iter().any(|queued| is_callers(&queued.call))
-        };
-        self.stalled.contains_key(&caller) || self.groups.iter().any(in_queue)
     }
 
     // --- calls -----------------------------------------------------------------------------------------------------

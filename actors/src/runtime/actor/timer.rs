@@ -9,8 +9,11 @@
 //! - All ticks of a timer share one context, so the calls of all ticks keep their order.
 //! - A callback is dropped on a worker thread, never on the thread that keeps the time.
 
+mod calls;
+mod names;
+mod table;
+
 use std::{
-    ops::RangeInclusive,
     sync::{
         atomic::{AtomicBool, AtomicU32, Ordering},
         Arc, OnceLock, Weak,
@@ -18,16 +21,21 @@ use std::{
     time::Duration,
 };
 
-use actinic_gcs::TaskId;
+use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
-use slab::Slab;
 use tokio::{
     task::AbortHandle,
     time::{interval_at, Instant, MissedTickBehavior},
 };
 
+use self::calls::OpenCalls;
+pub use self::{
+    calls::on_call,
+    names::LatestCall,
+    table::{TimerOwner, TimerTable},
+};
 use crate::{
-    panics::{self, Panic},
+    panics,
     runtime::{
         callback,
         context::{self, Cpu, Frame},
@@ -49,14 +57,14 @@ const DRAIN_TICKS_MAX: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The actor that a timer calls.
-pub trait Timed: Send + Sync {
-    fn is_dead(&self) -> bool;
-    /// The number of the latest call to the actor.
-    fn latest_call(&self) -> u64;
-    /// Whether a call of `caller` with a number in `places` still waits.
-    fn has_waiting(&self, caller: TaskId, places: &RangeInclusive<u64>) -> bool;
-    /// The callback panicked, which counts as a crash of the actor.
-    fn callback_panicked(self: Arc<Self>, panic: &Panic);
+pub struct TimerTarget {
+    pub owner: TimerOwner,
+    /// Whether calls with this id go to it. An entity has another one in each activation.
+    pub has_id: Box<dyn Fn(ActorId) -> bool + Send + Sync>,
+    /// For an actor in another process: how many `async` calls it runs at a time.
+    pub remote_concurrency: Option<usize>,
+    /// Gets the reason if the callback panics.
+    pub crash: Box<dyn Fn(String) + Send + Sync>,
 }
 
 /// The callback of a timer. It returns whether the timer goes on. A single timer goes on if its callback must be called again.
@@ -73,7 +81,7 @@ struct Flags {
 struct Calls {
     /// The context of the callback. It persists between ticks, because it numbers the calls.
     frame: Option<Frame>,
-    of_last_tick: RangeInclusive<u64>,
+    open: OpenCalls,
     /// The round of the move, and the end of the pause.
     pause: Option<(u32, Instant)>,
 }
@@ -95,15 +103,12 @@ struct Timer {
     tick: Tick,
     id: TaskId,
     calls: Mutex<Calls>,
-    actor: Weak<dyn Timed>,
-    timers: Weak<Timers>,
-    key: OnceLock<usize>,
+    target: TimerTarget,
+    /// The start of an actor that has set it, and sets it again.
+    set_by: Option<TimerOwner>,
+    engine: Weak<Engine>,
     keeps_time: OnceLock<AbortHandle>,
 }
-
-/// The timers of one actor.
-#[derive(Default)]
-pub struct Timers(Mutex<Slab<Arc<Timer>>>);
 
 /// A handle to a timer. Dropping it does not end the timer.
 #[derive(Clone)]
@@ -122,19 +127,10 @@ impl TimerHandle {
         self.0.upgrade().is_none_or(|timer| timer.flags.ended.load(Ordering::Acquire))
     }
 
-    /// Whether the timer has ended and its callback is dropped. Unlike [`TimerHandle::has_ended`], this never runs that drop.
-    pub(super) fn is_dropped(&self) -> bool {
-        self.0.strong_count() == 0
-    }
-
     /// The timer replaces an earlier one of the same name.
     #[doc(hidden)]
     pub fn mark_named(&self) {
         self.0.upgrade().inspect(|timer| timer.is_named.store(true, Ordering::Relaxed));
-    }
-
-    pub(super) fn is_named(&self) -> bool {
-        self.0.upgrade().is_some_and(|timer| timer.is_named.load(Ordering::Relaxed))
     }
 
     /// Skips the ticks during a round of a move.
@@ -160,67 +156,37 @@ impl TimerHandle {
     }
 }
 
-impl Timers {
-    /// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or all timers end.
-    /// If the constructor of any actor starts the timer, the timer also ends when that constructor runs again.
-    pub fn start(
-        self: &Arc<Self>,
-        node: &Arc<Engine>,
-        actor: Weak<dyn Timed>,
-        (period, repeat): (Duration, bool),
-        tick: Tick,
-    ) -> TimerHandle {
-        let (_, id) = context::next_child(node);
-        let timer = Arc::new(Timer {
-            flags: Arc::default(),
-            repeat,
-            is_chained: callback::is_running()
-                || context::current_task().is_some_and(|task| task.head().is_essential()),
-            drain_ticks: AtomicU32::new(0),
-            is_named: AtomicBool::new(false),
-            tick,
-            id,
-            calls: Mutex::new(Calls { frame: Some(Frame::of_callback(id, "timer")), of_last_tick: 0..=0, pause: None }),
-            actor,
-            timers: Arc::downgrade(self),
-            key: OnceLock::new(),
-            keeps_time: OnceLock::new(),
-        });
-        let handle = TimerHandle(Arc::downgrade(&timer));
-        let _ = timer.key.set(self.0.lock().insert(timer.clone()));
-        let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
-        let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
-        let creation = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
-        if let Some(creator) = creation.and_then(|task| task.local_actor()) {
-            creator.on_constructor_timer(handle.clone());
-        }
-        handle
+/// Calls `tick` after `period`, and then at its multiples if `repeat` is set, until it returns `false` or an owner ends the timer.
+pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duration, bool), tick: Tick) -> TimerHandle {
+    let (_, id) = context::next_child(node);
+    let creation = context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
+    let timer = Arc::new(Timer {
+        flags: Arc::default(),
+        repeat,
+        is_chained: callback::is_running() || context::current_task().is_some_and(|task| task.head().is_essential()),
+        drain_ticks: AtomicU32::new(0),
+        is_named: AtomicBool::new(false),
+        tick,
+        id,
+        calls: Mutex::new(Calls {
+            frame: Some(Frame::of_callback(id, "timer")),
+            open: OpenCalls::default(),
+            pause: None,
+        }),
+        target,
+        set_by: creation.and_then(|task| task.local_actor()).map(|creator| creator.running_start()),
+        engine: Arc::downgrade(node),
+        keeps_time: OnceLock::new(),
+    });
+    let handle = TimerHandle(Arc::downgrade(&timer));
+    node.actors.timers.insert(&timer);
+    let keep_time = keep_time(handle.0.clone(), timer.flags.clone(), Arc::downgrade(node), period, repeat);
+    let _ = timer.keeps_time.set(node.io.spawn(keep_time).abort_handle());
+    // Checked after the insertion, since a shutdown ends only the timers that it finds.
+    if node.is_down() {
+        timer.end();
     }
-
-    /// Whether no timer runs.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
-    }
-
-    /// Whether each timer is paused, and no callback runs.
-    pub(super) fn are_paused(&self) -> bool {
-        let is_paused = |calls: &Calls| calls.is_paused() && calls.frame.is_some();
-        self.0.lock().iter().all(|(_, timer)| is_paused(&timer.calls.lock()))
-    }
-
-    /// Ends all timers. The caller must drop the result where user code may run.
-    #[must_use]
-    pub fn end_all(&self) -> Vec<Arc<dyn Turn>> {
-        let timers = std::mem::take(&mut *self.0.lock());
-        timers
-            .into_iter()
-            .map(|(_, timer)| {
-                timer.stop();
-                timer as Arc<dyn Turn>
-            })
-            .collect()
-    }
+    handle
 }
 
 async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, node: Weak<Engine>, period: Duration, repeat: bool) {
@@ -246,47 +212,36 @@ async fn keep_time(timer: Weak<Timer>, flags: Arc<Flags>, node: Weak<Engine>, pe
 }
 
 impl Timer {
-    /// Prevents further ticks.
-    fn stop(&self) {
-        self.flags.ended.store(true, Ordering::Release);
-        if let Some(keeps_time) = self.keeps_time.get() {
-            keeps_time.abort();
-        }
-    }
-
     fn end(&self) {
-        self.stop();
-        let (Some(timers), Some(key)) = (self.timers.upgrade(), self.key.get()) else { return };
-        let mut timers = timers.0.lock();
-        let is_there = timers.get(*key).is_some_and(|timer| std::ptr::eq(&raw const **timer, self));
-        let removed = is_there.then(|| timers.remove(*key));
-        drop(timers);
-        drop(removed);
+        self.flags.ended.store(true, Ordering::Release);
+        self.keeps_time.get().inspect(|keeps_time| keeps_time.abort());
+        self.engine.upgrade().inspect(|engine| engine.actors.timers.remove(self));
     }
 
     fn tick(&self) {
-        let Some(actor) = self.actor.upgrade().filter(|actor| !actor.is_dead()) else { return self.end() };
         let mut calls = self.calls.lock();
-        if calls.is_paused() || (self.repeat && actor.has_waiting(self.id, &calls.of_last_tick)) {
+        if calls.is_paused() {
             return;
         }
         let Some(frame) = calls.frame.take() else { return };
+        let mut open = std::mem::take(&mut calls.open);
         drop(calls);
-        let first = actor.latest_call() + 1;
         context::push_frame(frame);
         // A repeating timer makes up for a refused call at its next tick.
-        let tick = || if self.repeat { (self.tick)() } else { context::with_essential_calls(&self.tick) };
+        let tick = || match self.repeat {
+            true => open.has_waiting(&self.target) || open.record(self.id, &self.tick),
+            false => context::with_essential_calls(&self.tick),
+        };
         let goes_on = panics::catch(|| context::with_cpu(Cpu::None, tick));
         let frame = context::pop_frame();
-        let of_last_tick = first..=actor.latest_call();
         let mut calls = self.calls.lock();
-        (calls.frame, calls.of_last_tick) = (frame, of_last_tick);
+        (calls.frame, calls.open) = (frame, open);
         drop(calls);
         if !goes_on.as_ref().copied().unwrap_or(self.repeat) {
             self.end();
         }
         if let Err(panic) = goes_on {
-            actor.callback_panicked(&panic);
+            (self.target.crash)(format!("the callback of a timer panicked at {}: {}", panic.location, panic.message));
         }
     }
 }
@@ -323,33 +278,16 @@ mod tests {
     use super::*;
     use crate::runtime::{engine::EngineConfig, start::RunningEngine};
 
-    struct Living;
-
-    impl Timed for Living {
-        fn is_dead(&self) -> bool {
-            false
-        }
-
-        fn latest_call(&self) -> u64 {
-            0
-        }
-
-        fn has_waiting(&self, _caller: TaskId, _places: &RangeInclusive<u64>) -> bool {
-            false
-        }
-
-        fn callback_panicked(self: Arc<Self>, _panic: &Panic) {}
-    }
-
     #[test]
     fn a_single_timer_ticks_until_it_has_called_its_actor() {
         let running = RunningEngine::start(EngineConfig::for_tests()).unwrap();
-        let (timers, actor) = (Arc::new(Timers::default()), Arc::new(Living));
-        let (ticks, weak) = (Arc::new(AtomicUsize::new(0)), Arc::downgrade(&actor));
+        let owner = TimerOwner::Local(1);
+        let target = TimerTarget { owner, has_id: Box::new(|_| true), remote_concurrency: None, crash: Box::new(drop) };
+        let ticks = Arc::new(AtomicUsize::new(0));
         let counted = ticks.clone();
         let tick = Box::new(move || counted.fetch_add(1, Ordering::Relaxed) < 2);
-        timers.start(running.node(), weak, (PERIOD_MIN, false), tick);
-        while !timers.is_empty() {
+        start(running.node(), target, (PERIOD_MIN, false), tick);
+        while running.node().actors.timers.has(owner) {
             std::thread::yield_now();
         }
         assert_eq!(ticks.load(Ordering::Relaxed), 3);

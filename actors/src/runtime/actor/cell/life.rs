@@ -2,14 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    ops::RangeInclusive,
     sync::{atomic::Ordering, Arc, LazyLock},
     time::{Duration, Instant},
 };
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, TimerSpan, STOPPED};
+use super::{call_log, ActorCell, AnyActor, Call, Companion, Inner, OnChildDeath, OnGone, STOPPED};
 use crate::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
@@ -20,7 +19,7 @@ use crate::{
         actor::{
             directory::DeadBatch,
             mailbox::{Access, ActorPhase, Place},
-            timer::{Tick, Timed},
+            timer::{self, Tick, TimerOwner, TimerTarget},
             user_actor::Crashed,
             TimerHandle,
         },
@@ -87,7 +86,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         let _ = self.head.claim();
         self.node.wait_for_predecessor(&self.options);
         let has_checkpoint = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_saved());
-        self.constructor.end_timers(TimerSpan::Life);
+        self.node.actors.timers.end(TimerOwner::Life(self.address()));
         let built = self.build();
         // Another attempt would load the same checkpoint, or replay the same calls.
         let mut is_final = has_checkpoint || built.is_ok();
@@ -117,7 +116,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         };
         match failure {
             // Its death has ended only the earlier timers.
-            _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers_of_creation(),
+            _ if !counts && self.phase() == ActorPhase::Dead => self.end_timers(),
             _ if !counts => {}
             None => match self.node.managing_worker(self.id()) {
                 Some(cluster) => cluster.hosted_up(self.id()),
@@ -135,8 +134,12 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.return_resources();
     }
 
-    fn end_timers_of_creation(&self) {
-        [TimerSpan::Constructor, TimerSpan::Life].into_iter().for_each(|span| self.constructor.end_timers(span));
+    fn timer_owners(&self) -> [TimerOwner; 3] {
+        [TimerOwner::Local, TimerOwner::Constructor, TimerOwner::Life].map(|owner| owner(self.address()))
+    }
+
+    fn end_timers(&self) {
+        self.timer_owners().into_iter().for_each(|owner| self.node.actors.timers.end(owner));
     }
 
     /// Builds the state from the last checkpoint, or else by the constructor. Returns the reason if that fails.
@@ -182,10 +185,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.running.clear_only();
         // The next life may not replay these calls. So only duplicates of surviving timers end with this one.
         let has_lived_here = checkpoints.on_replayed();
-        let is_duplicate = |timer: &TimerHandle| has_lived_here && !timer.is_named();
-        for timer in self.constructor.take_timers(TimerSpan::Life).into_iter().filter(is_duplicate) {
-            self.constructor.add_timer(timer, TimerSpan::Life);
-        }
+        self.node.actors.timers.disown(TimerOwner::Life(self.address()), has_lived_here);
         replayed.map_err(|reason| format!("a logged call cannot be replayed: {reason}"))
     }
 
@@ -431,7 +431,7 @@ impl<A: Send + Sync + 'static> Task for ActorCell<A> {
             return self.node.supervisor.cannot_start(self.id(), format!("its constructor failed: {error}"));
         }
         // Arguments and resources are available. The constructor runs in a turn, since it may block.
-        self.constructor.on_ready();
+        self.constructor.take_dependencies();
         if self.inner.lock().core.allow_creation() {
             self.queue_turn(None);
         }
@@ -487,6 +487,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.current_hint()
     }
 
+    fn latest_call(&self) -> u64 {
+        self.inner.lock().core.next_sequence() - 1
+    }
+
     fn load(&self) -> (usize, usize) {
         let mut inner = self.inner.lock();
         inner.core.on_begun(self.running.begun());
@@ -509,13 +513,13 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self
     }
 
-    fn on_constructor_timer(&self, timer: TimerHandle) {
+    fn running_start(&self) -> TimerOwner {
         let is_of_life = self.head.attempts() & (REPLAY_ATTEMPTS | STARTED_ATTEMPTS) != 0 || call_log::is_replaying();
-        self.constructor.add_timer(timer, if is_of_life { TimerSpan::Life } else { TimerSpan::Constructor });
+        (if is_of_life { TimerOwner::Life } else { TimerOwner::Constructor })(self.address())
     }
 
     fn timers_of_life(&self) -> Vec<TimerHandle> {
-        self.constructor.timers(TimerSpan::Life)
+        self.node.actors.timers.of(TimerOwner::Life(self.address()))
     }
 
     fn on_moved(&self) {
@@ -523,7 +527,7 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn end_constructor_timers(&self) {
-        self.constructor.end_timers(TimerSpan::Constructor);
+        self.node.actors.timers.end(TimerOwner::Constructor(self.address()));
     }
 
     fn constructor_failure(&self) -> Option<String> {
@@ -613,15 +617,12 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn clear(self: Arc<Self>, here: bool) {
-        for timer in self.timers.get().map(|timers| timers.end_all()).unwrap_or_default() {
-            match here {
-                true => timer.run(&self.node),
-                false => self.node.run_queue.push_turn(timer),
-            }
-        }
-        if !here && self.constructor.has_timers() {
-            let cell = self.clone();
-            self.node.call_back("timer", move |_| cell.end_timers_of_creation());
+        match here {
+            true => self.end_timers(),
+            false => self
+                .timer_owners()
+                .into_iter()
+                .for_each(|owner| self.node.actors.timers.end_on_workers(owner, &self.node)),
         }
         if here && self.arbiter().is_none() {
             if self.inner.lock().core.begin_help() {
@@ -735,36 +736,24 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
     }
 
     fn start_timer(self: Arc<Self>, period: Duration, repeat: bool, tick: Tick) -> TimerHandle {
-        let actor: Arc<dyn Timed> = self.clone();
+        let id = self.id();
+        let cell = Arc::downgrade(&self);
+        let target = TimerTarget {
+            owner: TimerOwner::Local(self.address()),
+            has_id: Box::new(move |other| other == id),
+            remote_concurrency: None,
+            crash: Box::new(move |reason| cell.upgrade().map_or((), |cell| cell.crash(reason))),
+        };
+        let handle = timer::start(&self.node, target, (period, repeat), tick);
+        // Checked after the insertion, since the actor's death ends only the timers that it finds.
         if self.phase() == ActorPhase::Dead {
-            return TimerHandle::ended();
+            handle.cancel();
         }
-        self.timers.get_or_init(Box::default).start(&self.node, Arc::downgrade(&actor), (period, repeat), tick)
+        handle
     }
 
     fn run_own_tick(&self, must_end: bool, tick: &dyn Fn() -> bool) -> bool {
         let Some(_ticking) = self.begin_own_tick(must_end) else { return true };
         tick()
-    }
-}
-
-impl<A: Send + Sync + 'static> Timed for ActorCell<A> {
-    fn is_dead(&self) -> bool {
-        self.phase() == ActorPhase::Dead
-    }
-
-    fn latest_call(&self) -> u64 {
-        self.inner.lock().core.next_sequence() - 1
-    }
-
-    fn has_waiting(&self, caller: TaskId, places: &RangeInclusive<u64>) -> bool {
-        let mut inner = self.inner.lock();
-        let batch = inner.life_end().batch_callers.get_or_insert_default();
-        batch.iter().skip(self.running.begun()).any(|of| *of == caller)
-            || inner.core.has_waiting(caller, places, |call| call.caller() == caller)
-    }
-
-    fn callback_panicked(self: Arc<Self>, panic: &Panic) {
-        self.crash(format!("the callback of a timer panicked at {}: {}", panic.location, panic.message));
     }
 }

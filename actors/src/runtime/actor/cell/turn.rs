@@ -199,7 +199,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         if until.is_none_or(|until| until.id != first.head().id) {
             let mut inner = self.inner.lock();
             inner.core.start_more(group, TURN_BATCH, &mut calls);
-            inner.set_batch_callers(calls.iter().map(|call| call.caller()));
+
             self.running.set_begun(0);
         }
         let (mut next, mut begun, mut crash) = (Some(first), 0, None);
@@ -218,7 +218,7 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.running.clear_only();
         let mut inner = self.inner.lock();
         inner.core.on_begun(begun);
-        inner.set_batch_callers(std::iter::empty());
+
         inner.core.give_back(group, &mut calls, |call| self.place_of(call.as_ref()));
         if let Some((call, panic)) = crash {
             drop(inner);

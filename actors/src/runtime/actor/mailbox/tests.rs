@@ -325,18 +325,6 @@ fn an_actor_can_get_a_new_handle_while_its_last_call_runs() {
 }
 
 #[test]
-fn a_caller_s_waiting_calls_are_found_by_their_places() {
-    let mut core = alive(&[1]);
-    for n in 1..=4 {
-        offer(&mut core, n, Access::Exclusive);
-    }
-    assert!(core.has_waiting(id(9), &(2..=3), |call| *call == 3));
-    assert!(!core.has_waiting(id(9), &(1..=2), |call| *call == 3));
-    assert_eq!((run_next(&mut core), run_next(&mut core), run_next(&mut core)), (Some(1), Some(2), Some(3)));
-    assert!(!core.has_waiting(id(9), &(2..=3), |call| *call == 3));
-}
-
-#[test]
 fn a_synchronous_turn_ends_at_an_async_call() {
     let mut core = alive(&[1]);
     for (n, access) in [(1, Access::Exclusive), (2, Access::Exclusive), (3, Access::ExclusiveAsync)] {

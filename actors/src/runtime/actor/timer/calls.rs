@@ -1,0 +1,57 @@
+//! The calls of a repeating timer. It skips its ticks while one of them waits.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::Weak,
+};
+
+use actinic_gcs::{ActorId, TaskId};
+
+use super::{Tick, TimerTarget};
+use crate::runtime::task::{Task, TaskState};
+
+thread_local! {
+    /// The timer that has last ticked on this thread.
+    static TICKING: Cell<TaskId> = const { Cell::new(TaskId(0)) };
+    static MADE: RefCell<OpenCalls> = RefCell::default();
+}
+
+/// A task, a thread or a timer calls an actor.
+#[inline]
+pub fn on_call(parent: TaskId, actor: ActorId, call: impl FnOnce() -> Weak<dyn Task>) {
+    if TICKING.get() == parent {
+        add(actor, call());
+    }
+}
+
+#[cold]
+fn add(actor: ActorId, call: Weak<dyn Task>) {
+    MADE.with_borrow_mut(|made| made.0.push((actor, call)));
+}
+
+#[derive(Default)]
+pub(super) struct OpenCalls(Vec<(ActorId, Weak<dyn Task>)>);
+
+impl OpenCalls {
+    /// Runs a tick, and adds its calls.
+    pub(super) fn record(&mut self, timer: TaskId, tick: &Tick) -> bool {
+        TICKING.set(timer);
+        // A panic may have left some.
+        MADE.take();
+        let goes_on = tick();
+        self.0.extend(MADE.take().0);
+        goes_on
+    }
+
+    /// The mailbox of another process is unknown, so a call without an answer counts as waiting, unless it can run beside others.
+    pub(super) fn has_waiting(&mut self, target: &TimerTarget) -> bool {
+        let is_open = |call: &dyn Task| match call.head().state() {
+            TaskState::Done => false,
+            TaskState::Waiting | TaskState::Queued if !call.head().is_inflight() => true,
+            _ => target.remote_concurrency.is_some(),
+        };
+        self.0.retain(|(actor, call)| call.upgrade().is_some_and(|call| is_open(&*call)) && (target.has_id)(*actor));
+        self.0.len() >= target.remote_concurrency.unwrap_or(1).max(1)
+            || self.0.iter().filter_map(|(_, call)| call.upgrade()).any(|call| !call.is_async())
+    }
+}

@@ -1,0 +1,119 @@
+//! All timers of a process. A timer has one or two owners, and ends with the first of them.
+//!
+//! Invariant: no timer is dropped while the table is locked, since that drops its callback.
+
+use std::{
+    collections::BTreeMap,
+    ops::RangeInclusive,
+    sync::{atomic::Ordering, Arc},
+};
+
+use actinic_gcs::ActorId;
+use parking_lot::Mutex;
+
+use super::{names::TimerNames, Timer, TimerHandle};
+use crate::{panics, protocol::ProcessId, runtime::engine::Engine};
+
+/// A local owner has the address of its cell or handle, since an actor can return to a process with the same id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TimerOwner {
+    /// An actor of another process, and the process with which it ends.
+    Remote(ActorId, Option<ProcessId>),
+    /// An actor of this process, or a handle to an entity.
+    Local(usize),
+    /// The last run of an actor's constructor. A restart from a checkpoint does not repeat it.
+    Constructor(usize),
+    /// The present life of an actor, for the hook `started` and replayed calls.
+    Life(usize),
+}
+
+/// An owner, and the address of the timer.
+type TimerKey = (TimerOwner, usize);
+
+fn keys_of(timer: &Timer) -> impl Iterator<Item = TimerKey> + '_ {
+    timer.set_by.into_iter().chain([timer.target.owner]).map(|owner| (owner, std::ptr::from_ref(timer).addr()))
+}
+
+fn owned_by(owner: TimerOwner) -> RangeInclusive<TimerKey> {
+    (owner, 0)..=(owner, usize::MAX)
+}
+
+fn end_here(timer: Arc<Timer>) {
+    timer.end();
+    panics::contain_drop(timer);
+}
+
+#[derive(Default)]
+pub struct TimerTable {
+    timers: Mutex<BTreeMap<TimerKey, Arc<Timer>>>,
+    pub(super) names: Mutex<TimerNames>,
+}
+
+impl TimerTable {
+    pub(super) fn insert(&self, timer: &Arc<Timer>) {
+        self.timers.lock().extend(keys_of(timer).map(|key| (key, timer.clone())));
+    }
+
+    pub(super) fn remove(&self, timer: &Timer) {
+        keys_of(timer).for_each(|key| _ = self.timers.lock().remove(&key));
+    }
+
+    fn with_each<T>(&self, owner: TimerOwner, map: impl Fn(&Arc<Timer>) -> T) -> Vec<T> {
+        self.timers.lock().range(owned_by(owner)).map(|(_, timer)| map(timer)).collect()
+    }
+
+    #[must_use]
+    pub fn has(&self, owner: TimerOwner) -> bool {
+        self.timers.lock().range(owned_by(owner)).next().is_some()
+    }
+
+    pub(crate) fn of(&self, owner: TimerOwner) -> Vec<TimerHandle> {
+        self.with_each(owner, |timer| TimerHandle(Arc::downgrade(timer)))
+    }
+
+    /// The first actor of another process that has a timer and at least this id, with the process that owns it.
+    pub(crate) fn remote_from(&self, actor: ActorId) -> Option<(ActorId, ProcessId)> {
+        match self.timers.lock().range((TimerOwner::Remote(actor, None), 0)..).next()?.0 .0 {
+            TimerOwner::Remote(actor, owner) => Some((actor, owner?)),
+            _ => None,
+        }
+    }
+
+    /// Whether each timer is paused, and no callback runs.
+    pub(crate) fn are_paused(&self, owner: TimerOwner) -> bool {
+        self.timers
+            .lock()
+            .range(owned_by(owner))
+            .map(|(_, timer)| timer.calls.lock())
+            .all(|calls| calls.is_paused() && calls.frame.is_some())
+    }
+
+    /// The timers of a start no longer end with it: all, or only those with names.
+    pub(crate) fn disown(&self, start: TimerOwner, only_named: bool) {
+        for timer in self
+            .with_each(start, Arc::clone)
+            .iter()
+            .filter(|timer| !only_named || timer.is_named.load(Ordering::Relaxed))
+        {
+            self.timers.lock().remove(&(start, Arc::as_ptr(timer).addr()));
+        }
+    }
+
+    /// Ends timers. This thread drops their callbacks.
+    pub fn end(&self, owner: TimerOwner) {
+        self.with_each(owner, Arc::clone).into_iter().for_each(end_here);
+    }
+
+    /// Ends timers. Worker threads drop their callbacks.
+    pub(crate) fn end_on_workers(&self, owner: TimerOwner, engine: &Engine) {
+        for timer in self.with_each(owner, Arc::clone) {
+            timer.end();
+            engine.call_back("timer", move |_| drop(timer));
+        }
+    }
+
+    pub(crate) fn end_all(&self) {
+        let all = std::mem::take(&mut *self.timers.lock());
+        all.into_values().for_each(end_here);
+    }
+}
