@@ -37,6 +37,7 @@ pub mod cluster_port;
 pub mod context;
 pub mod counters;
 pub mod dependencies;
+pub mod drain;
 pub mod driver_task;
 pub mod engine;
 pub mod explain;

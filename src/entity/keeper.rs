@@ -13,10 +13,7 @@ use actinic_actors::{
     core_worker::CoreWorker,
     error::TaskError,
     options::SchedulingStrategy,
-    runtime::{
-        engine::Engine,
-        shutdown::{let_all_end, wait_until},
-    },
+    runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
     supervision::Exit,
 };
 use actinic_gcs::{JobId, NodeId};
@@ -276,7 +273,6 @@ impl Keeper {
 
     /// The hosts of this job passivate their entities, release their partitions and end. Returns whether they have by `until`.
     pub(super) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
-        node.actors.port.begin_passivation();
         if !wait_until(until, || self.try_leave(node, until)) {
             return false;
         }

@@ -11,7 +11,7 @@ use actinic_actors::{
     gcs::FOLDER_LABEL,
     protocol::DrainStep,
     runtime::{
-        actor::dropping_here, context, engine::Engine, services::refused_by_drain, shutdown::let_all_end, slot::Stored,
+        actor::dropping_here, context, drain::let_all_end, engine::Engine, services::refused_by_drain, slot::Stored,
     },
     state::rows::EntityRow,
 };
@@ -272,10 +272,7 @@ impl EntitySystem {
     pub(crate) fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
         match (self.access.get(), self.keeper.get()) {
             (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(node, until),
-            (_, Some(Ok(_))) => {
-                node.actors.port.begin_passivation();
-                let_all_end(node, until)
-            }
+            (_, Some(Ok(_))) => let_all_end(node, until),
             _ => true,
         }
     }

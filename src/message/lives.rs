@@ -14,8 +14,9 @@ use std::{
 use actinic_actors::runtime::{
     actor::{mailbox::ActorPhase, AnyActor},
     blocking, context,
+    drain::let_all_end,
     engine::Engine,
-    shutdown::{let_all_end, wait_until},
+    shutdown::wait_until,
 };
 use actinic_gcs::ActorId;
 use futures::task::AtomicWaker;

@@ -14,6 +14,7 @@ use actinic_actors::{
     protocol::DrainStep,
     runtime::{
         cancel, context,
+        drain::core::DrainPhase,
         engine::Engine,
         services,
         shutdown::wait_until,
@@ -171,11 +172,25 @@ impl Services {
 }
 
 impl services::Services for Services {
-    fn on_drain(&self, until: Option<Instant>) -> bool {
-        self.local_actors.begin_drain();
-        self.end_polls();
-        self.node.upgrade().iter().for_each(|node| self.entities.begin_drain(node, until));
-        self.forwarders.wait_for_all(until) && wait_until(until, || self.accepted.are_zero())
+    fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool {
+        let Some(node) = self.node.upgrade() else { return true };
+        let _entered = (phase != DrainPhase::Requests).then(|| context::enter(&node));
+        match phase {
+            DrainPhase::Requests => {
+                self.local_actors.begin_drain();
+                self.end_polls();
+                self.entities.begin_drain(&node, until);
+                self.forwarders.wait_for_all(until) && wait_until(until, || self.accepted.are_zero())
+            }
+            DrainPhase::Messages => {
+                self.local_actors.settle(&node, &self.forwarders, until);
+                true
+            }
+            DrainPhase::Entities => self.entities.passivate(&node, until),
+            DrainPhase::Actors => self.stop_order(&node).iter().all(|stop| stop.run(until)),
+            DrainPhase::Hosts => self.entities.drain(&node, until),
+            DrainPhase::Tasks | DrainPhase::LastTasks => true,
+        }
     }
 
     fn on_drain_step(&self, step: DrainStep) -> bool {
@@ -183,22 +198,6 @@ impl services::Services for Services {
             node.call_back("the end of subscriptions", |node| Self::of(node).end_polls());
         }
         self.entities.on_drain_step(step)
-    }
-
-    fn stop_actors(&self, until: Option<Instant>) -> bool {
-        let Some(node) = self.node.upgrade() else { return true };
-        let _entered = context::enter(&node);
-        // An Actix address can get messages without end, so half of the time is left for the stops.
-        let now = Instant::now();
-        self.local_actors.settle(
-            &node,
-            &self.forwarders,
-            until.map(|until| now + until.saturating_duration_since(now) / 2),
-        );
-        // Entities come first, since a call activates them again. A stopped actor would refuse the calls of their hooks.
-        self.entities.passivate(&node, until)
-            && self.stop_order(&node).iter().all(|stop| stop.run(until))
-            && self.entities.drain(&node, until)
     }
 
     fn flush_recipients(&self) {

@@ -6,12 +6,15 @@ use std::{
         atomic::{AtomicBool, Ordering},
         Arc, OnceLock, Weak,
     },
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use parking_lot::{Mutex, RwLock};
 
-use super::task::{Task, TaskState};
+use super::{
+    drain::core::{end_of_pause, DrainCore, DrainPhase},
+    task::{Task, TaskState},
+};
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::DrainStep,
@@ -19,27 +22,10 @@ use crate::{
     state::rows::EntityRow,
 };
 
-/// The time before each pause of a drain.
-const BETWEEN_PAUSES: Duration = Duration::from_millis(500);
-/// The length of the first pause. It doubles each time.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-
-/// The end of the present pause, if there is one. Both times count from the beginning of the drain.
-fn end_of_pause(elapsed: Duration) -> Option<Duration> {
-    let (mut begin, mut length) = (BETWEEN_PAUSES, PAUSE_FIRST);
-    while elapsed >= begin + length {
-        (begin, length) = (begin + length + BETWEEN_PAUSES, 2 * length);
-    }
-    (elapsed >= begin).then_some(begin + length)
-}
-
 /// The services of one engine. Deadlines of `None` mean no limit.
 pub trait Services: Any + Send + Sync {
-    /// A drain begins. Stops the sources of new work, and returns whether their requests have ended by `until`.
-    fn on_drain(&self, until: Option<Instant>) -> bool;
-    /// All tasks have ended. Stops actors in order, and returns whether they have ended by `until`.
-    fn stop_actors(&self, until: Option<Instant>) -> bool;
-
+    /// Carries out a phase of a drain, and returns whether it has ended by `until`.
+    fn drain(&self, phase: DrainPhase, until: Option<Instant>) -> bool;
     /// Waits until the present messages of `Recipient`s have become calls.
     fn flush_recipients(&self);
     /// Whether a call of this process to an entity has no answer. It may still wait for its arguments or for a host.
@@ -60,7 +46,7 @@ pub struct ServicePort {
     drain_began: OnceLock<Instant>,
     /// Calls that may wait for their reply.
     deferred: Mutex<Vec<Weak<dyn Task>>>,
-    is_passivating: AtomicBool,
+    pub(super) drain: Mutex<DrainCore>,
     is_ending: AtomicBool,
     is_grace_over: AtomicBool,
     /// Read-locked within [`ServicePort::unless_ending`].
@@ -158,14 +144,8 @@ impl ServicePort {
         Some(began + end_of_pause(began.elapsed())?)
     }
 
-    /// The drain reaches [`DrainStep::Passivate`].
-    pub fn begin_passivation(&self) {
-        self.is_passivating.store(true, Ordering::SeqCst);
-    }
-
     pub(crate) fn drain_step(&self) -> Option<DrainStep> {
-        let is_passivating = self.is_passivating.load(Ordering::SeqCst);
-        self.is_draining().then_some(if is_passivating { DrainStep::Passivate } else { DrainStep::StopSources })
+        self.drain.lock().step()
     }
 }
 
@@ -173,16 +153,4 @@ impl ServicePort {
 #[must_use]
 pub fn refused_by_drain() -> TaskError {
     TaskErrorKind::NoRuntime { hint: "it is being drained, and accepts no new tasks or calls".to_owned() }.into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pauses_of_a_drain_double() {
-        let ends = [0, 500, 1_499, 1_500, 2_000, 4_000, 4_500].map(|ms| end_of_pause(Duration::from_millis(ms)));
-        let expected = [None, Some(1_500), Some(1_500), None, Some(4_000), None, Some(8_500)];
-        assert_eq!(ends, expected.map(|ms| ms.map(Duration::from_millis)));
-    }
 }

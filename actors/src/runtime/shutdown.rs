@@ -4,7 +4,6 @@
 //! No other task starts any more. An error says that a task has not run only if that is certain.
 
 use std::{
-    cell::Cell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::{atomic::Ordering, Arc},
@@ -17,7 +16,7 @@ use actinic_gcs::TaskId;
 use crate::{
     error::{TaskError, TaskErrorKind},
     runtime::{
-        callback, context,
+        context,
         engine::Engine,
         task::{Object, Task, TaskHead, TaskKind, TaskState},
         task_registry,
@@ -27,8 +26,6 @@ use crate::{
 /// The first interval of the checks for unfinished tasks. It doubles each time.
 const LOOK_FIRST: Duration = Duration::from_micros(100);
 const LOOK_MAX: Duration = Duration::from_millis(10);
-/// How long a drain waits for actors without their resources, once no other work is left.
-const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Why a started task has no result.
 pub(crate) const SHUT_DOWN: &str = "the runtime was shut down while it ran";
 
@@ -67,14 +64,14 @@ fn running_of(tasks: &[Unfinished], own: &BTreeSet<TaskId>) -> BTreeSet<TaskId> 
     tasks.iter().filter(runs).map(|task| task.id).collect()
 }
 
-fn unfinished(node: &Engine) -> Vec<Arc<dyn Task>> {
+pub(super) fn unfinished(node: &Engine) -> Vec<Arc<dyn Task>> {
     let mut all = task_registry::snapshot(node.tag);
     all.retain(|task| task.head().state() != TaskState::Done);
     all
 }
 
 /// Whether another thread runs a lazy call. Check it before [`unfinished`], which then contains the children of the ended ones.
-fn has_lazy_call(node: &Engine) -> bool {
+pub(super) fn has_lazy_call(node: &Engine) -> bool {
     let own = context::with_thread(|thread| thread.counters.clone());
     node.observer.statistics.has_lazy_call(own.as_deref().ok())
 }
@@ -138,35 +135,6 @@ pub(crate) fn end_if_unstarted(task: &dyn Task, node: Option<&Engine>) {
 pub fn lacks_resources(head: &TaskHead) -> bool {
     let is_queued = matches!(head.kind(), TaskKind::Creation(_)) && head.state() == TaskState::Queued;
     is_queued && head.options.is_some() && head.grant().is_none()
-}
-
-/// Waits until all tasks have ended, also those of other processes of the job, but not after `until`. Returns whether they have.
-pub fn let_all_end(node: &Engine, until: Option<Instant>) -> bool {
-    let own: BTreeSet<TaskId> = context::frames().into_iter().map(|(id, _)| id).collect();
-    let busy_at = Cell::new(Instant::now());
-    wait_until(until, || {
-        let has_side_work = || node.actors.port.has_side_work() && !callback::is_running();
-        let have_ended = || {
-            let (has_lazy_call, mut tasks) = (has_lazy_call(node), unfinished(node));
-            tasks.retain(|task| !own.contains(&task.head().id));
-            if has_lazy_call || !tasks.iter().all(|task| lacks_resources(task.head())) {
-                busy_at.set(Instant::now());
-                return false;
-            }
-            tasks.is_empty() || busy_at.get().elapsed() > RESOURCES_WAIT_MAX
-        };
-        // Work can move between tasks, actors and processes during a look. Then the next look finds more submissions.
-        let submitted_if_idle = || {
-            let is_idle = have_ended() && !(own.is_empty() && (node.actors.has_ending() || has_side_work()));
-            // Also while this process is busy: its calls may wait until the workers have learned of the drain.
-            let cluster = node.config.cluster.clone();
-            let submitted =
-                cluster.map_or_else(|| Some(node.stats().tasks_submitted), |cluster| cluster.work_elsewhere());
-            submitted.filter(|_| is_idle)
-        };
-        let submitted = submitted_if_idle();
-        submitted.is_some() && submitted_if_idle() == submitted
-    })
 }
 
 /// Returns false if `holds` is still false at the deadline.

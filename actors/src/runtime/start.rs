@@ -34,7 +34,7 @@ use crate::{
     panics,
     runtime::{
         actor::{user_actor::UserActor, AnyActor},
-        blocking, context,
+        context, drain,
         engine::{Engine, EngineConfig, GcsStorage},
         resource_scheduler::ResourceScheduler,
         run_queue::RunQueue,
@@ -187,13 +187,8 @@ impl RunningEngine {
     /// Refuses new work of the program, waits for all tasks, stops actors in order, and then shuts down. Returns whether all of that
     /// took less than `timeout`.
     pub fn drain(&self, timeout: Duration) -> bool {
-        let (until, port) = (blocking::deadline_after(timeout), &self.node.actors.port);
-        port.begin_drain();
-        let ended = self.node.is_down()
-            || (port.services.get().is_none_or(|services| services.on_drain(until))
-                && shutdown::let_all_end(&self.node, until)
-                && port.services.get().is_none_or(|services| services.stop_actors(until))
-                && shutdown::let_all_end(&self.node, until));
+        self.node.actors.port.begin_drain();
+        let ended = self.node.is_down() || drain::run(&self.node, timeout);
         self.shut_down();
         ended
     }

@@ -39,6 +39,7 @@ use crate::{
     runtime::{
         callback,
         context::{self, Cpu, Frame},
+        drain::core::{DrainCore, Recurrence},
         engine::Engine,
         run_queue::Turn,
         task::TaskKind,
@@ -49,10 +50,6 @@ use crate::{
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The time until a single timer ticks again, if it is unknown whether its actor has a handle.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
-/// A drain delays each timer of a chain by this number of ticks. It ends in such a pause, unless other work waits for the chain.
-/// A repeating timer gets as many further ticks while a reply is unanswered.
-const DRAIN_TICKS_MAX: u32 = 10;
-
 /// The longest pause. It ends a pause only if the managing node of the actor is lost.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -95,9 +92,8 @@ impl Calls {
 struct Timer {
     flags: Arc<Flags>,
     repeat: bool,
-    /// Whether a callback or an essential call has set it, such as that of another single timer.
-    is_chained: bool,
-    /// The ticks that count towards [`DRAIN_TICKS_MAX`].
+    recurrence: Recurrence,
+    /// The ticks that a drain has counted.
     drain_ticks: AtomicU32,
     is_named: AtomicBool,
     tick: Tick,
@@ -163,7 +159,15 @@ pub fn start(node: &Arc<Engine>, target: TimerTarget, (period, repeat): (Duratio
     let timer = Arc::new(Timer {
         flags: Arc::default(),
         repeat,
-        is_chained: callback::is_running() || context::current_task().is_some_and(|task| task.head().is_essential()),
+        recurrence: match repeat {
+            true => Recurrence::Repeating,
+            false
+                if callback::is_running() || context::current_task().is_some_and(|task| task.head().is_essential()) =>
+            {
+                Recurrence::Chained
+            }
+            false => Recurrence::Never,
+        },
         drain_ticks: AtomicU32::new(0),
         is_named: AtomicBool::new(false),
         tick,
@@ -253,14 +257,9 @@ impl Turn for Timer {
 
     fn run(self: Arc<Self>, node: &Arc<Engine>) {
         if !self.flags.ended.load(Ordering::Acquire) {
-            // A repeating timer or a chain would keep a drain from ending, but a reply may need it.
             let port = &node.actors.port;
-            let is_early = || self.drain_ticks.fetch_add(1, Ordering::Relaxed) < DRAIN_TICKS_MAX;
-            let is_skipped = || match self.repeat {
-                true => !(port.has_deferred_calls() && is_early()),
-                false => self.is_chained && !port.has_deferred_calls() && is_early(),
-            };
-            if !(port.is_draining() && is_skipped()) {
+            let count = || self.drain_ticks.fetch_add(1, Ordering::Relaxed);
+            if !port.is_draining() || DrainCore::admits_tick(self.recurrence, port.has_deferred_calls(), count) {
                 let _side_work = port.begin_side_work();
                 callback::run_marked("timer", || self.tick());
             }

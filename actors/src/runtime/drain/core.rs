@@ -1,0 +1,150 @@
+//! `DrainCore`: the order of a drain, when its work has ended, and which timers continue meanwhile. A core.
+
+use std::time::Duration;
+
+use crate::protocol::DrainStep;
+
+/// How long a drain waits for actors without their resources, once no other work is left.
+const RESOURCES_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Each timer of a chain is delayed by this number of ticks. The drain ends in such a pause, unless other work waits for the chain.
+/// A repeating timer gets as many further ticks while a reply is unanswered.
+const TICKS_MAX: u32 = 10;
+/// The time before each pause of a drain.
+const BETWEEN_PAUSES: Duration = Duration::from_millis(500);
+/// The length of the first pause. It doubles each time.
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+
+/// The end of the present pause, if there is one. Both times count from the beginning of the drain.
+pub(crate) fn end_of_pause(elapsed: Duration) -> Option<Duration> {
+    let (mut begin, mut length) = (BETWEEN_PAUSES, PAUSE_FIRST);
+    while elapsed >= begin + length {
+        (begin, length) = (begin + length + BETWEEN_PAUSES, 2 * length);
+    }
+    (elapsed >= begin).then_some(begin + length)
+}
+
+/// What a drain waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DrainPhase {
+    /// The sources of new work stop, and their requests end.
+    Requests,
+    Tasks,
+    /// Plain Actix actors handle their messages.
+    Messages,
+    /// Entities are passivated. They come first, since a stopped actor would refuse the calls of their hooks.
+    Entities,
+    /// Actors stop one by one.
+    Actors,
+    /// The entities that these have called are passivated, and their hosts end.
+    Hosts,
+    /// The tasks of hooks and destructors end.
+    LastTasks,
+}
+
+/// Why a timer could keep a drain from ending.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Recurrence {
+    Never,
+    /// A callback or an essential call has set it, such as that of another single timer.
+    Chained,
+    Repeating,
+}
+
+/// The drain of one engine. Several threads may wait for it.
+#[derive(Default)]
+pub(crate) struct DrainCore {
+    reached: Option<DrainPhase>,
+}
+
+impl DrainCore {
+    /// A phase has ended, or none yet. Returns the next one, and its share of the time that is `left`.
+    pub(crate) fn after(&mut self, ended: Option<DrainPhase>, left: Duration) -> Option<(DrainPhase, Duration)> {
+        use DrainPhase::*;
+        let next = [Requests, Tasks, Messages, Entities, Actors, Hosts, LastTasks]
+            .into_iter()
+            .find(|next| Some(*next) > ended)?;
+        self.reached = self.reached.max(Some(next));
+        // An Actix address can get messages without end.
+        Some((next, if next == Messages { left / 2 } else { left }))
+    }
+
+    /// What the workers of the job must do.
+    pub(crate) fn step(&self) -> Option<DrainStep> {
+        Some(if self.reached? < DrainPhase::Entities { DrainStep::StopSources } else { DrainStep::Passivate })
+    }
+
+    /// Whether a timer ticks. `count` adds a tick towards its limit, and returns the number of earlier ones.
+    pub(crate) fn admits_tick(timer: Recurrence, awaits_reply: bool, count: impl FnOnce() -> u32) -> bool {
+        match timer {
+            Recurrence::Never => true,
+            Recurrence::Chained => awaits_reply || count() >= TICKS_MAX,
+            Recurrence::Repeating => awaits_reply && count() < TICKS_MAX,
+        }
+    }
+}
+
+/// The unfinished tasks of this process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TasksLeft {
+    None,
+    OnlyActorsWithoutResources,
+    Some,
+}
+
+/// Decides that all tasks have ended. Work can move between tasks, actors and processes during a look, so it takes two equal ones.
+#[derive(Default)]
+pub(super) struct Lull {
+    busy_at: Duration,
+    submitted: Option<u64>,
+}
+
+impl Lull {
+    /// `submitted` counts the tasks of the job, and is `None` while it has other work.
+    pub(super) fn on_look(&mut self, now: Duration, tasks: TasksLeft, submitted: Option<u64>) -> bool {
+        if tasks == TasksLeft::Some {
+            self.busy_at = now;
+        }
+        let submitted = submitted.filter(|_| tasks == TasksLeft::None || now - self.busy_at > RESOURCES_WAIT_MAX);
+        std::mem::replace(&mut self.submitted, submitted) == submitted && self.has_begun()
+    }
+
+    /// Whether the last look has found no work.
+    pub(super) fn has_begun(&self) -> bool {
+        self.submitted.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_drain_does_not_undo_the_passivation() {
+        let mut core = DrainCore::default();
+        assert_eq!(core.after(Some(DrainPhase::Tasks), PAUSE_FIRST), Some((DrainPhase::Messages, PAUSE_FIRST / 2)));
+        assert_eq!(core.step(), Some(DrainStep::StopSources));
+        core.after(Some(DrainPhase::Messages), PAUSE_FIRST);
+        assert_eq!(core.after(None, PAUSE_FIRST), Some((DrainPhase::Requests, PAUSE_FIRST)));
+        assert_eq!(core.step(), Some(DrainStep::Passivate));
+    }
+
+    #[test]
+    fn work_has_ended_after_two_equal_idle_looks() {
+        let mut lull = Lull::default();
+        let looks = [None, None, Some(1), Some(2), Some(2)];
+        assert_eq!(
+            looks.map(|submitted| lull.on_look(Duration::ZERO, TasksLeft::None, submitted)),
+            [false, false, false, false, true]
+        );
+        let mut look =
+            |seconds| lull.on_look(Duration::from_secs(seconds), TasksLeft::OnlyActorsWithoutResources, Some(2));
+        assert_eq!([1, 1, 2, 2].map(&mut look), [false, false, false, true]);
+    }
+
+    #[test]
+    fn the_pauses_of_a_drain_double() {
+        let ends = [0, 500, 1_499, 1_500, 2_000, 4_000, 4_500].map(|ms| end_of_pause(Duration::from_millis(ms)));
+        let expected = [None, Some(1_500), Some(1_500), None, Some(4_000), None, Some(8_500)];
+        assert_eq!(ends, expected.map(|ms| ms.map(Duration::from_millis)));
+    }
+}
