@@ -262,7 +262,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         let Some(handle) = Self::to(&cell, true) else { return Some(Self::here(cell)) };
         // A call of the constructor may be encoded only after its end, when nothing else keeps the actor alive.
         let core = CoreWorker::of(cell.node()).filter(|_| matches!(kind, TaskKind::Creation(_)));
-        if let Some(Ok(counted)) = core.and_then(|core| core.share_hosted(actor)) {
+        if let Some(Ok(counted)) = core.and_then(|core| core.host.share_hosted(actor)) {
             let _ = handle.rare().map(|rare| rare.counted.set(counted));
         }
         Some(handle)
@@ -273,7 +273,7 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
         match self.place()? {
             Place::There(remote) => Ok(remote.linked()),
             Place::Entity(entity) => Err(entity.unsupported("a link").into()),
-            Place::Here(cell) => core.linked_hosted(cell.id()).ok_or_else(|| {
+            Place::Here(cell) => core.host.linked_hosted(cell.id()).ok_or_else(|| {
                 Error::Unsupported(format!(
                     "actor `{}` cannot be linked to one of the cluster: it is an in-process actor, belongs to another runtime, or has ended",
                     cell.label()
@@ -293,13 +293,15 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
                 Err(cell.node())
             }
             (Place::Here(cell), _) => CoreWorker::of(cell.node()).ok_or(cell.node()),
-            (Place::There(remote), _) => Ok(remote.core().ok_or_else(disconnected)?),
+            (Place::There(remote), _) => {
+                Ok(remote.engine().and_then(|engine| CoreWorker::of(&engine)).ok_or_else(disconnected)?)
+            }
         };
         match core {
             Err(node) => node.supervisor.link(ids.0, ids.1, is_linked),
             Ok(core) if ids.0 != ids.1 => {
                 let ends = [self.linked(&core)?, other.linked(&core)?];
-                core.link_actors(ends, is_linked).map_err(|NoAnswer| disconnected())?;
+                core.actors.link_actors(ends, is_linked).map_err(|NoAnswer| disconnected())?;
             }
             Ok(_) => {}
         }
@@ -309,7 +311,11 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Whether the actor has ended with the call that has just failed. On a cluster, this is a request to its process.
     pub(crate) fn has_ended_by_failure(&self) -> bool {
         let Ok(Place::There(remote)) = self.place() else { return self.is_dead() };
-        remote.is_ended() || remote.core().is_some_and(|core| core.confirms_end(remote))
+        remote.is_ended()
+            || remote
+                .engine()
+                .and_then(|engine| CoreWorker::of(&engine))
+                .is_some_and(|core| core.host.confirms_end(remote))
     }
 
     /// Whether the actor is dead or will certainly end, as far as this process knows.
@@ -693,11 +699,13 @@ impl<A: Send + Sync + 'static> Serialize for ActorHandle<A> {
         let inside: codec::AnyRef = match self.place() {
             Ok(Place::There(remote)) => remote.clone(),
             Ok(Place::Entity(entity)) => return EncodedHandle::Entity(entity.encoded()).serialize(serializer),
-            Ok(Place::Here(cell)) => match CoreWorker::of(cell.node()).and_then(|core| core.share_hosted(cell.id())) {
-                Some(Ok(remote)) => remote,
-                Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
-                None => Arc::new(self.clone()),
-            },
+            Ok(Place::Here(cell)) => {
+                match CoreWorker::of(cell.node()).and_then(|core| core.host.share_hosted(cell.id())) {
+                    Some(Ok(remote)) => remote,
+                    Some(Err(error)) => return EncodedHandle::Err(error).serialize(serializer),
+                    None => Arc::new(self.clone()),
+                }
+            }
             Err(error) => return EncodedHandle::Err(error).serialize(serializer),
         };
         let index = codec::encode_ref(inside)
@@ -765,7 +773,7 @@ impl Runtime {
         let Some(core) = CoreWorker::of(&self.node) else { return self.node.actors.names(namespace) };
         let named = |info: spec::ActorInfo| {
             // The managing node may not have recorded the death yet.
-            let lives = info.state != spec::ActorState::Dead && !core.has_ended(info.spec.id);
+            let lives = info.state != spec::ActorState::Dead && !core.actors.has_ended(info.spec.id);
             let is_here = lives && &*info.spec.namespace == namespace;
             info.spec.name.filter(|_| is_here).map(|name| name.to_string())
         };

@@ -399,8 +399,8 @@ impl RuntimeBuilder {
         };
         let connection = NodeConnection::driver(address, info)?;
         let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
-        core.log_to_driver(self.cluster.log_to_driver);
-        core.limit_lineage(self.cluster.max_lineage_bytes);
+        core.link.log_to_driver(self.cluster.log_to_driver);
+        core.lineage.set_limit(self.cluster.max_lineage_bytes);
         self.join(core)
     }
 
@@ -454,10 +454,10 @@ impl RuntimeBuilder {
     /// Starts the runtime of a process that belongs to a cluster.
     pub(crate) fn join(self, core: Arc<CoreWorker>) -> Result<Runtime> {
         let mut config = self.config()?;
-        let membership = core.hello.membership().map_err(|error| Error::Unsupported(error.to_string()))?;
-        config.gcs = GcsStorage::Cluster { membership, shards: core.hello.gcs.clone() };
-        config.job = core.hello.code.job;
-        let namespace = &core.hello.code.namespace;
+        let membership = core.link.hello.membership().map_err(|error| Error::Unsupported(error.to_string()))?;
+        config.gcs = GcsStorage::Cluster { membership, shards: core.link.hello.gcs.clone() };
+        config.job = core.link.hello.code.job;
+        let namespace = &core.link.hello.code.namespace;
         config.namespace.clone_from(namespace);
         config.kv_namespace = if is_anonymous(namespace) { DEFAULT_NAMESPACE.to_owned() } else { namespace.clone() };
         config.cluster = Some(core);

@@ -364,7 +364,7 @@ fn measure_and_seal<T: Data>(node: &Arc<Engine>, counters: &Counters, id: Object
 /// Stores an encoded value in shared memory: that of the node in a cluster, otherwise that of this process.
 fn store<T>(node: &Arc<Engine>, id: ObjectId, encoded: Encoded) -> Outcome<T> {
     let stored = if let Some(cluster) = CoreWorker::of(node) {
-        Stored::Remote(cluster.objects.put(node, id, encoded)?)
+        Stored::Remote(cluster.values.objects.put(node, id, encoded)?)
     } else {
         let put = node.store().and_then(|store| store.put(id, encoded));
         let object = put.map_err(|error| TaskErrorKind::ObjectStore { message: sentence(&error) })?;
@@ -485,7 +485,7 @@ impl<T: Data> Object for ObjectCell<T> {
         let Some(Producer::Ended(children)) = self.producer.lock().clone() else { return };
         children.iter().for_each(|children| cancel::cancel_children_of_ended(children, self.id.task));
         let _ = context::with_thread(|thread| {
-            CoreWorker::of(&thread.node).map(|core| core.cancel_children_of(self.id.task))
+            CoreWorker::of(&thread.node).map(|core| core.children.cancel_children_of(self.id.task))
         });
     }
 

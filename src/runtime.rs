@@ -421,7 +421,7 @@ impl Runtime {
     /// Counters of the tasks, calls and objects of this process since the start.
     #[must_use]
     pub fn stats(&self) -> RuntimeStats {
-        let lineage_bytes = CoreWorker::of(&self.node).map_or(0, |core| core.lineage_bytes());
+        let lineage_bytes = CoreWorker::of(&self.node).map_or(0, |core| core.lineage.bytes());
         RuntimeStats { lineage_bytes, ..self.node.stats() }
     }
 
@@ -472,12 +472,12 @@ impl Runtime {
             load.gpus_max.into_iter().for_each(|largest| largest_demand.set(GPU, largest));
             load.draining.is_none().then_some((spec.id, FreeResources { sum: load.free, largest_demand }))
         };
-        let status = blocking::briefly_blocked(&self.node, || cluster.status());
+        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
         status.unwrap_or_default().nodes.into_iter().filter_map(room).collect()
     }
 
     fn sum(&self, cluster: &Arc<CoreWorker>, of: impl Fn(&NodeStatus) -> Option<&ResourceSet>) -> ResourceSet {
-        let status = blocking::briefly_blocked(&self.node, || cluster.status());
+        let status = blocking::briefly_blocked(&self.node, || cluster.link.status());
         let mut sum = ResourceSet::new();
         status.unwrap_or_default().nodes.iter().filter_map(of).for_each(|resources| sum.add(resources));
         sum
@@ -511,7 +511,7 @@ impl Runtime {
     /// Whether the runtime was shut down, or has lost its cluster for good.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.is_gone())
+        self.node.is_down() || CoreWorker::of(&self.node).is_some_and(|core| core.link.is_gone())
     }
 
     /// Ends the runtime now. Dropping the last clone has the same effect.

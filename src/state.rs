@@ -107,8 +107,8 @@ impl Runtime {
     pub fn state(&self) -> State {
         State(match CoreWorker::of(&self.node) {
             Some(core) => StateSource::Cluster(
-                format!("{:032x}", core.hello.cluster),
-                Arc::new(core.me().node.to_string().into()),
+                format!("{:032x}", core.link.hello.cluster),
+                Arc::new(core.link.me().node.to_string().into()),
             ),
             None => StateSource::Embedded(Arc::downgrade(&self.node)),
         })

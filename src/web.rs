@@ -267,6 +267,6 @@ pub async fn serve(
 /// Completes when the runtime has lost its node. It never connects again.
 async fn node_lost(rt: &Runtime) -> std::io::Error {
     let Some(core) = CoreWorker::of(&rt.node) else { return future::pending().await };
-    let message = format!("the node of this service has ended ({}); start both again", core.node_lost().await);
+    let message = format!("the node of this service has ended ({}); start both again", core.link.node_lost().await);
     std::io::Error::new(std::io::ErrorKind::NotConnected, message)
 }

@@ -184,7 +184,7 @@ pub(super) fn create<A: ActorClass>(
     args: A::Args,
     creation: &Creation<A>,
 ) -> Result<A::Handle> {
-    if core.is_gone() {
+    if core.link.is_gone() {
         return Err(disconnected().into());
     }
     let node = &thread.node;
@@ -194,7 +194,7 @@ pub(super) fn create<A: ActorClass>(
     let id = ActorId::of_creation(task);
     // A child ends with the process of its supervisor.
     let is_detached = options.lifetime == Lifetime::Detached && options.supervisor.is_none();
-    let owner = core.owner_of_new(is_detached);
+    let owner = core.link.owner_of_new(is_detached);
     let mut spec = spec_of::<A>(node, id, task, &options, every);
     if !is_detached {
         spec.lifetime = spec::Lifetime::Job(node.config.job);
@@ -215,7 +215,8 @@ pub(super) fn create<A: ActorClass>(
         }
     }
     let wire = wire_of::<A>(&spec);
-    let actor = core.declare(NewActor { spec, owner, parent, options, is_movable: A::checkpoints(0).is_some() }, wire);
+    let actor =
+        core.actors.declare(NewActor { spec, owner, parent, options, is_movable: A::checkpoints(0).is_some() }, wire);
     thread.counters.add(Count::ActorsCreated, 1);
     // The arguments of a detached actor are sent with the request, because it outlives this process.
     let args = if actor.wire().detached { args } else { args.promoted(thread) };
@@ -243,7 +244,7 @@ fn register<A: ActorClass>(
     loop {
         let holder = match gcs.write(ActorWrite::Register { spec: Box::new(spec.clone()), if_exists }) {
             Ok(Reply::Registered { actor, created: false }) if actor != spec.id => {
-                let info = if core.has_ended(actor) { None } else { gcs.actor(actor)? };
+                let info = if core.actors.has_ended(actor) { None } else { gcs.actor(actor)? };
                 if let Some(there) = info.map(|info| found::<A>(core, info)).transpose()?.flatten() {
                     return Ok(Some(there));
                 }
@@ -259,31 +260,31 @@ fn register<A: ActorClass>(
             until = began + patience;
         }
         // The start of a worker can take longer than a call.
-        if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.is_starting_unheld(holder) {
+        if patience > BRIEF && began.elapsed() < ENDING_PATIENCE && core.actors.is_starting_unheld(holder) {
             until = Instant::now() + patience;
         }
-        if !core.has_ended(holder) {
+        if !core.actors.has_ended(holder) {
             let is_over = Instant::now() >= until;
             // A `Drop` may save what the next actor loads. As in an embedded runtime, the wait for it is limited.
             let waits_for_drop = began.elapsed() < ENDING_PATIENCE && !is_dropping_here(holder);
             if is_over && waits_for_drop && patience > BRIEF && is_dropping(core, gcs, holder)? {
                 until = began + ENDING_PATIENCE;
-            } else if !waits_for_drop && core.free_name_during_drop(gcs, holder)? {
+            } else if !waits_for_drop && core.host.free_name_during_drop(gcs, holder)? {
                 continue;
             } else if is_over {
-                core.check_actor(gcs, holder)?;
+                core.actors.check_actor(gcs, holder)?;
                 let name = spec.name.as_deref().unwrap_or_default().to_owned();
                 return Err(Error::NameTaken { name, namespace: spec.namespace.to_string() });
             }
             // Another process may be ending the actor.
             std::thread::park_timeout(Duration::from_millis(5));
         }
-        core.free_name(gcs, holder)?;
+        core.actors.free_name(gcs, holder)?;
     }
 }
 
 fn is_dropping(core: &Arc<CoreWorker>, gcs: &GcsPort, actor: ActorId) -> Result<bool> {
-    Ok(gcs.actor(actor)?.is_some_and(|info| core.has_ended_in_host(&info)))
+    Ok(gcs.actor(actor)?.is_some_and(|info| core.host.has_ended_in_host(&info)))
 }
 
 /// Finds an actor by its name. `None` if there is none, or it is ending.
@@ -296,7 +297,7 @@ pub(super) fn find<A: ActorClass>(
     let until = Instant::now() + NAME_PATIENCE;
     loop {
         // Its managing node may not have recorded the death yet.
-        let info = gcs.find_actor(namespace, name)?.filter(|info| !core.has_ended(info.spec.id));
+        let info = gcs.find_actor(namespace, name)?.filter(|info| !core.actors.has_ended(info.spec.id));
         let Some(info) = info else { return Ok(None) };
         let handle = found::<A>(core, info)?;
         if handle.is_some() || Instant::now() >= until {
@@ -339,11 +340,11 @@ pub(crate) fn found<A: ActorClass>(core: &Arc<CoreWorker>, info: ActorInfo) -> R
         return Err(Error::Unsupported(why));
     };
     let owner = ProcessId { node: owner.node, worker: owner.worker };
-    if info.state == spec::ActorState::Dead || core.has_ended_in_host(&info) {
+    if info.state == spec::ActorState::Dead || core.host.has_ended_in_host(&info) {
         return Ok(None);
     }
     let wire = wire_of::<A>(&info.spec);
-    Ok(core.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::there(actor))))
+    Ok(core.actors.found(wire, owner).map(|actor| A::Handle::from_raw(ActorHandle::there(actor))))
 }
 
 /// Waits for the arguments of a constructor.
@@ -364,7 +365,7 @@ impl<A: ActorClass> Dependent for Constructor<A> {
         let failed = |panic: Panic| Err(TaskErrorKind::codec("an argument", panic.message));
         // Encoding runs user code.
         let export = |exporter: &dyn TaskEncoder| panics::catch(|| args.export(exporter)).unwrap_or_else(failed);
-        self.core.construct(&self.actor, export, args.clone());
+        self.core.actors.construct(&self.actor, export, args.clone());
     }
 }
 
@@ -392,11 +393,11 @@ fn construct_when_ready<A: ActorClass>(core: &Arc<CoreWorker>, actor: &Arc<Remot
 pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> Result<(), TaskError> {
     let HostActor { new, managing_node, args, restarts_left, incarnation, gpus, checkpoint, log, .. } = host;
     let NewActor { spec, parent, options, owner, .. } = new;
-    core.describe_hosted(wire_of::<A>(&spec), owner, save_for_move::<A>);
+    core.host.describe_hosted(wire_of::<A>(&spec), owner, save_for_move::<A>);
     let refs = args.iter().flat_map(WireArg::values).flat_map(|value| &value.refs);
     let objects: Vec<ObjectId> = refs.map(|wire| wire.id).collect();
     let args = A::Args::import(ReceivedArgs::new(core, ProcessId::manager(managing_node), args))?;
-    core.take_over(managing_node, &objects);
+    core.values.take_over(managing_node, &objects);
     // Large arguments may still be on their way to this node.
     let mut dependencies = Vec::new();
     args.each(&mut |object| dependencies.push(object));
@@ -409,7 +410,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     }
     let checkpoints = spec.checkpoint_every.map(u64::from).and_then(A::checkpoints);
     let options = hosted(&spec, options, restarts_left);
-    let mut checkpoint = checkpoint.map(|bytes| core.import_checkpoint(managing_node, &bytes)).transpose()?;
+    let mut checkpoint = checkpoint.map(|bytes| core.host.import_checkpoint(managing_node, &bytes)).transpose()?;
     let mut factory = factory::<A>(args, is_built_once(&options));
     if let Some(moved) = checkpoint.take_if(|_| checkpoints.is_none()) {
         factory = continuing(moved, factory);

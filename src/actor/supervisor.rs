@@ -53,7 +53,7 @@ impl Supervisor {
         let node = &self.runtime.node;
         for actor in node.supervisor.stop_supervisor(self.id) {
             match CoreWorker::of(node) {
-                Some(core) => core.on_supervisor_stopped(actor),
+                Some(core) => core.actors.on_supervisor_stopped(actor),
                 None => node.actors.get(actor).iter().for_each(|cell| cell.refuse_calls()),
             }
         }

@@ -141,7 +141,8 @@ impl CallFaults {
 
     fn after_delay(&self) {
         if self.contains(Fault::LoseConnections) {
-            let _ = context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.break_connections()));
+            let _ =
+                context::with_thread(|thread| CoreWorker::of(&thread.node).map(|core| core.peers.break_connections()));
         }
         if let Some((_, node)) = OF_WORKER.get().filter(|_| self.contains(Fault::LoseNode)) {
             node.kill();

@@ -84,7 +84,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     crate::chaos::inject::start_in_worker();
     let core = CoreWorker::new(connection, functions, crate::actor::remote::classes());
     let lineage_bytes = environment::variable(LINEAGE_VARIABLE).and_then(|bytes| bytes.to_str()?.parse().ok());
-    lineage_bytes.into_iter().for_each(|bytes| core.limit_lineage(bytes));
+    lineage_bytes.into_iter().for_each(|bytes| core.lineage.set_limit(bytes));
     let events = environment::variable(EVENTS_VARIABLE).and_then(|events| events.to_str()?.parse().ok());
     let builder = events.into_iter().fold(RuntimeBuilder::default(), RuntimeBuilder::task_events);
     #[cfg(feature = "opentelemetry")]
@@ -105,7 +105,7 @@ fn work(socket: PathBuf, worker: actinic_gcs::WorkerId) -> i32 {
     if let Ok(Some(export)) = &export {
         let _ = runtime.node.observer.on_job_end.set(Box::new(export.flusher()));
     }
-    core.ready();
+    core.peers.ready();
     // The node has the other end of this pipe.
     input.wait();
     #[cfg(feature = "opentelemetry")]

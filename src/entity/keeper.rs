@@ -75,7 +75,7 @@ pub(super) fn own_build(node: &Arc<Engine>) -> Build {
         class_count,
         versions: class::of_program().map(|class| u64::from(class.version())).sum(),
         interface: class::of_program().map(class::EntityType::interface_hash).fold(0, u64::wrapping_add),
-        executable: core.map_or(0, |core| xxh3_64(&core.hello.code.exe.0)),
+        executable: core.map_or(0, |core| xxh3_64(&core.link.hello.code.exe.0)),
     }
 }
 
@@ -145,7 +145,7 @@ impl Keeper {
     fn tick(&self, node: &Arc<Engine>) -> Result<()> {
         let (Some(core), Some(url)) = (CoreWorker::of(node), &self.url) else { return Ok(()) };
         let (draining, staying): (Vec<_>, Vec<_>) =
-            core.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
+            core.link.status()?.nodes.into_iter().partition(|node| node.load.draining.is_some());
         let mut hosts = self.hosts.lock();
         let is_lost = |(id, started): (&NodeId, &Started)| {
             started.host.is_dead() || staying.iter().all(|node| node.spec.id != *id)

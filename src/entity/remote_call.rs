@@ -412,7 +412,7 @@ impl<M: Method> Invoke for ToHost<M> {
             match (context::with_thread(|thread| CoreWorker::of(&thread.node)).ok().flatten(), host) {
                 (Some(core), Some(host)) => core.cancel_forwarded(&cell.head, host),
                 // The results of a direct call are visible before its state is `Done`.
-                (Some(core), None) => core.cancel_children_of(cell.head.id),
+                (Some(core), None) => core.children.cancel_children_of(cell.head.id),
                 (None, _) => {}
             }
             cell.kind.to.client.cancel(cell.kind.to.partition, number);

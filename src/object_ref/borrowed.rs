@@ -175,7 +175,7 @@ impl<T: Data> TypedObject<T> for BorrowedObject<T> {
 pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
     let borrowed = reference.downcast::<BorrowedRef>().ok()?;
     let core = CoreWorker::from_port(borrowed.core()?)?;
-    if core.owner_of_hosted(context::current_task()?.head().actor()) == Some(borrowed.wire().owner) {
+    if core.host.owner_of_hosted(context::current_task()?.head().actor()) == Some(borrowed.wire().owner) {
         return None;
     }
     let original = BorrowedObject::<()>::new(borrowed);
@@ -187,9 +187,14 @@ pub(crate) async fn take_over(reference: AnyRef) -> Option<AnyRef> {
         let fetching = large.fetch();
         until_ready(&*fetching).await;
         let Parts { meta, buffers, refs } = fetching.parts()?.ok()?;
-        value = core.objects.put(&node, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() }).ok()?.into();
+        value = core
+            .values
+            .objects
+            .put(&node, id, Encoded { meta: meta.into(), buffers, refs: refs.to_vec() })
+            .ok()?
+            .into();
     }
-    core.inherit(&value);
+    core.lineage.inherit(&value);
     Some(ObjectRef::<()>::of(ObjectCell::filled(id, Ok(came(value)))).to_any())
 }
 
@@ -228,7 +233,7 @@ pub(crate) fn catch_up(objects: &[Arc<dyn Object>]) {
     }
     if let Some(core) = core {
         let queries: Vec<_> = owners.into_iter().map(|owner| (owner, Query::Ready)).collect();
-        core.query(&queries);
+        core.queries.query(&queries);
     }
 }
 
@@ -238,7 +243,7 @@ pub(crate) fn cancel(object: &dyn Object, mode: CancelMode) -> bool {
         ask(object, |id| if mode == CancelMode::Settle { Query::Cancel(id) } else { Query::CancelAs(id, mode) });
     // Without an answer the owner is lost, and a recovery would run the task.
     if let (Some(None | Some(QueryResult::Cancelled(true))), Some(borrowed)) = (&answer, object.borrowed()) {
-        borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.cancel_origin(borrowed.wire().id));
+        borrowed.core().and_then(CoreWorker::from_port).inspect(|core| core.lineage.cancel_origin(borrowed.wire().id));
     }
     matches!(answer, Some(Some(QueryResult::Cancelled(true))))
 }
@@ -260,5 +265,5 @@ pub(crate) fn explain(object: &Arc<dyn Object>) -> Option<String> {
 fn ask(object: &dyn Object, query: impl FnOnce(ObjectId) -> Query) -> Option<Option<QueryResult>> {
     let borrowed = object.borrowed().filter(|_| !object.is_ready())?;
     let wire = borrowed.wire();
-    borrowed.core().and_then(CoreWorker::from_port)?.query(&[(wire.owner, query(wire.id))]).pop()
+    borrowed.core().and_then(CoreWorker::from_port)?.queries.query(&[(wire.owner, query(wire.id))]).pop()
 }

@@ -178,7 +178,7 @@ impl Runtime {
             Services::of(&self.node).groups.forget_ended(&cluster);
             let creator = enter(&self.node, id, &ready);
             let on_placed = move |placed| ours.set(placed);
-            cluster.create_group(recorded, request, Box::new(on_placed));
+            cluster.groups.create(recorded, request, Box::new(on_placed));
             return Ok(created(&self.node, id, creator, ready, bundles));
         }
         let node = self.node.clone();
@@ -240,7 +240,7 @@ impl GroupsOfTasks {
 
     /// Forgets the groups that other processes have removed. One that is not ready may still be in creation.
     fn forget_ended(&self, cluster: &CoreWorker) {
-        self.all.lock().retain(|(_, group), own| !own.ready.is_ready() || cluster.owns_group(*group));
+        self.all.lock().retain(|(_, group), own| !own.ready.is_ready() || cluster.groups.owns_group(*group));
     }
 
     /// Whether the groups of `task` are from another life than `life`. All of them are from the same one.

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use actinic_actors::{
-    core_worker::{force_at_worker, CoreWorker},
+    core_worker::CoreWorker,
     protocol::CancelMode,
     runtime::{blocking, cancel, context, task::Object},
 };
@@ -180,7 +180,7 @@ fn cancel_object(object: &Arc<dyn Object>, mode: CancelMode) -> bool {
     // One of several results leaves its task at the first cancel.
     if mode == CancelMode::Force && object.error().is_some() {
         let _ = context::with_thread(|thread| {
-            CoreWorker::of(&thread.node).map(|core| force_at_worker(&core, object.id().task))
+            CoreWorker::of(&thread.node).map(|core| core.submitter.force_at_worker(object.id().task))
         });
     }
     object.cancel_children();

@@ -164,9 +164,9 @@ impl<F: Function> Invoke for FunctionCall<F> {
         // An embedded runtime starts a task without a demand at once.
         let needs_nothing = |options: &TaskOptions| node.config.cluster.is_some() && options.needs_nothing();
         // The children of a task or actor without a CPU need a lease. Otherwise they would exceed the node's CPUs and the share of their job.
-        let needs_lease = |core: Arc<CoreWorker>| match core.hosts_actors() {
+        let needs_lease = |core: Arc<CoreWorker>| match core.idle.hosts_actors() {
             true => !matches!(context::cpu(), context::Cpu::Permit),
-            false => !core.has_cpu() && !cell.head.options.as_deref().is_some_and(needs_nothing),
+            false => !core.idle.has_cpu() && !cell.head.options.as_deref().is_some_and(needs_nothing),
         };
         if node.config.cluster.is_some() && CoreWorker::of(node).is_some_and(needs_lease) {
             return false;

@@ -721,7 +721,7 @@ impl<K: Invoke> Task for TaskCell<K> {
         if let Some(cluster) =
             self.cluster().filter(|_| self.head.is_forced() && self.head.kind() == TaskKind::Function)
         {
-            actinic_actors::core_worker::end_task_if_stuck(&cluster, &(self.clone() as _));
+            cluster.host.end_task_if_stuck(&(self.clone() as _));
         }
         // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
         let inflight = self.head.future_or_default().lock().clone();

@@ -26,7 +26,6 @@ use std::{
 use actinic_gcs::{spec::ActorDeath, ActorId, NodeId, ObjectId, PlacementGroupId, ResourceSet, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 
-pub(super) use self::table::ActorClient;
 use self::{
     core::{effect_queue::EffectQueue, ActorCallCore, ActorCallEffect, CallLimits, QueuedCall},
     kept_args::KeptArgs,
@@ -35,8 +34,9 @@ use self::{
 use super::{
     next_work::{self, NextWork},
     poller,
-    user_code::is_node_reader,
-    CoreWorker, NoAnswer,
+    ports::ValueEvents,
+    user_code::{is_node_reader, RunsUserCode},
+    NoAnswer,
 };
 use crate::{
     error::{TaskError, TaskErrorKind},
@@ -54,6 +54,8 @@ use crate::{
     },
     supervision::Exit,
 };
+
+pub use self::table::ActorClient;
 
 /// A callback for an actor's death.
 pub(crate) type OnDeath = Box<dyn FnOnce(Exit) + Send>;
@@ -118,7 +120,7 @@ impl QueuedCall for PendingCall {
     fn try_again(&self, has_started: bool) -> bool {
         let head = self.task.head();
         let again = head.retries() < self.task.max_task_retries() && !head.is_cancelled();
-        if let Some(engine) = self.actor.core.upgrade().and_then(|core| core.engine()).filter(|_| again) {
+        if let Some(engine) = self.actor.client.upgrade().and_then(|client| client.link.engine()).filter(|_| again) {
             engine.observer.on_call_retried(head);
         }
         if again && !has_started && !self.was_lost() {
@@ -146,7 +148,7 @@ pub struct WeakRemoteActor {
     pub(super) wire: WireActor,
     pub(super) object: ObjectId,
     pub(super) owner: ProcessId,
-    core: Weak<CoreWorker>,
+    client: Weak<ActorClient>,
 }
 
 impl WeakRemoteActor {
@@ -155,7 +157,7 @@ impl WeakRemoteActor {
     /// # Errors
     /// If the owner does not answer.
     pub fn upgrade(&self) -> Result<Option<Arc<RemoteActor>>, NoAnswer> {
-        self.core.upgrade().map_or(Ok(None), |core| core.upgrade_actor(self))
+        self.client.upgrade().map_or(Ok(None), |client| client.upgrade_actor(self))
     }
 }
 
@@ -167,7 +169,9 @@ pub struct RemoteActor {
     owner: ProcessId,
     /// The placement group that it was created in, if this process is the owner.
     group: Option<PlacementGroupId>,
-    core: Weak<CoreWorker>,
+    client: Weak<ActorClient>,
+    /// Identifies the runtime without a change of a reference count.
+    port: Weak<dyn ValueEvents>,
     /// Whether any process reads more slowly than this one sends.
     may_be_crowded: Arc<AtomicBool>,
     /// The number of handles in this process. Calls without an answer keep the actor alive, too, but are no handles.
@@ -191,7 +195,8 @@ crate::thread_safe!(RemoteActor {
     object,
     owner,
     group,
-    core,
+    port,
+    client,
     may_be_crowded,
     handles,
     inner,
@@ -208,7 +213,7 @@ impl RemoteActor {
         wire: WireActor,
         (object, owner): (ObjectId, ProcessId),
         group: Option<PlacementGroupId>,
-        core: &Arc<CoreWorker>,
+        client: &Arc<ActorClient>,
     ) -> Arc<Self> {
         let core_of_calls = ActorCallCore::new(CallLimits::of(&wire));
         let inner = Inner { core: core_of_calls, effects: EffectQueue::default() };
@@ -217,8 +222,9 @@ impl RemoteActor {
             object,
             owner,
             group,
-            core: Arc::downgrade(core),
-            may_be_crowded: core.peers.poller().crowded_flag(),
+            client: Arc::downgrade(client),
+            port: client.values.port.clone(),
+            may_be_crowded: client.peers.poller().crowded_flag(),
             handles: AtomicUsize::new(0),
             inner: Mutex::new(inner),
             has_cancelled: AtomicBool::new(false),
@@ -239,7 +245,7 @@ impl RemoteActor {
     #[must_use]
     pub fn downgrade(&self) -> WeakRemoteActor {
         let (wire, object, owner) = (self.wire.clone(), self.object, self.owner);
-        WeakRemoteActor { wire, object, owner, core: self.core.clone() }
+        WeakRemoteActor { wire, object, owner, client: self.client.clone() }
     }
 
     /// A handle was created in this process.
@@ -259,11 +265,11 @@ impl RemoteActor {
     /// Calls `tick` after a period, and repeatedly if that is set, until it returns `false` or the actor is dead.
     pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
         let Some(engine) = self.engine() else { return TimerHandle::ended() };
-        let WeakRemoteActor { wire: WireActor { id, .. }, owner, core, .. } = self.downgrade();
+        let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
         let crash = move |reason: String| {
             tracing::warn!(actor = %id, "{reason}");
-            if let Some(core) = core.upgrade() {
-                core.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
+            if let Some(client) = client.upgrade() {
+                client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
             }
         };
         let target = TimerTarget {
@@ -286,23 +292,23 @@ impl RemoteActor {
         &self.wire
     }
 
-    /// The core worker of this process, while it is connected.
+    /// The client of this process, while it is connected.
     #[must_use]
-    pub fn core(&self) -> Option<Arc<CoreWorker>> {
-        self.core.upgrade()
+    pub fn client(&self) -> Option<Arc<ActorClient>> {
+        self.client.upgrade()
     }
 
     /// The engine of this handle, while it runs.
     #[must_use]
     pub fn engine(&self) -> Option<Arc<Engine>> {
-        self.core()?.engine().filter(|engine| !engine.is_down())
+        self.client()?.link.engine().filter(|engine| !engine.is_down())
     }
 
     /// As [`RemoteActor::engine`], unless that is `engine`. A process can have several.
     #[must_use]
     #[inline]
     pub fn engine_other_than(&self, engine: &Engine) -> Option<Arc<Engine>> {
-        let is_own = engine.config.cluster.as_ref().is_some_and(|port| std::ptr::addr_eq(&**port, self.core.as_ptr()));
+        let is_own = engine.config.cluster.as_ref().is_some_and(|port| std::ptr::addr_eq(&**port, self.port.as_ptr()));
         (!is_own).then(|| self.engine())?
     }
 
@@ -346,7 +352,7 @@ impl RemoteActor {
     }
 
     fn submit(self: &Arc<Self>, call: PendingCall, ready: bool) {
-        if self.core.upgrade().is_none_or(|core| core.is_gone()) {
+        if self.client.upgrade().is_none_or(|client| client.link.is_gone()) {
             return call.task.on_unanswered(super::disconnected());
         }
         let (caller, may_wait, mut call) = (call.caller, !call.is_essential(), Some(call));
@@ -388,7 +394,7 @@ impl RemoteActor {
     /// As [`AnyActor::cycle_through_mailbox`](crate::runtime::actor::AnyActor::cycle_through_mailbox). An actor can run in this
     /// process and call itself through a handle that it has received.
     fn cycle_through_mailbox(&self) -> Option<Vec<String>> {
-        self.core.upgrade()?.engine()?.actors.get(self.id())?.cycle_through_mailbox()
+        self.client.upgrade()?.link.engine()?.actors.get(self.id())?.cycle_through_mailbox()
     }
 
     /// A call of `caller` no longer waits for its arguments: they are available, or it was cancelled.
@@ -403,14 +409,14 @@ impl RemoteActor {
     }
 
     fn wait_for_room(&self, longest: Duration, mut is_accepted: impl FnMut() -> bool) {
-        let Some(node) = self.core.upgrade().and_then(|core| core.engine()) else { return };
+        let Some(node) = self.client.upgrade().and_then(|client| client.link.engine()) else { return };
         poller::step_back();
         blocking::blocked(&node, || {
             self.callers.wait(blocking::deadline_after(longest), || {
-                let Some(core) = self.core.upgrade().filter(|core| !core.is_gone()) else { return true };
+                let Some(client) = self.client.upgrade().filter(|client| !client.link.is_gone()) else { return true };
                 is_accepted() || {
                     // The offer may have sent calls of other threads.
-                    core.peers.poller().flush();
+                    client.peers.poller().flush();
                     false
                 }
             });
@@ -428,8 +434,8 @@ impl RemoteActor {
     /// This process tells the actor to stop. The managing node then no longer restarts it.
     pub fn on_stop(&self) {
         let is_first = !self.is_stopping.swap(true, Ordering::AcqRel);
-        if let Some(core) = self.core.upgrade().filter(|_| is_first) {
-            core.to_manager_of(self.id(), self.owner, ActorRequest::Stopping(self.id()));
+        if let Some(client) = self.client.upgrade().filter(|_| is_first) {
+            client.link.to_manager_of(self.id(), self.owner, ActorRequest::Stopping(self.id()));
         }
     }
 
@@ -448,26 +454,28 @@ impl RemoteActor {
     pub(super) fn cannot_start(self: &Arc<Self>, error: &TaskError) {
         let (actor, reason) = (self.id(), format!("its constructor failed: {error}"));
         self.decide(|core, effects| core.on_kill(&reason, effects));
-        if let Some(core) = self.core.upgrade() {
-            core.actors.on_end_requested(actor, ActorDeath::CreationFailed { message: reason.clone() });
-            core.to_actor_manager(self.managing_node(), ActorRequest::CannotStart { actor, reason });
+        if let Some(client) = self.client.upgrade() {
+            client.on_end_requested(actor, ActorDeath::CreationFailed { message: reason.clone() });
+            client.link.to_actor_manager(self.managing_node(), ActorRequest::CannotStart { actor, reason });
         }
     }
 
     /// Frees the name of the actor, which this process has killed. The managing node also frees it, but a task submitted now could look
     /// up the name before that.
     pub fn free_name(&self) {
-        let Some(core) = self.core.upgrade().filter(|core| self.wire.is_named && !core.is_gone()) else { return };
-        let Some(node) = core.engine() else { return };
-        if let Err(error) = blocking::briefly_blocked(&node, || core.free_name(&node.gcs, self.id())) {
+        let Some(client) = self.client.upgrade().filter(|client| self.wire.is_named && !client.link.is_gone()) else {
+            return;
+        };
+        let Some(node) = client.link.engine() else { return };
+        if let Err(error) = blocking::briefly_blocked(&node, || client.free_name(&node.gcs, self.id())) {
             tracing::info!(actor = self.wire.label, %error, "the name of a killed actor is not free yet");
         }
     }
 
     pub(crate) fn tell_actor_manager_to_end(&self, reason: &str, drain: bool) {
-        if let Some(core) = self.core.upgrade() {
-            core.note_end(self.id(), drain);
-            core.to_manager_of(
+        if let Some(client) = self.client.upgrade() {
+            client.on_end_requested(self.id(), if drain { ActorDeath::OutOfScope } else { ActorDeath::Killed });
+            client.link.to_manager_of(
                 self.id(),
                 self.owner,
                 ActorRequest::End { actor: self.id(), reason: reason.to_owned(), drain },
@@ -477,22 +485,22 @@ impl RemoteActor {
 
     /// Restarts the actor: its state is dropped and built again.
     pub fn restart(&self, reason: &str) {
-        let Some(core) = self.core.upgrade() else { return };
+        let Some(client) = self.client.upgrade() else { return };
         match self.place() {
-            ActorStatus::Alive { process, .. } => core.restart_at(process, self.id(), reason.to_owned()),
-            _ => core.to_manager_of(self.id(), self.owner, ActorRequest::Restart(self.id(), reason.to_owned())),
+            ActorStatus::Alive { process, .. } => client.restart_at(process, self.id(), reason.to_owned()),
+            _ => client.link.to_manager_of(self.id(), self.owner, ActorRequest::Restart(self.id(), reason.to_owned())),
         }
     }
 
     /// Calls `on_death` once the actor is dead for good.
     pub fn on_death(&self, on_death: OnDeath) {
-        let Some(core) = self.core.upgrade() else { return };
-        core.actors.watch(self, on_death);
+        let Some(client) = self.client.upgrade() else { return };
+        client.watch(self, on_death);
         // Checked after the insertion, since the actor's death calls only the callbacks that it finds, and so does a shutdown.
         if let ActorStatus::Dead { exit, .. } = self.place() {
-            core.notify_of_death(self.id(), &exit);
-        } else if core.engine().is_none_or(|node| node.is_down()) {
-            core.actors.drop_watches();
+            client.notify_of_death(self.id(), &exit);
+        } else if client.link.engine().is_none_or(|node| node.is_down()) {
+            client.drop_watches();
         }
     }
 
@@ -568,8 +576,8 @@ impl RemoteActor {
         self.placement.lock().unschedulable = None;
         self.decide(|core, effects| core.on_place(place, effects));
         self.has_status.store(true, Ordering::Release);
-        if let (Some(kept), Some(core)) = (kept, self.core.upgrade()) {
-            core.run_user_code(move |_| drop(kept));
+        if let (Some(kept), Some(client)) = (kept, self.client.upgrade()) {
+            client.run_user_code(move |_| drop(kept));
         }
     }
 
@@ -583,9 +591,9 @@ impl RemoteActor {
         let mut inner = self.inner.lock();
         let (answered, is_next_alone) = (inner.core.on_answer(call), inner.core.is_next_alone());
         self.report_pause(inner);
-        if let Some(core) = is_next_alone.then(|| self.core.upgrade()).flatten() {
+        if let Some(client) = is_next_alone.then(|| self.client.upgrade()).flatten() {
             let actor = self.clone();
-            core.on_worker_thread(move |_| actor.decide(ActorCallCore::send_alone));
+            client.on_worker_thread(move |_| actor.decide(ActorCallCore::send_alone));
         }
         answered
     }
@@ -601,8 +609,8 @@ impl RemoteActor {
     fn report_pause(&self, mut inner: MutexGuard<'_, Inner>) {
         let Some((managing_node, round)) = inner.core.take_pause() else { return };
         drop(inner);
-        if let Some(core) = self.core.upgrade() {
-            core.to_actor_manager(managing_node, ActorRequest::Paused { actor: self.id(), round });
+        if let Some(client) = self.client.upgrade() {
+            client.link.to_actor_manager(managing_node, ActorRequest::Paused { actor: self.id(), round });
         }
     }
 
@@ -636,12 +644,12 @@ impl RemoteActor {
         if !effects.push_with(|effects| event(core, effects)) {
             return;
         }
-        let elsewhere = if is_node_reader() { self.core.upgrade() } else { None };
+        let elsewhere = if is_node_reader() { self.client.upgrade() } else { None };
         match elsewhere {
-            Some(core) => {
+            Some(client) => {
                 drop(inner);
                 let actor = self.clone();
-                core.run_user_code(move |_| actor.carry_out_all(actor.inner.lock()));
+                client.run_user_code(move |_| actor.carry_out_all(actor.inner.lock()));
             }
             None => self.carry_out_all(inner),
         }
@@ -679,8 +687,8 @@ impl RemoteActor {
         if !self.may_be_crowded.load(Ordering::Relaxed) {
             return false;
         }
-        let Some(core) = self.core.upgrade() else { return false };
-        matches!(calls.place(), ActorStatus::Alive { process, .. } if core.peers.is_crowded(*process))
+        let Some(client) = self.client.upgrade() else { return false };
+        matches!(calls.place(), ActorStatus::Alive { process, .. } if client.peers.is_crowded(*process))
     }
 
     /// Sends waiting calls, if the actor's process has room for them.
@@ -695,15 +703,15 @@ impl RemoteActor {
             return;
         }
         let actor = self.clone();
-        match self.core.upgrade() {
-            Some(core) => core.on_worker_thread(move |_| actor.carry_out_all(actor.inner.lock())),
+        match self.client.upgrade() {
+            Some(client) => client.on_worker_thread(move |_| actor.carry_out_all(actor.inner.lock())),
             None => self.carry_out_all(self.inner.lock()),
         }
     }
 
     fn send(self: &Arc<Self>, process: ProcessId, task: &Arc<dyn Task>, at_once: bool) {
-        let sent = match self.core.upgrade() {
-            Some(core) => core.send_call(self, process, task, at_once),
+        let sent = match self.client.upgrade() {
+            Some(client) => client.send_call(self, process, task, at_once),
             None => Err(super::disconnected()),
         };
         match sent {
@@ -725,9 +733,9 @@ impl RemoteActor {
             ActorCallEffect::Send { .. } => {}
             ActorCallEffect::SendFurther => self.send_waiting(),
             ActorCallEffect::AwaitRoom => {
-                let Some(core) = self.core.upgrade() else { return };
+                let Some(client) = self.client.upgrade() else { return };
                 let actor = self.clone();
-                core.peers.spawn(async move {
+                client.peers.spawn(async move {
                     tokio::time::sleep(CROWDED_PAUSE).await;
                     actor.send_waiting();
                 });
@@ -750,9 +758,9 @@ impl RemoteActor {
                 call.task.on_unanswered(error.into());
             }
             ActorCallEffect::AwaitAnswers => {
-                let Some(core) = self.core.upgrade() else { return };
-                let (actor, delivery) = (Arc::downgrade(self), core.link.delivery());
-                core.peers.spawn(async move {
+                let Some(client) = self.client.upgrade() else { return };
+                let (actor, delivery) = (Arc::downgrade(self), client.link.delivery());
+                client.peers.spawn(async move {
                     delivery.await;
                     if let Some(actor) = actor.upgrade() {
                         actor.decide(|core, effects| core.on_answers_overdue(effects));
@@ -777,10 +785,10 @@ fn held(caller: Option<TaskId>) -> Option<TaskId> {
     caller.filter(|caller| !context::runs_caller(*caller))
 }
 
-impl CoreWorker {
+impl ActorClient {
     /// The actors of other processes for which this one has timers, with their owners, from the id `first` on.
     pub(super) fn timed_from(&self, first: ActorId) -> impl Iterator<Item = (ActorId, ProcessId)> + use<> {
-        let engine = self.engine();
+        let engine = self.link.engine();
         let from = move |id| engine.as_ref()?.actors.timers.remote_from(id);
         std::iter::successors(from(first), move |(last, _)| from(ActorId(last.0.checked_add(1)?)))
     }
@@ -798,8 +806,8 @@ impl CoreWorker {
 
     /// Runs the callbacks for an actor's death on worker threads. Without an engine they are dropped.
     pub(super) fn notify_of_death(&self, actor: ActorId, exit: &Exit) {
-        let callbacks = self.actors.on_dead(actor);
-        let Some(node) = self.engine() else { return };
+        let callbacks = self.on_dead(actor);
+        let Some(node) = self.link.engine() else { return };
         for on_death in callbacks {
             let exit = exit.clone();
             node.call_program("on_death", move |_| on_death(exit));
@@ -809,10 +817,10 @@ impl CoreWorker {
 
 impl Drop for RemoteActor {
     fn drop(&mut self) {
-        let Some(core) = self.core.upgrade() else { return };
-        core.actor_dropped(self);
+        let Some(client) = self.client.upgrade() else { return };
+        client.actor_dropped(self);
         if let Some(kept) = self.kept.get_mut().take() {
-            core.run_user_code(move |_| drop(kept));
+            client.run_user_code(move |_| drop(kept));
         }
     }
 }

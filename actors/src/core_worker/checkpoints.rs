@@ -11,7 +11,11 @@ use std::{sync::Arc, time::Duration};
 use actinic_gcs::{ActorId, NodeId, ObjectId};
 use bytes::Bytes;
 
-use super::{actors::KeptRefs, CoreWorker};
+use super::{
+    actor_client::ActorClient,
+    actors::{host::ActorHost, KeptRefs},
+    user_code::RunsUserCode,
+};
 use crate::{
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
@@ -49,23 +53,23 @@ fn ids(value: &WireValue) -> Vec<ObjectId> {
     value.refs.iter().map(|wire| wire.id).collect()
 }
 
-impl CoreWorker {
+impl ActorHost {
     /// See [`ClusterPort::export_checkpoint`](crate::runtime::cluster_port::ClusterPort::export_checkpoint).
-    pub(super) fn export_checkpoint(self: &Arc<Self>, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
-        if let Some(engine) = self.engine().filter(|_| self.hosted.is_ahead(actor)) {
+    pub(super) fn export_checkpoint(&self, actor: ActorId, state: &Parts) -> Result<Bytes, String> {
+        if let Some(engine) = self.link.engine().filter(|_| self.hosted.is_ahead(actor)) {
             blocking::blocked(&engine, || shutdown::wait_until(None, || !self.hosted.is_ahead(actor)));
         }
         let owner = self.hosted.owner_of(actor).ok_or("it has ended")?;
         let values = (0..).zip(state.refs.iter()).filter_map(|(index, inner)| Some((index, own_value(inner)?)));
         let values = values.collect();
         let refs = Parts { meta: Bytes::new(), buffers: Vec::new(), refs: state.refs.clone() };
-        let refs = self.export(owner, |exporter| exporter.value(WireForm::Inline(refs)));
+        let refs = self.values.export(owner, |exporter| exporter.value(WireForm::Inline(refs)));
         let refs = refs.map_err(|error| error.to_string())?;
         let keeper = (!refs.refs.is_empty() && !owner.is_manager()).then_some(owner);
         let header = CheckpointHeader { keeper, refs, values };
         let checkpoint = header.encode(&state.meta, &state.buffers);
         if keeper.is_none() || checkpoint.len() > STATE_BYTES_MAX {
-            self.not_gone_out(owner, &ids(&header.refs));
+            self.values.not_gone_out(owner, &ids(&header.refs));
         }
         if checkpoint.len() > STATE_BYTES_MAX {
             return Err(format!("its {} bytes exceed the limit of {STATE_BYTES_MAX} on a cluster", checkpoint.len()));
@@ -73,22 +77,22 @@ impl CoreWorker {
         Ok(checkpoint)
     }
 
-    pub(super) fn discard_checkpoint(self: &Arc<Self>, checkpoint: &Bytes) {
+    pub(super) fn discard_checkpoint(&self, checkpoint: &Bytes) {
         if let Some(CheckpointHeader { keeper: Some(keeper), refs, .. }) = CheckpointHeader::of(checkpoint) {
-            self.not_gone_out(keeper, &ids(&refs));
+            self.values.not_gone_out(keeper, &ids(&refs));
         }
     }
 
     /// A hosted actor has saved a checkpoint, or has logged a call.
-    pub(super) fn hosted_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
+    pub(super) fn on_checkpoint(&self, actor: ActorId, calls: u64, update: StateUpdate) {
         let (answers, updates) = (self.hosted.on_checkpoint(actor, calls, &update), vec![update]);
         match (self.hosted.lease_of(actor), &updates[0]) {
             (Some((managing_node, lease)), _) => {
                 let request = ActorRequest::Checkpoint { actor, lease, calls, updates, answers };
-                self.to_actor_manager(managing_node, request);
+                self.link.to_actor_manager(managing_node, request);
             }
             (None, StateUpdate::Checkpoint(unsent)) => {
-                self.engine().and_then(|node| Self::of(&node)).iter().for_each(|core| core.discard_checkpoint(unsent));
+                self.discard_checkpoint(unsent);
             }
             (None, StateUpdate::Call { .. }) => {}
         }
@@ -98,76 +102,80 @@ impl CoreWorker {
     ///
     /// # Errors
     /// If it is damaged.
-    pub fn import_checkpoint(self: &Arc<Self>, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
+    pub fn import_checkpoint(&self, managing_node: NodeId, checkpoint: &Bytes) -> Result<Parts, TaskError> {
         let damaged = || TaskErrorKind::codec("a checkpoint", CheckpointHeader::defect(checkpoint));
         let (state, values) = CheckpointHeader::decode(checkpoint).ok_or_else(damaged)?;
         let (objects, from) = (ids(&state), ProcessId::manager(managing_node));
-        let WireForm::Inline(state) = self.import(from, state) else { return Err(damaged()) };
-        self.take_over(managing_node, &objects);
+        let WireForm::Inline(state) = self.values.import(from, state) else { return Err(damaged()) };
+        self.values.take_over(managing_node, &objects);
         for (index, value) in values {
             if let Some(borrowed) = state.refs.get(index as usize).and_then(|inner| inner.downcast_ref::<BorrowedRef>())
             {
-                borrowed.restore(self.import(from, value));
+                borrowed.restore(self.values.import(from, value));
             }
         }
         Ok(state)
     }
 
-    /// This process is the keeper of a checkpoint's references.
-    pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
-        let refs = self.import(host, refs);
-        // Counted for the manager, since a later host can register only for an object that is shared.
-        let shared = self.export(ProcessId::manager(self.me().node), |exporter| exporter.value(refs.clone()));
-        let refs = KeptRefs::of(self, shared.as_ref().map(ids).unwrap_or_default(), Arc::new(refs));
-        let unneeded = if is_current { self.actors.keep_refs(actor, refs) } else { Some(refs) };
-        self.run_user_code(move |_| drop(unneeded));
-    }
-
-    /// Releases the references of a move, once the new host has had time to register with the owners.
-    pub(super) fn release_refs(self: &Arc<Self>, actor: ActorId) {
-        let Some(refs) = self.actors.take_refs(actor) else { return };
-        let (core, delivery) = (Arc::downgrade(self), self.link.delivery());
-        self.peers.spawn(async move {
-            delivery.await;
-            if let Some(core) = core.upgrade() {
-                core.on_worker_thread(move |_| drop(refs));
-            }
-        });
-    }
-
     /// Saves the state of a hosted actor that is about to move.
     pub(super) fn save_for_move(self: &Arc<Self>, actor: ActorId, round: u32) {
-        self.on_worker_thread(move |core| {
-            let Some(node) = core.engine() else { return };
+        self.on_worker_thread(move |host| {
+            let Some(node) = host.link.engine() else { return };
             let (Some(cell), Some(save), Some((managing_node, _))) =
-                (node.actors.get(actor), core.hosted.saver_of(actor), core.hosted.lease_of(actor))
+                (node.actors.get(actor), host.hosted.saver_of(actor), host.hosted.lease_of(actor))
             else {
                 return;
             };
             let timers = cell.timers_of_life();
             timers.iter().for_each(|timer| timer.pause(round));
             // Without this wait, the calls of the next host could overtake those of this one.
-            let is_quiet = || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !core.has_calls();
+            let is_quiet =
+                || !timers.iter().any(TimerHandle::is_ticking) && cell.load() == (0, 0) && !host.actors.has_any_calls();
             if !is_quiet() {
                 blocking::blocked(&node, || shutdown::wait_until(blocking::deadline_after(OWN_CALLS_MAX), is_quiet));
             }
-            let state = match core.timers_for(actor).is_some() {
+            let state = match host.actors.timers_for(actor).is_some() {
                 true => Err("its process has set timers for it, which end with that process".to_owned()),
-                false => save(cell).and_then(|state| core.export_checkpoint(actor, &state)),
+                false => save(cell).and_then(|state| host.export_checkpoint(actor, &state)),
             };
             if state.is_err() {
                 timers.iter().for_each(|timer| timer.resume(round));
             }
-            core.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
+            host.link.to_actor_manager(managing_node, ActorRequest::StateSaved { actor, round, state });
         });
     }
 
     /// The manager has refused the saved state, so the actor continues here.
     pub(super) fn stay(self: &Arc<Self>, actor: ActorId, round: u32) {
         // The last reference to a timer drops its callback, which is user code.
-        self.on_worker_thread(move |core| {
-            let cell = core.engine().and_then(|node| node.actors.get(actor));
+        self.on_worker_thread(move |host| {
+            let cell = host.link.engine().and_then(|node| node.actors.get(actor));
             cell.iter().flat_map(|cell| cell.timers_of_life()).for_each(|timer| timer.resume(round));
+        });
+    }
+}
+
+impl ActorClient {
+    /// This process is the keeper of a checkpoint's references.
+    pub(super) fn keep_refs(self: &Arc<Self>, actor: ActorId, host: ProcessId, refs: WireValue, is_current: bool) {
+        let refs = self.values.import(host, refs);
+        // Counted for the manager, since a later host can register only for an object that is shared.
+        let shared =
+            self.values.export(ProcessId::manager(self.link.me().node), |exporter| exporter.value(refs.clone()));
+        let refs = KeptRefs::of(self, shared.as_ref().map(ids).unwrap_or_default(), Arc::new(refs));
+        let unneeded = if is_current { self.replace_refs(actor, refs) } else { Some(refs) };
+        self.run_user_code(move |_| drop(unneeded));
+    }
+
+    /// Releases the references of a move, once the new host has had time to register with the owners.
+    pub(super) fn release_refs(self: &Arc<Self>, actor: ActorId) {
+        let Some(refs) = self.take_refs(actor) else { return };
+        let (client, delivery) = (Arc::downgrade(self), self.link.delivery());
+        self.peers.spawn(async move {
+            delivery.await;
+            if let Some(client) = client.upgrade() {
+                client.on_worker_thread(move |_| drop(refs));
+            }
         });
     }
 }

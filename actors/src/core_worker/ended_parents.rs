@@ -14,7 +14,7 @@ use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::CoreWorker;
+use super::{lineage::Lineage, node_link::NodeLink, peer_connections::PeerConnections, user_code::RunsUserCode};
 use crate::{
     protocol::{CancelMode, ProcessId, WorkerToWorker},
     recent::Recent,
@@ -73,16 +73,29 @@ impl EndedParents {
     }
 }
 
-impl CoreWorker {
+/// Passes cancels to the children of ended tasks.
+pub struct ChildCancels {
+    pub(super) peers: Arc<PeerConnections>,
+    pub(super) lineage: Arc<Lineage>,
+    pub(super) ended_parents: EndedParents,
+}
+
+impl RunsUserCode for ChildCancels {
+    fn link(&self) -> &NodeLink {
+        &self.peers.link
+    }
+}
+
+impl ChildCancels {
     /// A task of `owner` is done here: call this before the owner is told.
-    pub(super) fn remember_children(self: &Arc<Self>, task: &Weak<dyn Task>, owner: ProcessId) {
+    pub(super) fn remember_children(&self, task: &Weak<dyn Task>, owner: ProcessId) {
         let Some(task) = task.upgrade() else { return };
         let (id, Some(children)) = (task.head().id, task.head().children()) else { return };
         self.keep_children(id, children, &[owner]);
     }
 
     /// The owner of these tasks is lost. The owner of their parents is unknown here, so all peers are notified.
-    pub(super) fn remember_orphans(self: &Arc<Self>, orphans: &[Arc<dyn Task>]) {
+    pub(super) fn remember_orphans(&self, orphans: &[Arc<dyn Task>]) {
         let mut by_parent: BTreeMap<TaskId, Children> = BTreeMap::new();
         for head in orphans.iter().map(|task| task.head()).filter(|head| head.state() == TaskState::Running) {
             by_parent.entry(head.parent).or_default().add(head.live());
@@ -94,20 +107,20 @@ impl CoreWorker {
         }
     }
 
-    fn keep_children(self: &Arc<Self>, id: TaskId, children: &Children, notified: &[ProcessId]) {
+    fn keep_children(&self, id: TaskId, children: &Children, notified: &[ProcessId]) {
         if children.of(id).iter().all(|child| child.head().state() == TaskState::Done) {
             return;
         }
         self.ended_parents.add_children(id, children.take());
         for process in notified {
-            let _ = self.to_process_soon(*process, &WorkerToWorker::HasChildren(id), false);
+            let _ = self.peers.send_soon(*process, &WorkerToWorker::HasChildren(id), false);
         }
     }
 
     pub(super) fn on_has_children(self: &Arc<Self>, task: TaskId, worker: ProcessId) {
         self.remember_worker(task, worker);
         if self.ended_parents.is_forced(task) {
-            self.run_user_code(move |core| core.cancel_children_of(task));
+            self.run_user_code(move |children| children.cancel_children_of(task));
         }
     }
 
@@ -117,18 +130,18 @@ impl CoreWorker {
     }
 
     /// Cancels the children of all attempts that have ended of a task of this process.
-    pub fn cancel_children_of(self: &Arc<Self>, task: TaskId) {
+    pub fn cancel_children_of(&self, task: TaskId) {
         for worker in self.ended_parents.take_workers(task) {
-            self.cancel_lineage(task);
-            self.cancel_inherited_from(task);
+            self.lineage.cancel_lineage(task);
+            self.lineage.cancel_inherited_from(task);
             let cancel =
                 if self.ended_parents.is_forced(task) { WorkerToWorker::ForceCancel } else { WorkerToWorker::Cancel };
-            let _ = self.to_process(worker, &cancel(task));
+            let _ = self.peers.send(worker, &cancel(task));
         }
     }
 
     /// Cancels the children of a task that has ended here.
-    pub(super) fn cancel_children_here(self: &Arc<Self>, owner: ProcessId, task: TaskId, mode: CancelMode) {
+    pub(super) fn cancel_children_here(&self, owner: ProcessId, task: TaskId, mode: CancelMode) {
         let Some(children) = self.ended_parents.children.lock().remove(&task) else { return };
         cancel::cancel_children_as(&children, task, mode);
         if mode != CancelMode::Force {

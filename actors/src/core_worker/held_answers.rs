@@ -6,12 +6,10 @@
 
 pub mod core;
 
-use std::sync::Arc;
-
 use actinic_gcs::{ActorId, TaskId};
 use bytes::Bytes;
 
-use super::{task_replies::ReplyTo, CoreWorker};
+use super::{task_replies::ReplyTo, task_runner::TaskRunner};
 use crate::{
     error::TaskErrorKind,
     net::frame::decode,
@@ -89,22 +87,22 @@ impl Answer {
     }
 }
 
-impl CoreWorker {
-    pub(super) fn send_answer(self: &Arc<Self>, answer: Answer) {
+impl TaskRunner {
+    pub(super) fn send_answer(&self, answer: Answer) {
         let Answer { caller, actor, call, outcomes, at_once, .. } = answer;
         if self.hosted.is_abandoned(actor) {
             // The actor restarts from a state that may lack the call, and the caller repeats it there.
-            return self.take_back(caller, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
+            return self.values.take_back(caller, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
         }
         let frame = WorkerToWorker::Answer { actor, task: call, outcomes };
-        if let Err(error) = self.to_process_soon(caller, &frame, at_once) {
+        if let Err(error) = self.peers.send_soon(caller, &frame, at_once) {
             let outcomes = vec![Err(super::serialize::not_sent("a call", error))];
-            let _ = self.to_process(caller, &WorkerToWorker::Answer { actor, task: call, outcomes });
+            let _ = self.peers.send(caller, &WorkerToWorker::Answer { actor, task: call, outcomes });
         }
     }
 
     /// A call of a hosted actor has ended. If a checkpoint with this number is taken now, the answer waits for it.
-    pub fn hosted_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
+    pub(super) fn on_call_ended(&self, actor: ActorId, call: TaskId, checkpoint: Option<u64>) {
         if let Some(answer) = checkpoint.and_then(|_| self.answer_for_lost_reply(actor, call)) {
             self.hosted.on_deferred(actor, answer);
         }
@@ -120,22 +118,17 @@ impl CoreWorker {
     }
 
     /// The managing node has a checkpoint of a hosted actor, or there is none with this number.
-    pub fn hosted_checkpoint_done(&self, actor: ActorId, checkpoint: u64) {
+    pub(super) fn on_checkpoint_done(&self, actor: ActorId, checkpoint: u64) {
         self.send_answers(self.hosted.on_saved(actor, checkpoint));
     }
 
     pub(super) fn send_answers(&self, answers: impl IntoIterator<Item = Answer>) {
-        let mut answers = answers.into_iter().peekable();
-        if answers.peek().is_none() {
-            return;
-        }
-        let Some(core) = self.engine().and_then(|node| Self::of(&node)) else { return };
-        answers.for_each(|answer| core.send_answer(answer));
+        answers.into_iter().for_each(|answer| self.send_answer(answer));
     }
 
     /// A caller repeats a call after it has lost the connection to a host of the actor. Returns false if the state does not contain the
     /// call, so that it must run. Otherwise the caller gets the results of the first run, now or when it ends.
-    pub(super) fn repeat_answer(self: &Arc<Self>, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
+    pub(super) fn repeat_answer(&self, caller: ProcessId, actor: ActorId, call: TaskId) -> bool {
         // A call runs first and is held later. It may pass from one to the other between these two checks.
         let running = self.receiver.task(call, ReplyTo::Call(actor));
         if let Some(streaming) = running.as_ref().filter(|call| call.stream().is_some()) {

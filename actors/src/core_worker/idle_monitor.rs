@@ -9,7 +9,7 @@
 //!
 //! Two steps come first, since each further worker is a process:
 //!
-//! - The worker runs ordinary tasks that it has submitted itself and that no other worker has ([`CoreWorker::help`]).
+//! - The worker runs ordinary tasks that it has submitted itself and that no other worker has ([`IdleMonitor::help`]).
 //! - If all tasks wait at an `await`, it tells their owner, which can send more
 //!   ([`waiting`](super::task_submitter::core::waiting)).
 //!
@@ -23,11 +23,24 @@ use std::{
     time::Duration,
 };
 
-use super::actors::Departure;
-use super::{task_submitter::WORK_TICK, CoreWorker, LeaseId, ProcessId, WorkerToNode, WorkerToWorker};
-use crate::runtime::{
-    engine::Engine,
-    task::{Grant, TaskState},
+use super::{
+    actor_client::ActorClient,
+    actors::Departure,
+    node_link::NodeLink,
+    peer_connections::PeerConnections,
+    placement_groups::PlacementGroups,
+    serialize::Values,
+    task_runner::TaskRunner,
+    task_submitter::{TaskSubmitter, WORK_TICK},
+};
+use crate::{
+    protocol::{LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
+    runtime::{
+        cancel,
+        engine::Engine,
+        task::{Grant, TaskState},
+        task_registry,
+    },
 };
 
 /// Interval between the checks of a worker at rest. A request for a tick ends it early.
@@ -237,13 +250,24 @@ pub(super) fn all_wait(engine: &Engine) -> bool {
         && !run_queue.has_turns()
 }
 
-impl CoreWorker {
+/// Decides whether this worker lends its CPU, and whether it may exit.
+pub struct IdleMonitor {
+    pub(super) link: Arc<NodeLink>,
+    pub(super) peers: Arc<PeerConnections>,
+    pub(super) values: Arc<Values>,
+    pub(super) groups: Arc<PlacementGroups>,
+    pub(super) submitter: Arc<TaskSubmitter>,
+    pub(super) actors: Arc<ActorClient>,
+    pub(super) runner: Arc<TaskRunner>,
+}
+
+impl IdleMonitor {
     /// If all received tasks wait, starts one that this worker has submitted itself. Returns whether it did.
     ///
     /// The task runs under the worker's lease and takes no CPU permit. So a received task that continues meanwhile does not wait for
     /// it.
     pub(super) fn help(&self, node: &Arc<Engine>) -> bool {
-        if !self.submitter.has_queued_plain() || !self.receiver.has_free_cpu(node) {
+        if !self.submitter.has_queued_plain() || !self.runner.receiver.has_free_cpu(node) {
             return false;
         }
         let Some(task) = self.submitter.help() else { return false };
@@ -259,44 +283,37 @@ impl CoreWorker {
     /// Whether this worker hosts actors. Its lease then has no CPU for tasks.
     #[must_use]
     pub fn hosts_actors(&self) -> bool {
-        self.receiver.is_for_actor()
+        self.runner.receiver.is_for_actor()
     }
 
     /// Whether the latest lease of this worker is for tasks with a CPU that no other job claims.
     #[must_use]
     pub fn has_cpu(&self) -> bool {
-        self.receiver.has_cpu()
+        self.runner.receiver.has_cpu()
     }
 
     /// A thread is about to sleep until an object is ready.
     pub(super) fn lend_cpu_to_children(&self) {
-        if self.is_driver || !self.submitter.needs_other_workers() {
+        if self.link.is_driver || !self.submitter.needs_other_workers() {
             return;
         }
-        if let Some(engine) = self.engine() {
-            self.receiver.on_blocked_for_children(&engine, |change| self.to_node(change));
+        if let Some(engine) = self.link.engine() {
+            self.runner.receiver.on_blocked_for_children(&engine, |change| self.link.send(change));
         }
     }
 
     /// Whether other processes need something that this one owns or has lent.
     pub(super) fn is_owner(&self) -> bool {
-        self.references.is_needed() || !self.groups.is_empty()
-    }
-
-    /// Whether any call of this process to an actor or an entity has no answer.
-    pub(super) fn has_calls(&self) -> bool {
-        let calls_entities =
-            |node: Arc<Engine>| node.actors.port.services.get().is_some_and(|services| services.has_entity_calls());
-        self.actors.has_calls() || self.engine().is_some_and(calls_entities)
+        self.values.references.is_needed() || !self.groups.is_empty()
     }
 
     /// Whether this process must not exit although it is idle: it owns or has lent objects that other processes can reach, it owns
     /// a placement group, it has timers, or it waits for tasks that it has submitted.
     pub(super) fn is_needed(&self) -> bool {
-        if self.is_owner() || self.has_timers() || self.has_calls() {
+        if self.is_owner() || self.actors.has_timers() || self.actors.has_any_calls() {
             return true;
         }
-        let Some(node) = self.engine() else { return false };
+        let Some(node) = self.link.engine() else { return false };
         crate::runtime::task_registry::snapshot(node.tag).iter().any(|task| task.head().state() != TaskState::Done)
     }
 
@@ -306,7 +323,7 @@ impl CoreWorker {
         if !retired {
             return !self.peers.poller().has_unsent() && !self.is_needed();
         }
-        let process = self.retired_process(self.hosted.on_exit_asked());
+        let process = self.retired_process(self.runner.hosted.on_exit_asked());
         if !self.report_if_vacated(&process) {
             // The next question comes only after a second, so the regular checks continue until then.
             self.submitter.wake();
@@ -315,18 +332,18 @@ impl CoreWorker {
     }
 
     fn retired_process(&self, questions: u32) -> RetiredProcess {
-        let (runs_task, runs_call) = self.receiver.is_serving();
-        let departure = self.hosted.departure();
+        let (runs_task, runs_call) = self.runner.receiver.is_serving();
+        let departure = self.runner.hosted.departure();
         RetiredProcess {
-            has_due_calls: departure == Some(Departure::Ended) && self.has_calls(),
+            has_due_calls: departure == Some(Departure::Ended) && self.actors.has_any_calls(),
             is_owner: self.is_owner(),
             has_unsent: self.peers.poller().has_unsent(),
             uses_workers: self.submitter.uses_workers(),
-            is_for_actor: self.receiver.is_for_actor() && departure != Some(Departure::Moved),
-            uses_actors: self.has_timers() || self.has_calls(),
+            is_for_actor: self.runner.receiver.is_for_actor() && departure != Some(Departure::Moved),
+            uses_actors: self.actors.has_timers() || self.actors.has_any_calls(),
             runs_task,
             runs_call,
-            has_state: self.hosted.has_any_state(),
+            has_state: self.runner.hosted.has_any_state(),
             questions,
         }
     }
@@ -335,36 +352,48 @@ impl CoreWorker {
     fn report_if_vacated(&self, process: &RetiredProcess) -> bool {
         // In the order in which a state passes through them.
         let builds_or_drops =
-            !self.hosted.is_empty() || self.engine().is_some_and(|node| node.actors.port.has_side_work());
+            !self.runner.hosted.is_empty() || self.link.engine().is_some_and(|node| node.actors.port.has_side_work());
         let has_vacated = process.has_vacated(builds_or_drops);
         if has_vacated {
-            self.hosted.on_vacated();
-            self.to_node(&WorkerToNode::Vacated);
+            self.runner.hosted.on_vacated();
+            self.link.send(&WorkerToNode::Vacated);
         }
         has_vacated
     }
 
     /// Checks whether all received tasks and actors wait, and tells the node and their owner about a change. Returns the time
     /// until the next check, if there is one.
-    pub(super) fn check_blocked(self: &Arc<Self>, node: &Arc<Engine>) -> Option<Duration> {
+    pub(super) fn check_blocked(&self, node: &Arc<Engine>) -> Option<Duration> {
         // For tasks that have become ready while all threads slept.
         self.help(node);
         let can_take_more = !self.submitter.has_queued_plain();
-        let starts_or_ends = self.hosted.is_starting_any() || node.actors.drops_with_cpus.load(Ordering::SeqCst) > 0;
-        let checked = self.receiver.check_blocked(starts_or_ends, can_take_more, node, |change| self.to_node(change));
+        let starts_or_ends =
+            self.runner.hosted.is_starting_any() || node.actors.drops_with_cpus.load(Ordering::SeqCst) > 0;
+        let checked =
+            self.runner.receiver.check_blocked(starts_or_ends, can_take_more, node, |change| self.link.send(change));
         if checked.is_idle {
-            self.carry_out(self.submitter.on_parents_ended());
+            self.submitter.carry_out(self.submitter.on_parents_ended());
         }
         if let Some((owner, lease)) = checked.long_loan {
-            let _ = self.to_process(owner, &WorkerToWorker::LongLoan(lease));
+            let _ = self.peers.send(owner, &WorkerToWorker::LongLoan(lease));
         }
         if let Some((owner, lease, count)) = checked.for_owner {
             // Without this message, the owner only sends fewer tasks.
-            let _ = self.to_process(owner, &WorkerToWorker::WaitingTasks { lease, count });
+            let _ = self.peers.send(owner, &WorkerToWorker::WaitingTasks { lease, count });
         }
-        let retired = self.hosted.questions_while_vacating().map(|questions| self.retired_process(questions));
+        let retired = self.runner.hosted.questions_while_vacating().map(|questions| self.retired_process(questions));
         let is_vacating = retired.is_some_and(|process| !self.report_if_vacated(&process));
         (checked.runs || is_vacating).then_some(if checked.is_at_rest { REST_TICK } else { WORK_TICK })
+    }
+
+    /// The tasks of a lease must end. Objects and children of earlier tasks must not be lost with this worker.
+    pub(super) fn revoked(&self, lease: LeaseId) {
+        let tasks = self.runner.receiver.tasks_under(lease);
+        if self.is_owner() || self.link.engine().is_some_and(|node| task_registry::has_work_beside(node.tag, &tasks)) {
+            tasks.iter().for_each(|task| _ = cancel::cancel(task));
+        } else if !tasks.is_empty() {
+            self.link.send(&WorkerToNode::Expendable(lease));
+        }
     }
 }
 

@@ -48,7 +48,6 @@ use actinic_gcs::{NodeId, ObjectId, TaskId};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-pub(super) use self::recomputation::first_run_of;
 use self::{
     calls::RepeatableCall,
     core::{Effects, LineageCore, LineageEffect},
@@ -57,7 +56,10 @@ use self::{
     recipe::{Draft, Recipe},
     recomputation::Recomputation,
 };
-use super::{disconnected, CoreWorker, ObjectClient};
+use super::{
+    disconnected, node_link::NodeLink, peer_connections::PeerConnections, placement_groups::PlacementGroups,
+    ports::Reruns, queries::Queries, serialize::Values, user_code::RunsUserCode, ObjectClient,
+};
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{Locator, ProcessId, StoredId, WireValue, WorkerToWorker},
@@ -67,6 +69,8 @@ use crate::{
         RemoteObject, WireForm,
     },
 };
+
+pub(super) use self::recomputation::first_run_of;
 
 /// Default size limit of all recipes of a process, with the large arguments that they keep.
 pub const LINEAGE_BYTES_MAX: u64 = 1 << 30;
@@ -111,6 +115,12 @@ type Failure = Box<dyn FnOnce()>;
 
 /// The lineage of this process's objects.
 pub struct Lineage {
+    link: Arc<NodeLink>,
+    peers: Arc<PeerConnections>,
+    values: Arc<Values>,
+    queries: Arc<Queries>,
+    groups: Arc<PlacementGroups>,
+    port: Weak<dyn Reruns>,
     state: Mutex<State>,
     requested: Mutex<BTreeMap<StoredId, Requested>>,
     orphans: Orphans,
@@ -123,12 +133,29 @@ pub struct Lineage {
     has_had_loss: AtomicBool,
 }
 
+impl RunsUserCode for Lineage {
+    fn link(&self) -> &NodeLink {
+        &self.link
+    }
+}
+
 impl Lineage {
-    pub(super) fn new(bytes_max: u64) -> Arc<Self> {
-        let (core, results) = (LineageCore::new(bytes_max), Results::default());
+    pub(super) fn new(
+        values: Arc<Values>,
+        queries: Arc<Queries>,
+        groups: Arc<PlacementGroups>,
+        port: Weak<dyn Reruns>,
+    ) -> Arc<Self> {
+        let (core, results) = (LineageCore::new(LINEAGE_BYTES_MAX), Results::default());
         let state = Mutex::new(State { core, results, waiting: BTreeMap::new(), reruns: BTreeMap::new() });
         Arc::new(Self {
             state,
+            link: values.link.clone(),
+            peers: values.peers.clone(),
+            values,
+            queries,
+            groups,
+            port,
             requested: Mutex::default(),
             orphans: Orphans::default(),
             inheritance: Inheritance::default(),
@@ -169,7 +196,7 @@ impl State {
     /// Counts an existing result until it is freed.
     fn count(&mut self, lineage: &Arc<Lineage>, result: &Arc<RemoteObject>, task: &dyn Task) {
         let object = result.locator().object;
-        if result.keep_until_freed(|| Box::new(CountedResult { lineage: lineage.clone(), object })) {
+        if result.keep_until_freed(|| Box::new(CountedResult { lineage: Arc::downgrade(lineage), object })) {
             self.core.on_stored(object.task);
             let is_on_demand = task.stream().is_some() || task.head().kind() != TaskKind::Function;
             let existing = Existing { object: Arc::downgrade(result), task: task.head().function(), is_on_demand };
@@ -205,13 +232,13 @@ impl State {
 
 /// Counts a result. It is dropped with the result.
 struct CountedResult {
-    lineage: Arc<Lineage>,
+    lineage: Weak<Lineage>,
     object: ObjectId,
 }
 
 impl Drop for CountedResult {
     fn drop(&mut self) {
-        self.lineage.on_released(self.object);
+        self.lineage.upgrade().inspect(|lineage| lineage.on_released(self.object));
     }
 }
 
@@ -248,32 +275,32 @@ impl Finder<'_> {
     }
 }
 
-impl CoreWorker {
+impl Lineage {
     /// The size of what this process keeps to compute lost objects again, in bytes.
     #[must_use]
-    pub fn lineage_bytes(&self) -> u64 {
-        self.objects.lineage.state.lock().core.bytes()
+    pub fn bytes(&self) -> u64 {
+        self.state.lock().core.bytes()
     }
 
     /// Sets the size limit of all recipes of this process, with the large arguments that they keep.
-    pub fn limit_lineage(self: &Arc<Self>, bytes_max: u64) {
-        self.objects.lineage.is_off.store(bytes_max == 0, Ordering::Relaxed);
+    pub fn set_limit(self: &Arc<Self>, bytes_max: u64) {
+        self.is_off.store(bytes_max == 0, Ordering::Relaxed);
         self.with_lineage(|state, _, effects| state.core.on_limit(bytes_max, effects));
     }
 
-    /// The results of a task have arrived. Returns whether [`CoreWorker::encode_recipe`] must follow.
+    /// The results of a task have arrived. Returns whether [`Lineage::encode_recipe`] must follow.
     pub(super) fn enter_lineage(
         self: &Arc<Self>,
         task: &dyn Task,
         outcomes: &[Result<WireForm, TaskError>],
         new_refs: &NewRefs,
     ) -> bool {
-        if self.objects.lineage.is_off.load(Ordering::Relaxed) {
+        if self.is_off.load(Ordering::Relaxed) {
             return false;
         }
         let head = task.head();
         let is_origin = self.enter_origin(head, outcomes, new_refs);
-        let results = results_of(self.me(), outcomes);
+        let results = results_of(self.link.me(), outcomes);
         // A recomputation keeps its arguments from the start, and is entered already.
         if head.keeps_args() || (results.is_empty() && !is_origin) {
             return false;
@@ -285,21 +312,19 @@ impl CoreWorker {
         needs_recipe
     }
 
-    /// As [`CoreWorker::enter_lineage`], for an item of a stream.
+    /// As [`Lineage::enter_lineage`], for an item of a stream.
     pub(super) fn enter_item(self: &Arc<Self>, task: &dyn Task, item: &WireForm) -> bool {
         let WireForm::Remote(item) = item else { return false };
-        let is_entered =
-            item.is_held() && !task.head().keeps_args() && !self.objects.lineage.is_off.load(Ordering::Relaxed);
-        is_entered
-            && self.enter_results(task, &[item])
-            && self.objects.lineage.state.lock().core.awaits_recipe(task.head().id)
+        let is_entered = item.is_held() && !task.head().keeps_args() && !self.is_off.load(Ordering::Relaxed);
+        is_entered && self.enter_results(task, &[item]) && self.state.lock().core.awaits_recipe(task.head().id)
     }
 
     /// Returns whether the task can run again.
     fn enter_results(self: &Arc<Self>, task: &dyn Task, results: &[&Arc<RemoteObject>]) -> bool {
-        self.objects.lineage.enter(task, results);
+        self.enter(task, results);
         let head = task.head();
-        let has_retries = |actor| task.max_task_retries() > 0 && self.actors.find(actor).is_some();
+        let has_retries =
+            |actor| task.max_task_retries() > 0 && self.port.upgrade().and_then(|port| port.actor(actor)).is_some();
         let refused = match (head.kind(), head.options.as_ref().and_then(|options| options.max_retries)) {
             (_, Some(0)) => "its task has `max_retries(0)`",
             _ if head.is_cancelled() => CANCELLED,
@@ -321,9 +346,9 @@ impl CoreWorker {
     pub(super) fn encode_recipe(self: &Arc<Self>, task: &Arc<dyn Task>, worker: ProcessId) {
         let head = task.head();
         let draft = if task.stream().is_some() {
-            Draft::of(task, None, &self.objects.lineage.inheritance)
+            Draft::of(task, None, &self.inheritance)
         } else if head.state() == TaskState::Done {
-            let draft = Draft::of(task, RepeatableCall::of(self, &**task, worker), &self.objects.lineage.inheritance);
+            let draft = Draft::of(task, RepeatableCall::of(self, &**task, worker), &self.inheritance);
             task.release_args();
             draft
         } else {
@@ -347,25 +372,27 @@ impl CoreWorker {
 
     /// A reader could not read an object. Passes on the object if it was recovered, or nothing if a copy exists.
     pub(super) fn recover(self: &Arc<Self>, lost: &Locator, sender: Option<ProcessId>, then: OnRecovered) {
-        if lost.owner == self.me() {
+        if lost.owner == self.link.me() {
             let (object, stored) = (lost.object, lost.stored);
-            return self.run_user_code(move |core| core.recover_own(object, stored, then));
+            return self.run_user_code(move |lineage| lineage.recover_own(object, stored, then));
         }
-        let (core, object, sender) = (self.clone(), lost.object, sender.filter(|sender| *sender != lost.owner));
+        let (lineage, object, sender) = (self.clone(), lost.object, sender.filter(|sender| *sender != lost.owner));
         let then = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| {
             match recovered.as_ref().err().and_then(loss_of_owner) {
-                Some(loss) => core.recover_orphan(object, sender, loss, Box::new(move |value| then(value.map(Some)))),
+                Some(loss) => {
+                    lineage.recover_orphan(object, sender, loss, Box::new(move |value| then(value.map(Some))))
+                }
                 None => then(recovered),
             }
         });
-        let mut requested = self.objects.lineage.requested.lock();
+        let mut requested = self.requested.lock();
         let is_first = !requested.contains_key(&lost.stored);
         let new = || Requested { object: lost.object, owner: lost.owner, waiting: Vec::new() };
         requested.entry(lost.stored).or_insert_with(new).waiting.push(then);
         drop(requested);
         let request = WorkerToWorker::Recover { stored: lost.stored, object: lost.object };
         // Checked after the insertion: `fail_recoveries` fails only what was inserted before it.
-        if self.is_gone() || (is_first && self.to_process_soon(lost.owner, &request, true).is_err()) {
+        if self.link.is_gone() || (is_first && self.peers.send_soon(lost.owner, &request, true).is_err()) {
             self.recovered(lost.stored, &Err(disconnected()));
         }
     }
@@ -374,14 +401,14 @@ impl CoreWorker {
         if let Some(Ok(WireForm::Remote(inherited))) = self.inherited_value(object) {
             return self.recover_inherited(object, &inherited, stored, then);
         }
-        let current = self.objects.lineage.state.lock().results.get(&object).and_then(|result| result.object.upgrade());
+        let current = self.state.lock().results.get(&object).and_then(|result| result.object.upgrade());
         match current.as_ref().map(RemoteObject::latest) {
             // It was recovered already.
             Some(WireForm::Inline(parts)) => return then(Ok(Some(WireForm::Inline(parts)))),
             Some(WireForm::Remote(latest)) if latest.locator().stored != stored => {
                 return then(Ok(Some(WireForm::Remote(latest))));
             }
-            _ if !self.objects.is_lost(stored) => return then(Ok(None)),
+            _ if !self.values.objects.is_lost(stored) => return then(Ok(None)),
             _ => {}
         }
         let mut then = Some(then);
@@ -390,7 +417,7 @@ impl CoreWorker {
                 waiting.entry(object.task).or_default().extend(then.take().map(|then| ((object, stored.node), then)));
             }
             // All at once. One after the other, each of them would compute the freed inputs that they share.
-            if self.objects.lineage.has_new_loss.swap(false, Ordering::AcqRel) {
+            if self.has_new_loss.swap(false, Ordering::AcqRel) {
                 let find = |object| finder.find(results, object);
                 for (object, result) in &*results {
                     if !result.is_on_demand && result.object.strong_count() > 0 && find(*object).is_none() {
@@ -400,7 +427,7 @@ impl CoreWorker {
             }
         });
         if let Some(then) = then {
-            let error = self.objects.lineage.state.lock().lost(
+            let error = self.state.lock().lost(
                 (object, stored.node),
                 "its owner has no lineage for it: it was stored with put, or max_lineage_bytes is 0",
             );
@@ -421,53 +448,50 @@ impl CoreWorker {
         }
     }
 
-    /// Another process could not read an object of this one.
+    /// Another process could not read an object of this one. This can run user code.
     pub(super) fn recover_for(self: &Arc<Self>, from: ProcessId, object: ObjectId, stored: StoredId) {
-        let core = self.clone();
+        let lineage = self.clone();
         let then = Box::new(move |recovered: Result<Option<WireForm>, TaskError>| {
-            let encode = |form| core.export_value(from, form);
+            let encode = |form| lineage.values.export_value(from, form);
             let outcome = recovered.and_then(|form| form.map(encode).transpose());
-            let _ = core.to_process_soon(from, &WorkerToWorker::Recovered { stored, outcome }, true);
+            let _ = lineage.peers.send_soon(from, &WorkerToWorker::Recovered { stored, outcome }, true);
         });
-        self.run_user_code(move |core| {
-            core.steal_tasks_with_lost_arguments(from);
-            core.recover_own(object, stored, then);
-        });
+        self.recover_own(object, stored, then);
     }
 
     /// The owner of an object has answered.
     pub(super) fn on_recovered(
-        self: &Arc<Self>,
+        &self,
         from: ProcessId,
         stored: StoredId,
         outcome: Result<Option<WireValue>, TaskError>,
     ) {
-        let outcome = outcome.map(|value| value.map(|value| self.import(from, value)));
+        let outcome = outcome.map(|value| value.map(|value| self.values.import(from, value)));
         self.recovered(stored, &outcome);
     }
 
     /// The connection to a living owner was replaced, and requests or answers may be lost.
-    pub(super) fn repeat_recoveries(self: &Arc<Self>, owner: ProcessId) {
-        let requested = self.objects.lineage.requested.lock();
+    pub(super) fn repeat_recoveries(&self, owner: ProcessId) {
+        let requested = self.requested.lock();
         let of_owner = requested.iter().filter(|(_, requested)| requested.owner == owner);
         let all: Vec<(StoredId, ObjectId)> = of_owner.map(|(stored, requested)| (*stored, requested.object)).collect();
         drop(requested);
         for (stored, object) in all {
-            let _ = self.to_process(owner, &WorkerToWorker::Recover { stored, object });
+            let _ = self.peers.send(owner, &WorkerToWorker::Recover { stored, object });
         }
         self.repeat_orphan_requests(owner);
     }
 
     /// Nothing runs again any more.
     pub(super) fn fail_own_recoveries(&self, error: &TaskError) {
-        let waiting = std::mem::take(&mut self.objects.lineage.state.lock().waiting);
+        let waiting = std::mem::take(&mut self.state.lock().waiting);
         waiting.into_values().flatten().for_each(|(_, then)| then(Err(error.clone())));
-        let reruns = std::mem::take(&mut self.objects.lineage.state.lock().reruns);
+        let reruns = std::mem::take(&mut self.state.lock().reruns);
         reruns.into_values().flatten().for_each(|then| then(Err(error.to_string())));
     }
 
     fn recovered(&self, stored: StoredId, outcome: &Result<Option<WireForm>, TaskError>) {
-        let requested = self.objects.lineage.requested.lock().remove(&stored);
+        let requested = self.requested.lock().remove(&stored);
         for then in requested.into_iter().flat_map(|requested| requested.waiting) {
             then(outcome.clone());
         }
@@ -475,7 +499,7 @@ impl CoreWorker {
 
     /// No owner for which `is_lost` holds can answer any more.
     pub(super) fn fail_recoveries(&self, is_lost: impl Fn(ProcessId) -> bool, error: impl Fn(ObjectId) -> TaskError) {
-        let requested = self.objects.lineage.requested.lock();
+        let requested = self.requested.lock();
         let lost = requested.iter().filter(|(_, requested)| is_lost(requested.owner));
         let lost: Vec<(StoredId, ObjectId)> = lost.map(|(stored, requested)| (*stored, requested.object)).collect();
         drop(requested);
@@ -500,7 +524,7 @@ impl CoreWorker {
                     }
                     (Some(former), _) => replaced.push((None, former)),
                     // It is needed for another result only.
-                    (None, WireForm::Remote(remote)) => state.count(&self.objects.lineage, remote, task),
+                    (None, WireForm::Remote(remote)) => state.count(self, remote, task),
                     (None, WireForm::Inline(_)) => {}
                 }
             }
@@ -512,7 +536,7 @@ impl CoreWorker {
         reruns.into_iter().for_each(|then| then(Ok(results.iter().map(|(_, form)| form.clone()).collect())));
         for ((object, _), then) in waiting {
             let result = results.iter().find(|(result, _)| *result == object);
-            let current = || self.objects.lineage.state.lock().results.get(&object)?.object.upgrade();
+            let current = || self.state.lock().results.get(&object)?.object.upgrade();
             match (result, current().map(|current| current.latest())) {
                 (Some((_, form)), _) => then(Ok(Some(form.clone()))),
                 // An item that was lost during this run.
@@ -534,8 +558,9 @@ impl CoreWorker {
         self: &Arc<Self>,
         change: impl FnOnce(&mut State, &Finder<'_>, &mut Effects<Arc<Recipe>, WireForm>) -> T,
     ) {
-        let (mut effects, finder) = (Effects::new(), Finder { objects: &self.objects, unused: RefCell::default() });
-        let mut state = self.objects.lineage.state.lock();
+        let (mut effects, finder) =
+            (Effects::new(), Finder { objects: &self.values.objects, unused: RefCell::default() });
+        let mut state = self.state.lock();
         let unused = change(&mut state, &finder, &mut effects);
         let failed = state.take_failed(&effects);
         drop(state);

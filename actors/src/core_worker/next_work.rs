@@ -11,7 +11,8 @@ use actinic_gcs::TaskId;
 use super::{
     actor_client::RemoteActor,
     poller::{connection::PeerConnection, ReadyConnections},
-    CoreWorker,
+    task_submitter::TaskSubmitter,
+    user_code::RunsUserCode,
 };
 use crate::{
     panics,
@@ -23,7 +24,7 @@ pub(super) enum NextWork {
     /// Read these connections.
     Read(ReadyConnections),
     /// Store the results of a task.
-    Store(Arc<CoreWorker>, TaskResults),
+    Store(Arc<TaskSubmitter>, TaskResults),
     /// Send further calls to an actor. Those of this caller must wait until its current call is sent.
     Send(Arc<RemoteActor>, Option<TaskId>),
 }
@@ -41,7 +42,9 @@ impl NextWork {
     fn hand_over(self) {
         match self {
             Self::Read(connections) => connections.into_iter().for_each(PeerConnection::serve_elsewhere),
-            Self::Store(core, results) => core.on_worker_thread(move |core| core.store_results(results)),
+            Self::Store(submitter, results) => {
+                submitter.on_worker_thread(move |submitter| submitter.store_results(results))
+            }
             Self::Send(actor, caller) => actor.leave_to_others(caller),
         }
     }

@@ -7,26 +7,32 @@ use std::{
     path::PathBuf,
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc,
+        Arc, OnceLock, Weak,
     },
     time::Duration,
 };
 
-use actinic_gcs::{JobId, NodeId};
+use actinic_gcs::{ActorId, JobId, NodeId};
 use parking_lot::Mutex;
 use tokio::{
     net::UnixStream,
     time::{sleep, sleep_until, Instant},
 };
 
-use super::connect::{self, ConnectError};
+use super::{
+    connect::{self, ConnectError},
+    log_output::LogOutput,
+};
 use crate::{
     net::{
         connection::{unix_halves, Connection, FrameHandler, FrameSender, SendError},
         frame::FRAME_BYTES_MAX,
         session::DELAY_MS_MAX,
     },
-    protocol::{relay_bytes_max, Caller, ClusterStatus, ProcessId, WorkerToNode, WorkerToWorker},
+    protocol::{
+        relay_bytes_max, ActorRequest, Caller, ClusterStatus, HelloReply, ProcessId, WorkerToNode, WorkerToWorker,
+    },
+    runtime::engine::Engine,
     state::Want,
 };
 
@@ -36,7 +42,13 @@ const DELIVERY_MAX: Duration = Duration::from_secs(5);
 const FLUSH_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Sends to the node, and remembers whether it has ended.
-pub(super) struct NodeLink {
+pub struct NodeLink {
+    /// The node's reply to the handshake: the id of this process, and its settings.
+    pub hello: HelloReply,
+    pub(super) is_driver: bool,
+    pub(super) engine: OnceLock<Weak<Engine>>,
+    pub(super) log_output: LogOutput,
+
     /// The path of the node's socket.
     socket: PathBuf,
     sender: FrameSender,
@@ -52,13 +64,17 @@ pub(super) struct NodeLink {
 }
 
 impl NodeLink {
-    pub(super) fn new(stream: BlockingStream, socket: PathBuf, head: NodeId) -> Self {
+    pub(super) fn new(stream: BlockingStream, socket: PathBuf, hello: HelloReply, is_driver: bool) -> Self {
         let stream = Mutex::new(Some(stream));
         Self {
             socket,
             sender: FrameSender::new(),
             stream,
-            head: Mutex::new(head),
+            head: Mutex::new(hello.head),
+            hello,
+            is_driver,
+            engine: OnceLock::new(),
+            log_output: LogOutput::default(),
             is_gone: AtomicBool::new(false),
             loss: tokio::sync::watch::Sender::new(None),
             suspended: Arc::default(),
@@ -116,7 +132,7 @@ impl NodeLink {
     }
 
     /// Whether the node has ended.
-    pub(super) fn is_gone(&self) -> bool {
+    pub fn is_gone(&self) -> bool {
         self.is_gone.load(Ordering::Acquire)
     }
 
@@ -146,7 +162,59 @@ impl NodeLink {
     }
 
     /// The state of the cluster, as the node sees it.
-    pub(super) fn status(&self) -> Result<ClusterStatus, ConnectError> {
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub fn status(&self) -> Result<ClusterStatus, ConnectError> {
         connect::ask_at(&self.socket, Caller::Status)
+    }
+
+    /// Completes with the reason when the node of this driver ends. A shutdown of the runtime does not complete it.
+    pub async fn node_lost(&self) -> String {
+        let mut loss = self.loss.subscribe();
+        let reason = loss.wait_for(Option::is_some).await;
+        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn me(&self) -> ProcessId {
+        self.hello.process
+    }
+
+    #[must_use]
+    pub fn is_driver(&self) -> bool {
+        self.is_driver
+    }
+
+    /// Sets whether this driver prints the output of its workers. The default is true.
+    pub fn log_to_driver(&self, prints: bool) {
+        self.log_output.turn(prints);
+    }
+
+    pub(crate) fn engine(&self) -> Option<Arc<Engine>> {
+        self.engine.get().and_then(Weak::upgrade)
+    }
+
+    pub(crate) fn to_actor_manager(&self, managing_node: NodeId, request: ActorRequest) {
+        self.send(&WorkerToNode::Actor { managing_node, request });
+    }
+
+    /// Sends a request of a caller to the node that manages the actor now.
+    pub(super) fn to_manager_of(&self, actor: ActorId, owner: ProcessId, request: ActorRequest) {
+        if owner.is_manager() {
+            self.send(&WorkerToNode::DetachedActor { actor, managing_node: owner.node, request });
+        } else {
+            self.to_actor_manager(owner.node, request);
+        }
+    }
+
+    /// The owner of an actor that this process creates.
+    #[must_use]
+    pub fn owner_of_new(&self, detached: bool) -> ProcessId {
+        if detached {
+            ProcessId::manager(self.head())
+        } else {
+            self.me()
+        }
     }
 }

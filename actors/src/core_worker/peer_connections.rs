@@ -21,21 +21,25 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::core::{ProcessEnd, ProcessEndsCore};
 use super::{
-    dispatch::PeerHandler,
+    node_link::NodeLink,
     poller::{
         channel::Channel,
         connection::{ConnectionHandler, PeerConnection},
         ring_channel, Poller,
     },
+    ports::PeerEvents,
     relayed::RelayedMessages,
     remote_connections::{
         core::{ConnectionEnd, RemoteConnectionsCore, GONE_MS_MAX},
         DeferredEvent, PeerSessions, RemoteListener,
     },
-    CoreWorker,
 };
 use crate::{
-    net::{connection, frame::PROTOCOL_VERSION},
+    net::{
+        connection::{self, SendError},
+        frame::PROTOCOL_VERSION,
+    },
+    panics,
     protocol::{Caller, ConnectionId, Endpoints, Hello, LeaseId, ProcessId, WorkerToNode, WorkerToWorker},
 };
 
@@ -55,8 +59,9 @@ pub(super) enum Reach {
     Connect(String),
 }
 
-pub(super) struct PeerConnections {
-    core: Weak<CoreWorker>,
+pub struct PeerConnections {
+    pub(super) port: Weak<dyn PeerEvents>,
+    pub(super) link: Arc<NodeLink>,
     me: ProcessId,
     /// The path of this process's socket. Those of the other processes of its node are beside it.
     socket: PathBuf,
@@ -75,19 +80,41 @@ pub(super) struct PeerConnections {
     began: Instant,
 }
 
+/// Receives from another process.
+struct PeerHandler {
+    port: Weak<dyn PeerEvents>,
+    from: ProcessId,
+    peer: Weak<PeerConnection>,
+}
+
+impl ConnectionHandler for PeerHandler {
+    fn on_message(&self, message: WorkerToWorker) {
+        if let Some(port) = self.port.upgrade() {
+            port.on_received(self.from, message);
+        }
+    }
+
+    fn on_closed(&self, reason: &str) {
+        tracing::debug!(process = %self.from, reason, "a process has closed its connection");
+        if let Some(port) = self.port.upgrade() {
+            panics::contain("the end of a connection", || port.on_closed(self.from, &self.peer, reason));
+        }
+    }
+}
+
 impl PeerConnections {
-    /// The connections of process `me`, which listens at `socket`. Their messages go to `core`.
+    /// The messages of other processes go to `port`.
     pub(super) fn new(
-        core: Weak<CoreWorker>,
-        me: ProcessId,
-        socket: PathBuf,
+        port: Weak<dyn PeerEvents>,
+        link: Arc<NodeLink>,
         poller: Arc<Poller>,
         listener: RemoteListener,
     ) -> Self {
         Self {
-            core,
-            me,
-            socket,
+            port,
+            me: link.me(),
+            socket: PathBuf::from(&link.hello.listen),
+            link,
             poller,
             listener,
             arbiter: OnceLock::new(),
@@ -191,10 +218,10 @@ impl PeerConnections {
 
     fn handler(&self, from: ProcessId, peer: &Weak<PeerConnection>) -> Box<dyn ConnectionHandler> {
         self.ends.lock().on_opened(from, peer.clone());
-        if let Some(core) = self.core.upgrade().filter(|_| from.node != self.me.node) {
-            core.link.send(&WorkerToNode::Uses(from.node));
+        if from.node != self.me.node {
+            self.link.send(&WorkerToNode::Uses(from.node));
         }
-        PeerHandler::handler(&self.core, from, peer)
+        Box::new(PeerHandler { port: self.port.clone(), from, peer: peer.clone() })
     }
 
     /// Another process has connected.
@@ -410,5 +437,33 @@ impl PeerConnections {
         processes.extend(self.deferred_events.lock().keys());
         processes.retain(|process| process.node == node);
         processes
+    }
+
+    /// Injects a fault: closes the connections to processes of other machines. Their sessions continue.
+    pub fn break_connections(&self) {
+        self.poller().break_connections();
+    }
+
+    /// Tells the node that this worker can run tasks.
+    pub fn ready(&self) {
+        self.link.send(&WorkerToNode::Ready { address: self.address() });
+    }
+
+    /// Sends to another process, together with the next messages.
+    pub(super) fn send(&self, to: ProcessId, frame: &WorkerToWorker) -> Result<(), SendError> {
+        self.send_soon(to, frame, false)
+    }
+
+    /// Sends to another process. `at_once` is for messages that the receiver probably waits for.
+    pub(super) fn send_soon(&self, to: ProcessId, frame: &WorkerToWorker, at_once: bool) -> Result<(), SendError> {
+        if to.is_manager() {
+            // A managing node counts no references to actors.
+            return Ok(());
+        }
+        let sent = match self.route_to(to) {
+            Route::Direct(peer) => peer.send(frame, at_once),
+            Route::Relayed => self.link.relay(to, frame),
+        };
+        sent.inspect_err(|_| self.port.upgrade().map_or((), |port| port.on_not_sent(to, frame)))
     }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use actinic_gcs::{spec::PlacementGroupSpec, PlacementGroupId};
 use parking_lot::Mutex;
 
-use super::{disconnected, CoreWorker};
+use super::{disconnected, node_link::NodeLink, CoreWorker};
 use crate::{
     placement::{GroupRequest, GROUP_REMOVED},
     protocol::{
@@ -20,12 +20,16 @@ use crate::{
 pub use crate::runtime::resource_scheduler::OnPlaced;
 
 /// The placement groups of this process, with the callbacks of those that are not placed yet.
-#[derive(Default)]
-pub(super) struct PlacementGroups {
+pub struct PlacementGroups {
+    link: Arc<NodeLink>,
     waiting: Mutex<BTreeMap<PlacementGroupId, Option<OnPlaced>>>,
 }
 
 impl PlacementGroups {
+    pub(super) fn new(link: Arc<NodeLink>) -> Self {
+        Self { link, waiting: Mutex::default() }
+    }
+
     fn insert(&self, group: PlacementGroupId, on_placed: OnPlaced) {
         self.waiting.lock().insert(group, Some(on_placed));
     }
@@ -55,46 +59,30 @@ impl PlacementGroups {
     }
 }
 
-impl CoreWorker {
+impl PlacementGroups {
     /// Requests a placement group. The caller has validated the request.
-    pub fn create_group(&self, spec: PlacementGroupSpec, request: GroupRequest, on_placed: OnPlaced) {
-        if let Some(node) = self.engine() {
+    pub fn create(&self, spec: PlacementGroupSpec, request: GroupRequest, on_placed: OnPlaced) {
+        if let Some(node) = self.link.engine() {
             node.gcs.group_created(spec);
         }
-        self.groups.insert(request.id, on_placed);
-        if self.is_gone() {
+        self.insert(request.id, on_placed);
+        if self.link.is_gone() {
             // Checked after the insertion: `node_died` fails only the groups that were inserted before it.
-            return self.groups.fail_all();
+            return self.fail_all();
         }
-        self.to_node(&WorkerToNode::Group(PlacementGroupRequest::Create(request)));
+        self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Create(request)));
     }
 
     /// Whether this process has created a group that has not ended.
     #[must_use]
     pub fn owns_group(&self, group: PlacementGroupId) -> bool {
-        self.groups.contains(group)
-    }
-
-    /// Removes a group. Everything that runs in it ends.
-    pub fn remove_group(self: &Arc<Self>, group: PlacementGroupId) {
-        let effects = self.submitter.on_group_removed(group);
-        self.carry_out(effects);
-        self.to_node(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
-        // The nodes end them, too, but a call that follows could arrive earlier.
-        self.actors.in_group(group).iter().for_each(|actor| actor.end(GROUP_REMOVED, false));
-        let waiting = self.groups.remove(group);
-        if let Some(node) = self.engine() {
-            node.gcs.group_removed(group);
-        }
-        if let Some(on_placed) = waiting {
-            on_placed(Err(group_refused(group, "it was removed before it was placed")));
-        }
+        self.contains(group)
     }
 
     /// The status of a group has changed.
     pub(super) fn on_group(&self, group: PlacementGroupId, news: PlacementGroupUpdate) {
-        let Some(node) = self.engine() else { return };
-        if !self.groups.contains(group) {
+        let Some(node) = self.link.engine() else { return };
+        if !self.contains(group) {
             return;
         }
         let over = matches!(news, PlacementGroupUpdate::Refused(_));
@@ -109,7 +97,7 @@ impl CoreWorker {
             }
             PlacementGroupUpdate::Unplaceable(why) => {
                 tracing::warn!("{why}");
-                return self.log_output.say(format!("(actinic) {why}\n"));
+                return self.link.log_output.say(format!("(actinic) {why}\n"));
             }
             PlacementGroupUpdate::Refused(why) => {
                 node.gcs.group_removed(group);
@@ -117,11 +105,29 @@ impl CoreWorker {
             }
         };
         let waiting = match over {
-            true => self.groups.remove(group),
-            false => self.groups.on_placed(group),
+            true => self.remove(group),
+            false => self.on_placed(group),
         };
         if let Some(on_placed) = waiting {
             on_placed(given);
+        }
+    }
+}
+
+impl CoreWorker {
+    /// Removes a group. Everything that runs in it ends.
+    pub fn remove_group(&self, group: PlacementGroupId) {
+        let effects = self.submitter.on_group_removed(group);
+        self.submitter.carry_out(effects);
+        self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Remove(group)));
+        // The nodes end them, too, but a call that follows could arrive earlier.
+        self.actors.in_group(group).iter().for_each(|actor| actor.end(GROUP_REMOVED, false));
+        let waiting = self.groups.remove(group);
+        if let Some(node) = self.link.engine() {
+            node.gcs.group_removed(group);
+        }
+        if let Some(on_placed) = waiting {
+            on_placed(Err(group_refused(group, "it was removed before it was placed")));
         }
     }
 }

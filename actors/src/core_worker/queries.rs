@@ -14,15 +14,16 @@ use actinic_gcs::{
 };
 use parking_lot::Mutex;
 
-use super::{reference_counter::ReferenceEffect, CoreWorker};
+use super::{
+    actor_client::RemoteActor, actors::host::ActorHost, node_link::NodeLink, peer_connections::PeerConnections,
+    reference_counter::ReferenceEffect, serialize::Values, CoreWorker,
+};
 use crate::{
-    core_worker::actor_client::RemoteActor,
     net::session::DELAY_MS_MAX,
     protocol::{
         waits::{Awaited, WaitPoint},
-        ActorStatus,
+        ActorStatus, CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker,
     },
-    protocol::{CancelMode, DrainStep, ProcessId, Query, QueryResult, WorkReport, WorkerToWorker},
     runtime::{
         blocking, cancel,
         explain::explain,
@@ -51,8 +52,10 @@ fn time_limit(query: Query) -> Duration {
 pub struct NoAnswer;
 
 /// The open requests.
-#[derive(Default)]
-pub(super) struct Queries {
+pub struct Queries {
+    link: Arc<NodeLink>,
+    peers: Arc<PeerConnections>,
+    values: Arc<Values>,
     state: Mutex<OpenQueries>,
 }
 
@@ -69,6 +72,10 @@ struct Open {
 }
 
 impl Queries {
+    pub(super) fn new(values: Arc<Values>) -> Self {
+        Self { link: values.link.clone(), peers: values.peers.clone(), values, state: Mutex::default() }
+    }
+
     /// Registers requests, and returns the number of the first one. Each answer counts towards the latch.
     fn open(&self, queries: &[(ProcessId, Query)], asker: &Arc<Latch>) -> u64 {
         let mut all = self.state.lock();
@@ -108,56 +115,58 @@ impl Queries {
     }
 }
 
-impl CoreWorker {
+impl Queries {
     /// Sends requests to other processes at the same time and waits for the answers. An answer is `None` if it does not arrive in
     /// time. The thread returns its CPU permit while it waits.
-    pub fn query(self: &Arc<Self>, queries: &[(ProcessId, Query)]) -> Vec<Option<QueryResult>> {
-        let Some(node) = self.engine() else { return vec![None; queries.len()] };
+    pub fn query(&self, queries: &[(ProcessId, Query)]) -> Vec<Option<QueryResult>> {
+        let Some(node) = self.link.engine() else { return vec![None; queries.len()] };
         let asker = Latch::after(queries.len());
-        let first = self.queries.open(queries, &asker);
+        let first = self.open(queries, &asker);
         for (number, (to, query)) in (first..).zip(queries) {
-            if self.is_gone()
-                || self.to_process_soon(*to, &WorkerToWorker::Query { number, query: *query }, true).is_err()
+            if self.link.is_gone()
+                || self.peers.send_soon(*to, &WorkerToWorker::Query { number, query: *query }, true).is_err()
             {
-                self.queries.on_lost(|other, _| other == number);
+                self.on_lost(|other, _| other == number);
             }
         }
         if let Some(limit) = queries.iter().map(|(_, query)| time_limit(*query)).max() {
             blocking::sleep_on(&node, &asker, Some(Instant::now() + limit));
         }
-        self.queries.close(first, queries.len())
+        self.close(first, queries.len())
     }
 
     /// Sends one request to each of these actor managers, and waits for their answers. `send` gets the index and the number of a
     /// request. The loss of a node counts as an answer.
     pub(super) fn await_managers(&self, managers: &[ProcessId], send: impl Fn(usize, u64)) -> Result<(), NoAnswer> {
-        let node = self.engine().filter(|_| !self.is_gone()).ok_or(NoAnswer)?;
+        let node = self.link.engine().filter(|_| !self.link.is_gone()).ok_or(NoAnswer)?;
         let (asker, until) = (Latch::after(managers.len()), Instant::now() + Duration::from_millis(DELAY_MS_MAX));
         let queries: Vec<_> = managers.iter().map(|manager| (*manager, Query::Ready)).collect();
-        let first = self.queries.open(&queries, &asker);
+        let first = self.open(&queries, &asker);
         (first..).take(managers.len()).enumerate().for_each(|(index, number)| send(index, number));
         blocking::sleep_on(&node, &asker, Some(until));
-        self.queries.close(first, managers.len());
+        self.close(first, managers.len());
         (Instant::now() < until).then_some(()).ok_or(NoAnswer)
     }
 
-    pub(super) fn query_answered(self: &Arc<Self>, from: ProcessId, number: u64, result: QueryResult) {
-        if let Some(QueryResult::HeldActor(Some(object))) = self.queries.on_answer(number, result) {
+    pub(super) fn query_answered(&self, from: ProcessId, number: u64, result: QueryResult) {
+        if let Some(QueryResult::HeldActor(Some(object))) = self.on_answer(number, result) {
             // Too late: the reference is not used.
-            self.carry_out_refs(vec![ReferenceEffect::Release { to: from, object, count: 1 }]);
+            self.values.carry_out_refs(vec![ReferenceEffect::Release { to: from, object, count: 1 }]);
         }
     }
+}
 
+impl ActorHost {
     /// Whether an actor has ended although its row in the control store says that it is alive. A caller gets the error of a crash
     /// before the row changes.
     #[must_use]
-    pub fn has_ended_in_host(self: &Arc<Self>, info: &ActorInfo) -> bool {
+    pub fn has_ended_in_host(&self, info: &ActorInfo) -> bool {
         let Some(ActorLocation { node, worker }) = info.location else { return false };
         let (host, query, began) = (ProcessId { node, worker }, Query::HasEnded(info.spec.id), Instant::now());
-        if host == self.me() {
+        if host == self.link.me() {
             return self.has_ended_here(info.spec.id);
         }
-        match self.query(&[(host, query)]).pop().flatten() {
+        match self.queries.query(&[(host, query)]).pop().flatten() {
             Some(QueryResult::HasEnded(has_ended)) => has_ended,
             // Without an answer before the time limit, the host was lost.
             _ => began.elapsed() < time_limit(query) && !info.spec.max_restarts.allows(info.incarnation),
@@ -166,22 +175,27 @@ impl CoreWorker {
 
     /// Whether the host of an actor confirms its end. The status from the managing node arrives later.
     #[must_use]
-    pub fn confirms_end(self: &Arc<Self>, actor: &RemoteActor) -> bool {
+    pub fn confirms_end(&self, actor: &RemoteActor) -> bool {
         let ActorStatus::Alive { process, .. } = actor.place() else { return false };
-        if process == self.me() {
+        if process == self.link.me() {
             return self.has_ended_here(actor.id());
         }
-        matches!(self.query(&[(process, Query::HasEnded(actor.id()))]).pop(), Some(Some(QueryResult::HasEnded(true))))
+        matches!(
+            self.queries.query(&[(process, Query::HasEnded(actor.id()))]).pop(),
+            Some(Some(QueryResult::HasEnded(true)))
+        )
     }
 
     /// After a crash, this waits for the decision of the supervisor.
     fn has_ended_here(&self, actor: ActorId) -> bool {
-        let Some(engine) = self.engine().filter(|_| !self.hosted.is_abandoned(actor)) else { return false };
+        let Some(engine) = self.link.engine().filter(|_| !self.hosted.is_abandoned(actor)) else { return false };
         engine.actors.get(actor).is_none_or(|cell| engine.has_ended(&*cell))
     }
+}
 
+impl CoreWorker {
     fn work_for(&self, job: JobId, step: Option<DrainStep>) -> WorkReport {
-        let Some(node) = self.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
+        let Some(node) = self.link.engine().filter(|node| node.config.job == job) else { return WorkReport::default() };
         let (stats, port) = (node.stats(), &node.actors.port);
         step.iter().for_each(|_| port.begin_drain());
         let is_busy = step.zip(port.services.get()).is_some_and(|(step, services)| services.on_drain_step(step))
@@ -196,9 +210,9 @@ impl CoreWorker {
 
     /// Asks all processes of this process's job whether they still work. Returns `None` if one does, and otherwise how much they have
     /// submitted. The job is over if this is the same twice in a row: work that moves between two processes escapes one look.
-    pub(super) fn work_elsewhere(self: &Arc<Self>) -> Option<u64> {
-        let engine = self.engine()?;
-        let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.is_driver()));
+    pub(super) fn work_elsewhere(&self) -> Option<u64> {
+        let engine = self.link.engine()?;
+        let (job, step) = (engine.config.job, engine.actors.port.drain_step().filter(|_| self.link.is_driver()));
         // Read first, so that the host of an actor that starts meanwhile is known.
         let has_starting = step.is_some() && self.actors.has_starting();
         // A message that waits for a host is no task yet.
@@ -207,7 +221,7 @@ impl CoreWorker {
         let own = self.work_for(job, step);
         // A busy process does not end the round, since all others must get the step.
         let mut is_busy = self.actors.has_ending() || has_starting || has_requests;
-        let (mut asked, mut next) = (BTreeSet::from([self.me()]), own.known);
+        let (mut asked, mut next) = (BTreeSet::from([self.link.me()]), own.known);
         let mut submitted = own.submitted;
         loop {
             next.retain(|process| !process.is_manager() && asked.insert(*process));
@@ -215,7 +229,7 @@ impl CoreWorker {
                 return (!is_busy).then_some(submitted);
             }
             let queries: Vec<_> = next.drain(..).map(|process| (process, Query::Work(job, step))).collect();
-            for answer in self.query(&queries) {
+            for answer in self.queries.query(&queries) {
                 // Without an answer, the process has ended and is soon forgotten, or it may be busy.
                 let Some(QueryResult::Work(report)) = answer else {
                     is_busy = true;
@@ -230,7 +244,7 @@ impl CoreWorker {
 
     /// Answers a request about an object of this process.
     pub(super) fn answer_query(self: &Arc<Self>, from: ProcessId, number: u64, query: Query) {
-        let object = |id| self.references.object(id);
+        let object = |id| self.values.references.object(id);
         let cancel = |id, mode| {
             object(id).and_then(|object| object.producer()).is_some_and(|task| cancel::cancel_as(&task, mode))
         };
@@ -238,11 +252,13 @@ impl CoreWorker {
             Query::Ready => QueryResult::Ready,
             Query::Cancel(id) => QueryResult::Cancelled(cancel(id, CancelMode::Settle)),
             Query::CancelAs(id, mode) => QueryResult::Cancelled(cancel(id, mode)),
-            Query::HoldActor { actor, has_lent } => QueryResult::HeldActor(self.hold_actor_for(from, actor, has_lent)),
-            Query::FindActor(actor) => QueryResult::HeldActor(self.find_actor_for(from, actor)),
+            Query::HoldActor { actor, has_lent } => {
+                QueryResult::HeldActor(self.actors.hold_actor_for(from, actor, has_lent))
+            }
+            Query::FindActor(actor) => QueryResult::HeldActor(self.actors.find_actor_for(from, actor)),
             Query::Work(job, step) => QueryResult::Work(self.work_for(job, step)),
             Query::Explain(id) => {
-                let (Some(node), Some(object)) = (self.engine(), object(id)) else { return };
+                let (Some(node), Some(object)) = (self.link.engine(), object(id)) else { return };
                 return self.answer_later(from, number, move |_| QueryResult::Explained(explain(&node, &object)));
             }
             Query::Waits(start) => {
@@ -251,10 +267,11 @@ impl CoreWorker {
                 });
             }
             Query::HasEnded(actor) => {
-                return self.answer_later(from, number, move |core| QueryResult::HasEnded(core.has_ended_here(actor)));
+                return self
+                    .answer_later(from, number, move |core| QueryResult::HasEnded(core.host.has_ended_here(actor)));
             }
         };
-        let _ = self.to_process_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
+        let _ = self.peers.send_soon(from, &WorkerToWorker::QueryResult { number, result }, true);
     }
 
     /// Answers on another thread, since `answer` asks an actor that may run on this one.
@@ -264,29 +281,30 @@ impl CoreWorker {
         number: u64,
         answer: impl FnOnce(&Self) -> QueryResult + Send + 'static,
     ) {
-        let (Some(engine), core) = (self.engine(), self.clone()) else { return };
+        let (Some(engine), core) = (self.link.engine(), self.clone()) else { return };
         engine.io.spawn_blocking(move || {
-            let _ = core.to_process_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
+            let _ = core.peers.send_soon(to, &WorkerToWorker::QueryResult { number, result: answer(&core) }, true);
         });
     }
 }
 
 fn chains_here(core: &CoreWorker, start: Awaited) -> Chains {
     let object = match start {
-        Awaited::Object(id) => core.references.object(id),
+        Awaited::Object(id) => core.values.references.object(id),
         Awaited::Task(_) => None,
     };
-    core.engine().map(|engine| local_chains(&engine, start, object)).unwrap_or_default()
+    core.link.engine().map(|engine| local_chains(&engine, start, object)).unwrap_or_default()
 }
 
 /// What a task or object waits for within its process.
 pub(super) fn chains_at(core: &Arc<CoreWorker>, (start, process): WaitPoint) -> Option<Chains> {
-    if process == core.me() {
+    if process == core.link.me() {
         return Some(chains_here(core, start));
     }
-    let ask = |query| core.query(&[(process, query)]).pop().flatten();
+    let ask = |query| core.queries.query(&[(process, query)]).pop().flatten();
     // A process of another job may be a build without the second query. It reports no work for this job.
-    ask(Query::Work(core.hello.code.job, None)).filter(|work| *work != QueryResult::Work(WorkReport::default()))?;
+    ask(Query::Work(core.link.hello.code.job, None))
+        .filter(|work| *work != QueryResult::Work(WorkReport::default()))?;
     let QueryResult::Waits(chains) = ask(Query::Waits(start))? else { return None };
     Some(chains.into_iter().collect())
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::CoreWorker;
+use super::{serialize::Values, CoreWorker};
 use crate::{
     data::codec::Parts,
     protocol::{ProcessId, WireArg, WireValue},
@@ -49,7 +49,7 @@ impl From<EncodedArg> for Parts {
 /// The arguments of one task, in order. Dropping it releases those that were not read.
 pub struct ReceivedArgs<'a> {
     /// The receiver and the sender. `None` for the arguments of a logged call.
-    ends: Option<(&'a Arc<CoreWorker>, ProcessId)>,
+    ends: Option<(&'a Values, ProcessId)>,
     args: std::vec::IntoIter<WireArg>,
 }
 
@@ -57,7 +57,11 @@ impl<'a> ReceivedArgs<'a> {
     /// Arguments that the process `from` has sent.
     #[must_use]
     pub fn new(core: &'a Arc<CoreWorker>, from: ProcessId, args: Vec<WireArg>) -> Self {
-        Self { ends: Some((core, from)), args: args.into_iter() }
+        Self::of(&core.values, from, args)
+    }
+
+    pub(super) fn of(values: &'a Values, from: ProcessId, args: Vec<WireArg>) -> Self {
+        Self { ends: Some((values, from)), args: args.into_iter() }
     }
 
     /// Arguments that contain their bytes, and no references.
@@ -72,7 +76,7 @@ impl Iterator for ReceivedArgs<'_> {
 
     fn next(&mut self) -> Option<ReceivedArg> {
         let receive = |value: WireValue| match self.ends {
-            Some((core, from)) => core.import(from, value),
+            Some((values, from)) => values.import(from, value),
             None => WireForm::Inline(Parts { meta: value.meta, buffers: value.buffers, refs: Arc::default() }),
         };
         Some(match self.args.next()? {

@@ -19,6 +19,7 @@ use super::{
     next_work::TaskResults,
     poller::handling::{handle, Source},
     serialize::not_sent,
+    user_code::RunsUserCode,
     CoreWorker,
 };
 use crate::{
@@ -83,11 +84,11 @@ impl CoreWorker {
     /// A node had no room for a message to another process: its task or call fails, as if the connection were direct.
     pub(super) fn on_not_relayed(self: &Arc<Self>, to: ProcessId, message: WorkerToWorker) {
         self.run_user_code(move |core| {
-            core.take_back(to, &message.values());
+            core.values.take_back(to, &message.values());
             let task = match message {
                 WorkerToWorker::Run(lease, run) => {
                     let (task, effects) = core.submitter.on_not_sent(lease, run.id);
-                    core.carry_out(effects);
+                    core.submitter.carry_out(effects);
                     task
                 }
                 WorkerToWorker::Call(actor, run) => core.actors.on_answer(actor, run.id).map(PendingCall::into_task),
@@ -112,7 +113,7 @@ impl CoreWorker {
         let next = self.peers.ends().next_status(host);
         if let Some((actor, status)) = next {
             self.on_relayed(host, Relayed::HeldStatus);
-            panics::contain("user code after a change of an actor", || self.apply_actor_status(actor, status));
+            panics::contain("user code after a change of an actor", || self.actors.apply_actor_status(actor, status));
         }
     }
 
@@ -131,7 +132,7 @@ impl CoreWorker {
                     Relayed::Message(message) => core.on_message(from, message),
                     Relayed::Answer(call, outcomes) => {
                         let results = TaskResults { from, task: call.map(PendingCall::into_task), outcomes };
-                        panics::contain("a value that came with a result", || core.store_results(results));
+                        panics::contain("a value that came with a result", || core.submitter.store_results(results));
                     }
                     Relayed::End(reason) => {
                         // Queued first: if user code waits for an actor of that process, another thread continues.

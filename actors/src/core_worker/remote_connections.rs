@@ -23,9 +23,11 @@ use parking_lot::Mutex;
 use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
 use self::core::{ConnectionEnd, GONE_MS_MAX};
-use super::{peer_connections::Reach, CoreWorker, LeaseId, ProcessId};
+use super::{
+    peer_connections::{PeerConnections, Reach},
+    poller::{channel::Channel, connection::PeerConnection, session::PeerSession, tcp::TcpChannel},
+};
 use crate::{
-    core_worker::poller::{channel::Channel, connection::PeerConnection, session::PeerSession, tcp::TcpChannel},
     net::{
         frame::{Purpose, Refusal},
         handshake::{self, FirstMessage},
@@ -36,7 +38,7 @@ use crate::{
         tls::{Identity, Tls, TokenError},
         Membership, NetError,
     },
-    protocol::{ActorRequest, ActorStatus, ClassId, ConnectionId, Endpoints, HelloReply, WorkerToNode, WorkerToWorker},
+    protocol::{ActorStatus, ClassId, ConnectionId, Endpoints, HelloReply, LeaseId, ProcessId, WorkerToNode},
     recent::Recent,
 };
 
@@ -137,19 +139,19 @@ impl RemoteListener {
     }
 }
 
-impl CoreWorker {
+impl PeerConnections {
     /// Accepts processes of other nodes, on the current arbiter.
     pub(super) fn open_listener(self: &Arc<Self>) {
-        let Some(listener) = self.peers.take_listener() else { return };
+        let Some(listener) = self.take_listener() else { return };
         let opened = TcpListener::from_std(listener).and_then(|listener| {
-            let membership = self.hello.membership().map_err(io::Error::other)?;
+            let membership = self.link.hello.membership().map_err(io::Error::other)?;
             Ok((listener, Arc::new(membership)))
         });
         let (listener, membership) = match opened {
             Ok(opened) => opened,
             Err(error) => return tracing::warn!(%error, "cannot listen for processes of other nodes"),
         };
-        let core = self.clone();
+        let peers = self.clone();
         actix_rt::spawn(async move {
             let (mut pending_handshakes, places) = (PendingHandshakes::new(), Arc::new(Semaphore::new(CALLERS_MAX)));
             let refused = Arc::new(RejectionLog::default());
@@ -158,10 +160,10 @@ impl CoreWorker {
                     tokio::time::sleep(ACCEPT_AGAIN).await;
                     continue;
                 };
-                let (core, membership, places) = (core.clone(), membership.clone(), places.clone());
+                let (peers, membership, places) = (peers.clone(), membership.clone(), places.clone());
                 let notes = refused.clone();
                 let displaced = pending_handshakes.admit(caller, async move {
-                    let hello = greet(core, membership, places, socket);
+                    let hello = greet(peers, membership, places, socket);
                     match timeout(HANDSHAKE_MAX, hello).await {
                         Ok(Ok(None)) => {}
                         Ok(Ok(Some(refusal))) => notes.note(caller, &refusal.to_string()),
@@ -178,18 +180,18 @@ impl CoreWorker {
 
     /// Returns true if there is a route to the process. Otherwise a connection attempt is in progress, and `later` is queued until
     /// it ends.
-    pub(super) fn reach(
+    pub(super) fn reach_or_connect(
         self: &Arc<Self>,
         to: ProcessId,
         endpoints: &Endpoints,
         later: impl FnOnce() -> DeferredEvent,
     ) -> bool {
-        match self.peers.reach(to, endpoints, later) {
+        match self.reach(to, endpoints, later) {
             Reach::Ready => true,
             Reach::Queued => false,
             Reach::Connect(address) => {
-                let core = self.clone();
-                self.peers.spawn(async move { core.connect_remote(to, &address).await });
+                let peers = self.clone();
+                self.spawn(async move { peers.connect_remote(to, &address).await });
                 false
             }
         }
@@ -203,56 +205,31 @@ impl CoreWorker {
         peer: &Weak<PeerConnection>,
         reason: &str,
     ) -> bool {
-        let connections = match self.peers.on_remote_closed(process, peer) {
+        let connections = match self.on_remote_closed(process, peer) {
             ConnectionEnd::NotOurs => return false,
             ConnectionEnd::Known => return true,
             ConnectionEnd::First(connections) => connections,
         };
         connections.iter().filter_map(Weak::upgrade).for_each(|peer| peer.shut());
-        let (core, reason) = (Arc::downgrade(self), reason.to_owned());
-        self.peers.spawn(async move {
+        let (peers, reason) = (Arc::downgrade(self), reason.to_owned());
+        self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(GONE_MS_MAX)).await;
-            let Some(core) = core.upgrade() else { return };
-            core.peers.due().into_iter().for_each(|process| core.connection_lost(process, &reason));
+            let Some(peers) = peers.upgrade() else { return };
+            peers.due().into_iter().for_each(|process| peers.report_loss(process, &reason));
         });
         true
     }
 
-    /// The connections to a live process were lost, and with them everything in flight. Tasks run again under other leases, calls
-    /// follow the options of their actor, and requested values are requested again. References stay counted on both sides: a lost
-    /// message frees nothing early, and the count ends with its process.
-    fn connection_lost(self: &Arc<Self>, process: ProcessId, reason: &str) {
-        tracing::info!(%process, reason, "lost the connection to a process of another node");
-        let reason = format!("the connection to it was lost: {reason}");
-        self.peers.reconnect(process, |closed_connections| {
-            let _ = self.link.relay(process, closed_connections);
-        });
-        let (leases, effects) = self.submitter.on_worker_lost(process);
-        self.carry_out_loss(effects, &reason);
-        // The process's node does not know that the leases have ended.
-        self.abandon_leases(leases);
-        for actor in self.actors.at(process) {
-            self.update_actor(actor.id(), ActorStatus::Unavailable { reason: reason.clone() });
-            // The managing node reports where the actor is.
-            self.to_actor_manager(actor.managing_node(), ActorRequest::Watch(actor.id()));
-        }
-        for object in self.references.requested_from(process) {
-            let _ = self.to_process(process, &WorkerToWorker::Fetch(object));
-        }
-        self.repeat_recoveries(process);
-        self.submitter.wake();
-    }
-
     async fn connect_remote(self: Arc<Self>, to: ProcessId, address: &str) {
-        let (number, closed_connections) = self.peers.on_attempt(to);
-        let name = ConnectionId { caller: self.me(), number };
+        let (number, closed_connections) = self.on_attempt(to);
+        let name = ConnectionId { caller: self.link.me(), number };
         let called = async {
-            let membership = self.hello.membership().map_err(|error| error.to_string())?;
+            let membership = self.link.hello.membership().map_err(|error| error.to_string())?;
             let called =
                 handshake::call(address, &membership, purpose(to, name, &closed_connections), ANSWER_MAX).await;
             let (stream, _) = called.map_err(|error| {
                 if matches!(error, NetError::Silent { .. }) {
-                    self.peers.on_unreachable(to.node);
+                    self.on_unreachable(to.node);
                 }
                 error.to_string()
             })?;
@@ -264,25 +241,21 @@ impl CoreWorker {
         let peer = called.await.inspect_err(|error| {
             tracing::info!(%to, address, error, "cannot connect to a process of another node; the nodes relay the messages");
         });
-        let Some(waiting) = self.peers.on_attempt_ended(to, peer.ok()) else { return };
-        for later in waiting {
-            match later {
-                DeferredEvent::Granted { class, lease, gpus } => self.granted(class, lease, to, gpus),
-                DeferredEvent::Recalled(lease) => self.recalled(lease),
-                DeferredEvent::Actor(actor, place) => self.update_actor(actor, place),
-            }
+        let Some(waiting) = self.on_attempt_ended(to, peer.ok()) else { return };
+        if let Some(port) = self.port.upgrade() {
+            waiting.into_iter().for_each(|event| port.on_reached(to, event));
         }
-        self.peers.poller().flush();
+        self.poller().flush();
     }
 
     /// Finds a session, or opens it. Runs on the arbiter only, so no session opens twice.
     fn session_with(
-        self: &Arc<Self>,
+        &self,
         other: ProcessId,
         name: ConnectionId,
         closed_connections: &[ConnectionId],
     ) -> io::Result<Arc<PeerConnection>> {
-        let sessions = self.peers.sessions.lock();
+        let sessions = self.sessions.lock();
         if let Some(peer) = sessions.find(other, name) {
             return Ok(peer);
         }
@@ -294,30 +267,34 @@ impl CoreWorker {
         // A segment always fits into a frame.
         let relay = move |segment| _ = node.send(&WorkerToNode::Segment { to: other, session: name, segment });
         let channel = Channel::Session(Arc::new(PeerSession::new(relay)));
-        let (peer, lost) = self.peers.add_remote(other, name, closed_connections, channel)?;
+        let (peer, lost) = self.add_remote(other, name, closed_connections, channel)?;
         if lost {
-            self.connection_lost(other, "the other process has connected again");
+            self.report_loss(other, "the other process has connected again");
         }
         Ok(peer)
     }
 
     /// The nodes have relayed a segment. If a cut has interrupted the handshake, only the other process has the session so far.
-    pub(super) fn on_segment(self: &Arc<Self>, from: ProcessId, session: ConnectionId, segment: &[u8]) {
+    pub(super) fn on_segment(&self, from: ProcessId, session: ConnectionId, segment: &[u8]) {
         let peer = match is_opening(segment) {
             true => self.session_with(from, session, &[]).ok(),
-            false => self.peers.sessions.lock().find(from, session),
+            false => self.sessions.lock().find(from, session),
         };
         match peer {
             Some(peer) => peer.on_relayed(segment),
             None if segment == RESET => {}
-            None => self.to_node(&WorkerToNode::Segment { to: from, session, segment: RESET.into() }),
+            None => self.link.send(&WorkerToNode::Segment { to: from, session, segment: RESET.into() }),
         }
     }
 
+    fn report_loss(&self, process: ProcessId, reason: &str) {
+        self.port.upgrade().inspect(|port| port.on_connection_lost(process, reason));
+    }
+
     /// The other process has closed these connections.
-    pub(super) fn on_connections_closed(self: &Arc<Self>, from: ProcessId, names: &[ConnectionId]) {
-        if self.peers.on_closed_by(from, names) {
-            self.connection_lost(from, "the other process has closed its connections");
+    pub(super) fn on_connections_closed(&self, from: ProcessId, names: &[ConnectionId]) {
+        if self.on_closed_by(from, names) {
+            self.report_loss(from, "the other process has closed its connections");
         }
     }
 }
@@ -364,13 +341,13 @@ async fn reconnect(peer: Arc<PeerConnection>, address: String, membership: Membe
 
 /// The handshake of an inbound connection. Returns the refusal, if there is one.
 async fn greet(
-    core: Arc<CoreWorker>,
+    peers: Arc<PeerConnections>,
     membership: Arc<Membership>,
     places: Arc<Semaphore>,
     socket: tokio::net::TcpStream,
 ) -> io::Result<Option<Refusal>> {
     let (mut caller, received) = handshake::receive(socket, &membership).await?;
-    let me = core.me();
+    let me = peers.link.me();
     let judged = match received {
         FirstMessage::Foreign | FirstMessage::Encrypted => return Ok(None),
         FirstMessage::TlsFailed(error) => return caller.linger().await.and(Err(error)),
@@ -395,6 +372,6 @@ async fn greet(
     };
     caller.stream.take_place(place);
     let stream = caller.accept(Vec::new()).await?;
-    use_socket(&core.session_with(from, name, &closed_connections)?, stream);
+    use_socket(&peers.session_with(from, name, &closed_connections)?, stream);
     Ok(None)
 }

@@ -1,15 +1,23 @@
-//! Encodes tasks, values and references for other processes, and sends them.
+//! Encodes tasks, values and references for other processes.
 //!
 //! Each reference is registered with the [`ReferenceCounter`](super::reference_counter::ReferenceCounter) before it is sent and
 //! after it is received. A value that cannot leave its process gives an error that names it.
 
-use std::{any::Any, cell::RefCell, cmp::Reverse, sync::Arc};
+use std::{
+    any::Any,
+    cell::RefCell,
+    cmp::Reverse,
+    sync::{Arc, Weak},
+};
 
-use actinic_gcs::{ObjectId, TaskId};
+use actinic_gcs::{NodeId, ObjectId, TaskId};
 
-use super::{lineage::fingerprints, peer_connections::Route, CoreWorker};
+use super::{
+    actor_client::RemoteActor, lineage::fingerprints, node_link::NodeLink, objects::ObjectClient,
+    peer_connections::PeerConnections, ports::ValueEvents, reference_counter::ReferenceEffect,
+    reference_table::ReferenceTable,
+};
 use crate::{
-    core_worker::actor_client::RemoteActor,
     data::codec::{AnyRef, Encoded, Parts},
     error::{TaskError, TaskErrorKind},
     net::connection::SendError,
@@ -21,9 +29,18 @@ use crate::{
     },
 };
 
+/// The values and references that this process shares with others.
+pub struct Values {
+    pub(super) link: Arc<NodeLink>,
+    pub(super) peers: Arc<PeerConnections>,
+    pub objects: Arc<ObjectClient>,
+    pub(super) references: ReferenceTable,
+    pub(super) port: Weak<dyn ValueEvents>,
+}
+
 /// Encodes values for one process.
 pub struct PeerEncoder<'a> {
-    core: &'a Arc<CoreWorker>,
+    values: &'a Values,
     to: ProcessId,
     /// The references that were registered for this message.
     sent: RefCell<Vec<ObjectId>>,
@@ -85,7 +102,7 @@ impl PeerEncoder<'_> {
     /// Fails for an object or an actor of another cluster, to which this process is connected, too.
     fn check_cluster(&self, cluster: Option<u128>) -> Result<(), TaskError> {
         let message = "it belongs to a runtime of another cluster; pass a value instead, or use `Runtime::enter`";
-        match cluster.is_none_or(|cluster| cluster == self.core.hello.cluster) {
+        match cluster.is_none_or(|cluster| cluster == self.values.link.hello.cluster) {
             true => Ok(()),
             false => Err(TaskErrorKind::codec("a reference or a handle", message.to_owned())),
         }
@@ -103,7 +120,7 @@ impl PeerEncoder<'_> {
         let mut wires = Vec::with_capacity(refs.len());
         for inner in refs {
             if let Ok(actor) = inner.clone().downcast::<RemoteActor>() {
-                self.check_cluster(actor.core().map(|core| core.hello.cluster))?;
+                self.check_cluster(actor.client().map(|client| client.link.hello.cluster))?;
                 actors.push((wires.len() as u32, actor.wire().clone()));
                 wires.push(self.actor(&actor));
             } else {
@@ -125,7 +142,7 @@ impl PeerEncoder<'_> {
             None => {
                 let fingerprint =
                     if self.has_fingerprints { fingerprints::of_object(&object) } else { Fingerprint::default() };
-                let wire = self.core.references.send_owned(object, self.to);
+                let wire = self.values.references.send_owned(object, self.to);
                 self.sent.borrow_mut().push(wire.id);
                 WireRef { fingerprint, ..wire }
             }
@@ -136,25 +153,25 @@ impl PeerEncoder<'_> {
     fn actor(&self, actor: &Arc<RemoteActor>) -> WireRef {
         let wire = WireRef::new(actor.object(), actor.owner());
         if !actor.wire().detached {
-            self.core.references.send_actor(actor, self.to);
+            self.values.references.send_actor(actor, self.to);
             self.sent.borrow_mut().push(wire.id);
         }
         wire
     }
 
     fn send(&self, borrowed: &BorrowedRef) -> Result<WireRef, TaskError> {
-        self.check_cluster(borrowed.port().and_then(CoreWorker::from_port).map(|core| core.hello.cluster))?;
+        self.check_cluster(borrowed.port().map(|port| port.cluster_id()))?;
         let wire = borrowed.wire();
-        self.core.references.send_borrowed(wire, self.to);
+        self.values.references.send_borrowed(wire, self.to);
         self.sent.borrow_mut().push(wire.id);
         Ok(wire)
     }
 }
 
-impl CoreWorker {
+impl Values {
     /// Encodes a message for a process. If a part of it fails, the registered references are released.
     pub(super) fn export<T>(
-        self: &Arc<Self>,
+        &self,
         to: ProcessId,
         make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
     ) -> Result<T, TaskError> {
@@ -162,28 +179,28 @@ impl CoreWorker {
     }
 
     pub(super) fn export_with<T>(
-        self: &Arc<Self>,
+        &self,
         to: ProcessId,
         has_fingerprints: bool,
         make: impl FnOnce(&PeerEncoder<'_>) -> Result<T, TaskError>,
     ) -> Result<T, TaskError> {
-        let exporter = PeerEncoder { core: self, to, sent: RefCell::default(), has_fingerprints };
+        let exporter = PeerEncoder { values: self, to, sent: RefCell::default(), has_fingerprints };
         make(&exporter).inspect_err(|_| self.not_gone_out(to, &exporter.sent.take()))
     }
 
     /// Encodes the value of an object for a reader.
-    pub(super) fn export_value(self: &Arc<Self>, to: ProcessId, value: WireForm) -> Result<WireValue, TaskError> {
+    pub(super) fn export_value(&self, to: ProcessId, value: WireForm) -> Result<WireValue, TaskError> {
         // The objects of a driver are never recovered.
-        self.export_with(to, !self.is_driver, |exporter| exporter.value(value))
+        self.export_with(to, !self.link.is_driver, |exporter| exporter.value(value))
     }
 
     /// Releases references that were registered and not sent.
-    pub(super) fn not_gone_out(self: &Arc<Self>, to: ProcessId, objects: &[ObjectId]) {
+    pub(super) fn not_gone_out(&self, to: ProcessId, objects: &[ObjectId]) {
         self.carry_out_refs(self.references.on_release_all(objects, to));
     }
 
     /// Releases everything that was registered for these values, which were encoded for a process and not sent.
-    pub(super) fn take_back(self: &Arc<Self>, to: ProcessId, values: &[&WireValue]) {
+    pub(super) fn take_back(&self, to: ProcessId, values: &[&WireValue]) {
         let refs = values.iter().flat_map(|value| &value.refs);
         self.not_gone_out(to, &refs.map(|wire| wire.id).collect::<Vec<ObjectId>>());
         let passed = values.iter().filter_map(|value| value.remote.as_deref()).filter(|locator| locator.given);
@@ -197,7 +214,7 @@ impl CoreWorker {
     /// # Errors
     /// There is no room in the store.
     pub(super) fn make_fit<T>(
-        self: &Arc<Self>,
+        &self,
         to: ProcessId,
         parts: &mut [T],
         values: fn(&mut T) -> &mut [WireValue],
@@ -207,7 +224,7 @@ impl CoreWorker {
         if bytes <= VALUES_BYTES_MAX {
             return Ok(Vec::new());
         }
-        let engine = self.engine().ok_or_else(super::disconnected)?;
+        let engine = self.link.engine().ok_or_else(super::disconnected)?;
         let mut largest: Vec<(u32, &mut WireValue)> = (0..).zip(parts.iter_mut().flat_map(values)).collect();
         largest.sort_unstable_by_key(|(_, value)| Reverse(value.size_bytes()));
         let mut moved = Vec::new();
@@ -241,12 +258,12 @@ impl CoreWorker {
 
     /// Decodes a received value.
     #[must_use]
-    pub fn import(self: &Arc<Self>, from: ProcessId, value: WireValue) -> WireForm {
+    pub fn import(&self, from: ProcessId, value: WireValue) -> WireForm {
         let WireValue { meta, buffers, refs, actors, remote } = value;
         let mut actors = actors.into_iter().peekable();
         let receive = |(at, wire): (usize, WireRef)| -> AnyRef {
-            match actors.next_if(|(index, _)| *index as usize == at) {
-                Some((_, actor)) => self.receive_actor(from, (wire.id, wire.owner), actor),
+            match actors.next_if(|(index, _)| *index as usize == at).zip(self.port.upgrade()) {
+                Some(((_, actor), port)) => port.receive_actor(from, (wire.id, wire.owner), actor),
                 None => self.receive(from, wire),
             }
         };
@@ -260,36 +277,21 @@ impl CoreWorker {
         }
     }
 
-    fn receive(self: &Arc<Self>, from: ProcessId, wire: WireRef) -> AnyRef {
+    pub(super) fn receive(&self, from: ProcessId, wire: WireRef) -> AnyRef {
         let effects = self.references.on_receive(wire, from);
-        let home = (wire.owner == self.me()).then(|| self.references.object(wire.id)).flatten();
+        let home = (wire.owner == self.link.me()).then(|| self.references.object(wire.id)).flatten();
         let received: AnyRef = match home.and_then(|object| Some((object.clone(), object.typed_ref()?))) {
             // Before the effects are carried out, since they may unpin the object.
             Some((object, typed)) => Arc::new(OwnedRef { object, typed }),
-            None => BorrowedRef::new(wire, Arc::<Self>::downgrade(self)),
+            None => BorrowedRef::new(wire, self.port.clone()),
         };
-        self.on_reference_received(from, wire);
+        self.port.upgrade().inspect(|port| port.on_reference_received(from, wire));
         self.carry_out_refs(effects);
         received
     }
 
-    /// Encodes the result of another process's task. That process owns the result and holds it from now on.
-    /// If the task is a `function`, that process also inherits the objects to which the result refers.
-    pub(super) fn outcome(
-        self: &Arc<Self>,
-        object: &Arc<dyn Object>,
-        to: ProcessId,
-        function: Option<TaskId>,
-    ) -> Result<WireValue, TaskError> {
-        let value = self.give(object.encoded().unwrap_or_else(|| Err(super::disconnected()))?, to)?;
-        if let Some(task) = function.filter(|_| value.refs.len() > value.actors.len()) {
-            self.bequeath(to, task, &value);
-        }
-        Ok(value)
-    }
-
     /// Encodes a value for a process that is to hold it.
-    pub(super) fn give(self: &Arc<Self>, value: WireForm, to: ProcessId) -> Result<WireValue, TaskError> {
+    pub(super) fn give(&self, value: WireForm, to: ProcessId) -> Result<WireValue, TaskError> {
         self.export_with(to, true, |exporter| match value {
             WireForm::Remote(remote) => exporter.remote(&remote, || remote.pass(to)),
             here => exporter.value(here),
@@ -297,33 +299,35 @@ impl CoreWorker {
     }
 
     /// Encodes an object of this process for a borrower.
-    pub(super) fn answer(self: &Arc<Self>, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
+    pub(super) fn answer(&self, object: &Arc<dyn Object>, to: ProcessId) -> Result<WireValue, TaskError> {
         let encoded = object.encoded().unwrap_or_else(|| Err(super::disconnected()))?;
         self.export_value(to, encoded)
     }
 
-    // --- sending -----------------------------------------------------------------------------------------------------
-
-    /// Sends to another process, together with the next messages.
-    pub(super) fn to_process(self: &Arc<Self>, to: ProcessId, frame: &WorkerToWorker) -> Result<(), SendError> {
-        self.to_process_soon(to, frame, false)
+    pub(super) fn carry_out_refs(&self, effects: Vec<ReferenceEffect>) {
+        for effect in effects {
+            match effect {
+                ReferenceEffect::Release { to, object, count } => {
+                    let _ = self.peers.send(to, &WorkerToWorker::Release { object, count });
+                }
+                ReferenceEffect::Borrow { owner, object } => {
+                    let _ = self.peers.send(owner, &WorkerToWorker::Borrow(object));
+                }
+                ReferenceEffect::Unpin(object) => self.references.unpin(object),
+                ReferenceEffect::Forget(object) => self.port.upgrade().map_or((), |port| port.on_forgotten(object)),
+            }
+        }
     }
 
-    /// Sends to another process. `at_once` is for messages that the receiver probably waits for.
-    pub(super) fn to_process_soon(
-        self: &Arc<Self>,
-        to: ProcessId,
-        frame: &WorkerToWorker,
-        at_once: bool,
-    ) -> Result<(), SendError> {
-        if to.is_manager() {
-            // A managing node counts no references to actors.
-            return Ok(());
-        }
-        let sent = match self.peers.route_to(to) {
-            Route::Direct(peer) => peer.send(frame, at_once),
-            Route::Relayed => self.link.relay(to, frame),
-        };
-        sent.inspect_err(|_| self.take_back(to, &frame.values()))
+    /// The last reference of this process to a borrowed object was dropped.
+    pub(crate) fn dropped(&self, object: ObjectId) {
+        self.carry_out_refs(self.references.on_dropped(object));
+    }
+
+    /// The arguments of a constructor, which the managing node has sent, contain references to these objects. From now on this
+    /// process has registered with their owners.
+    pub fn take_over(&self, managing_node: NodeId, objects: &[ObjectId]) {
+        let effects = self.references.on_sender_done(objects, ProcessId::manager(managing_node));
+        self.carry_out_refs(effects);
     }
 }

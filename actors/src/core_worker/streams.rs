@@ -17,7 +17,7 @@ use actinic_gcs::TaskId;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::{disconnected, lineage, serialize::not_sent, CoreWorker};
+use super::{disconnected, lineage, serialize::not_sent, task_runner::TaskRunner, task_submitter::TaskSubmitter};
 use crate::{
     error::{TaskError, TaskErrorKind},
     protocol::{ProcessId, StreamCredit, WireOutcome, WorkerToWorker},
@@ -59,16 +59,16 @@ impl SentStreams {
     }
 }
 
-impl CoreWorker {
+impl TaskSubmitter {
     /// A task was sent. If it returns a stream, its first credit follows.
     pub(super) fn connect_stream(self: &Arc<Self>, task: &dyn Task) {
         let Some(stream) = task.stream() else { return };
-        let (core, task) = (Arc::downgrade(self), task.head().id);
+        let (submitter, task) = (Arc::downgrade(self), task.head().id);
         stream.on_sent(Arc::new(move |credit| {
-            let Some(core) = core.upgrade() else { return };
-            if let Some(worker) = core.submitter.streams.worker_of(task) {
+            let Some(submitter) = submitter.upgrade() else { return };
+            if let Some(worker) = submitter.streams.worker_of(task) {
                 // If it cannot be sent, the loss of the worker is reported.
-                let _ = core.to_process_soon(worker, &WorkerToWorker::Credit(task, credit), true);
+                let _ = submitter.peers.send_soon(worker, &WorkerToWorker::Credit(task, credit), true);
             }
         }));
     }
@@ -79,7 +79,7 @@ impl CoreWorker {
             return false;
         };
         stream.mark_local();
-        let Some(engine) = self.engine().filter(|_| !task.can_leave() && !task.head().is_cancelled()) else {
+        let Some(engine) = self.link.engine().filter(|_| !task.can_leave() && !task.head().is_cancelled()) else {
             return false;
         };
         // It costs no retry.
@@ -88,40 +88,43 @@ impl CoreWorker {
         true
     }
 
+    pub(super) fn on_item(&self, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome) {
+        let Ok(mut value) = outcome else { return };
+        let sent = self.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
+        if let (Some(locator), Some((_, sent))) = (&mut value.remote, &sent) {
+            locator.object.task = lineage::first_run_of(&**sent);
+        }
+        // Imported in any case, so that its references are released.
+        let value = self.values.import(worker, value);
+        let Some((_, sent)) = sent else { return };
+        let needs_recipe = self.lineage.enter_item(&*sent, &value);
+        if let Some(stream) = sent.stream() {
+            stream.on_item(index, value);
+        }
+        if needs_recipe {
+            self.lineage.encode_recipe(&sent, worker);
+        }
+    }
+}
+
+impl TaskRunner {
     /// The owner of a streaming task accepts more items, or none any more.
     pub(super) fn on_credit(self: &Arc<Self>, owner: ProcessId, task: TaskId, credit: StreamCredit) {
         for execution in self.receiver.executions(task) {
-            let core = Arc::downgrade(self);
+            let runner = Arc::downgrade(self);
             let function = (execution.head().kind() == TaskKind::Function).then_some(task);
             let send = move |index, item: Arc<dyn Object>| {
-                let core = core.upgrade().ok_or_else(disconnected)?;
-                let item = WorkerToWorker::Item { task, index, outcome: Ok(core.outcome(&item, owner, function)?) };
-                core.to_process_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
+                let runner = runner.upgrade().ok_or_else(disconnected)?;
+                let item =
+                    WorkerToWorker::Item { task, index, outcome: Ok(runner.lineage.outcome(&item, owner, function)?) };
+                runner.peers.send_soon(owner, &item, true).map_err(|error| not_sent("a stream", error))
             };
             if let Some(stream) = execution.stream() {
                 stream.on_credit(credit, Arc::new(send));
             }
         }
-        if let Some(engine) = self.engine().filter(|_| credit.is_over) {
+        if let Some(engine) = self.link.engine().filter(|_| credit.is_over) {
             crate::runtime::wait::interrupt(&engine, || [task]);
-        }
-    }
-
-    pub(super) fn on_item(self: &Arc<Self>, worker: ProcessId, task: TaskId, index: u32, outcome: WireOutcome) {
-        let Ok(mut value) = outcome else { return };
-        let sent = self.submitter.streams.unfinished(task).filter(|(latest, _)| *latest == worker);
-        if let (Some(locator), Some((_, sent))) = (&mut value.remote, &sent) {
-            locator.object.task = lineage::first_run_of(&**sent);
-        }
-        // Imported in any case, so that its references are released.
-        let value = self.import(worker, value);
-        let Some((_, sent)) = sent else { return };
-        let needs_recipe = self.enter_item(&*sent, &value);
-        if let Some(stream) = sent.stream() {
-            stream.on_item(index, value);
-        }
-        if needs_recipe {
-            self.encode_recipe(&sent, worker);
         }
     }
 }

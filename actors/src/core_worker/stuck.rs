@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::CoreWorker;
+use super::actors::host::ActorHost;
 use crate::{
     protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker},
     runtime::{
@@ -23,18 +23,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The number of calls in one message.
 const CALLS_MAX: usize = 65_536;
 
-/// Ends this worker if `verdict` gives a reason after the grace time.
-fn end_worker(core: &CoreWorker, verdict: impl FnOnce(&Arc<CoreWorker>) -> Option<String> + Send + 'static) {
-    let Some(engine) = core.engine().filter(|_| !core.is_driver) else { return };
-    engine.call_back_after(GRACE, "the end of stuck code", |engine| {
-        let Some(core) = CoreWorker::of(engine) else { return };
-        if let Some(reason) = verdict(&core) {
-            core.peers.poller().flush();
-            core.to_node(&WorkerToNode::Stuck(reason));
-        }
-    });
-}
-
 /// The message that cancels a task at its worker.
 pub(super) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
     match task.kind() {
@@ -43,58 +31,68 @@ pub(super) fn cancel_of(task: &TaskHead) -> WorkerToWorker {
     }
 }
 
-/// Cancels a function of this process with force, if it is at a worker.
-pub fn force_at_worker(core: &Arc<CoreWorker>, task: TaskId) {
-    if let Some(worker) = core.submitter.worker_of(task) {
-        let _ = core.to_process(worker, &WorkerToWorker::ForceCancel(task));
+impl ActorHost {
+    /// Ends this worker if `verdict` gives a reason after the grace time.
+    fn end_worker(self: &Arc<Self>, verdict: impl FnOnce(&Arc<Self>) -> Option<String> + Send + 'static) {
+        let Some(engine) = self.link.engine().filter(|_| !self.link.is_driver) else { return };
+        let host = Arc::downgrade(self);
+        engine.call_back_after(GRACE, "the end of stuck code", move |_| {
+            let Some(host) = host.upgrade() else { return };
+            if let Some(reason) = verdict(&host) {
+                host.peers.poller().flush();
+                host.link.send(&WorkerToNode::Stuck(reason));
+            }
+        });
     }
-}
 
-/// A function was cancelled with force.
-pub fn end_task_if_stuck(core: &CoreWorker, task: &Arc<dyn Task>) {
-    if !task.head().is_kept_here() && core.submitter.worker_of(task.head().id).is_some() {
-        return;
+    /// A function was cancelled with force.
+    pub fn end_task_if_stuck(self: &Arc<Self>, task: &Arc<dyn Task>) {
+        if !task.head().is_kept_here() && self.submitter.worker_of(task.head().id).is_some() {
+            return;
+        }
+        let task = Arc::downgrade(task);
+        self.end_worker(move |host| {
+            let task = task
+                .upgrade()
+                .filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified))?;
+            host.hosted.is_empty().then(|| format!("task `{}` did not end after a forced cancel", task.head().name()))
+        });
     }
-    let task = Arc::downgrade(task);
-    end_worker(core, move |core| {
-        let task =
-            task.upgrade().filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified))?;
-        core.hosted.is_empty().then(|| format!("task `{}` did not end after a forced cancel", task.head().name()))
-    });
-}
 
-/// A hosted actor was killed or restarted.
-pub(super) fn end_actor(core: &CoreWorker, actor: &Arc<dyn AnyActor>) {
-    let calls = actor.running_calls();
-    if calls.is_empty() {
-        return;
+    /// A hosted actor was killed or restarted.
+    pub(super) fn end_actor_if_stuck(self: &Arc<Self>, actor: &Arc<dyn AnyActor>) {
+        let calls = actor.running_calls();
+        if calls.is_empty() {
+            return;
+        }
+        let actor = Arc::downgrade(actor);
+        self.end_worker(move |host| {
+            let actor = actor.upgrade().filter(|actor| actor.is_taken_down() && host.hosted.has_only(actor.id()))?;
+            actor.running_calls().iter().find(|call| calls.contains(call))?;
+            host.tell_actor_manager(actor.id(), |lease| ActorRequest::Stuck(actor.id(), lease));
+            host.return_calls(actor.id());
+            Some(format!("a call of {} did not end after a kill or restart", actor.label()))
+        });
     }
-    let actor = Arc::downgrade(actor);
-    end_worker(core, move |core| {
-        let actor = actor.upgrade().filter(|actor| actor.is_taken_down() && core.hosted.has_only(actor.id()))?;
-        actor.running_calls().iter().find(|call| calls.contains(call))?;
-        core.tell_actor_manager(actor.id(), |lease| ActorRequest::Stuck(actor.id(), lease));
-        return_calls(core, actor.id());
-        Some(format!("a call of {} did not end after a kill or restart", actor.label()))
-    });
-}
 
-/// Lets the callers send the calls in the mailbox to the next host. Those of a detached actor may be builds without this message.
-fn return_calls(core: &Arc<CoreWorker>, actor: ActorId) {
-    if core.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
-        return;
-    }
-    let mut by_caller: BTreeMap<ProcessId, Vec<Arc<dyn Task>>> = BTreeMap::new();
-    core.receiver
-        .take_calls(actor)
-        .into_iter()
-        .for_each(|(caller, call)| by_caller.entry(caller).or_default().push(call));
-    for (caller, mut calls) in by_caller {
-        shutdown::sort_latest_first(&mut calls);
-        let unstarted: Vec<TaskId> =
-            calls.iter().filter(|call| call.head().end_unstarted()).map(|call| call.head().id).collect();
-        for calls in unstarted.chunks(CALLS_MAX) {
-            let _ = core.to_process_soon(caller, &WorkerToWorker::NotStarted(actor, calls.to_vec()), true);
+    /// Lets the callers send the calls in the mailbox to the next host. Those of a detached actor may be builds without this message.
+    fn return_calls(&self, actor: ActorId) {
+        if self.linked_hosted(actor).is_none_or(|hosted| hosted.owner.is_manager()) {
+            return;
+        }
+        let mut by_caller: BTreeMap<ProcessId, Vec<Arc<dyn Task>>> = BTreeMap::new();
+        self.runner
+            .receiver
+            .take_calls(actor)
+            .into_iter()
+            .for_each(|(caller, call)| by_caller.entry(caller).or_default().push(call));
+        for (caller, mut calls) in by_caller {
+            shutdown::sort_latest_first(&mut calls);
+            let unstarted: Vec<TaskId> =
+                calls.iter().filter(|call| call.head().end_unstarted()).map(|call| call.head().id).collect();
+            for calls in unstarted.chunks(CALLS_MAX) {
+                let _ = self.peers.send_soon(caller, &WorkerToWorker::NotStarted(actor, calls.to_vec()), true);
+            }
         }
     }
 }

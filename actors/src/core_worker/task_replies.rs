@@ -14,8 +14,10 @@ use actinic_gcs::{ActorId, ObjectId, TaskId};
 
 use super::{
     held_answers::{Answer, Repetition},
+    serialize::Values,
     task_receiver::{ExecutionKey, Finished},
-    CoreWorker, ReceivedTask,
+    task_runner::TaskRunner,
+    ReceivedTask,
 };
 use crate::{
     error::TaskErrorKind,
@@ -26,7 +28,7 @@ use crate::{
     },
 };
 
-impl CoreWorker {
+impl TaskRunner {
     /// Answers a received task or call when all its results are ready.
     pub(super) fn answer_when_done(self: &Arc<Self>, owner: ProcessId, to: ReplyTo, imported: ReceivedTask) {
         let ReceivedTask { task, objects } = imported;
@@ -36,7 +38,7 @@ impl CoreWorker {
         }
         let completion = Arc::new(TaskReply {
             repetition: Repetition::of(&*task),
-            core: self.clone(),
+            runner: self.clone(),
             owner,
             to,
             key,
@@ -53,15 +55,17 @@ impl CoreWorker {
             }
         }
     }
+}
 
+impl Values {
     /// Another process requests an object of this one.
     pub(super) fn asked(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
         let Some(pinned) = self.references.object(object) else {
             let lost = TaskErrorKind::OwnerDied { object: object.to_string(), reason: "it has been freed".to_owned() };
-            let _ = self.to_process(from, &WorkerToWorker::Object { id: object, outcome: Err(lost.into()) });
+            let _ = self.peers.send(from, &WorkerToWorker::Object { id: object, outcome: Err(lost.into()) });
             return;
         };
-        let telling = Arc::new(ObjectReply { core: self.clone(), to: from, object: pinned.clone() });
+        let telling = Arc::new(ObjectReply { values: self.clone(), to: from, object: pinned.clone() });
         if pinned.register(Waiter::Dependent(telling.clone())).is_none() {
             telling.dependency_ready();
         }
@@ -85,7 +89,7 @@ impl ReplyTo {
 
 /// Waits for the results of a received task or call, and sends them to the owner.
 struct TaskReply {
-    core: Arc<CoreWorker>,
+    runner: Arc<TaskRunner>,
     owner: ProcessId,
     to: ReplyTo,
     key: ExecutionKey,
@@ -107,21 +111,21 @@ impl Dependent for TaskReply {
             return;
         }
         // This worker is about to exit, and the task may have failed for that reason. Its owner must see a lost worker instead.
-        if self.core.is_gone() {
+        if self.runner.link.is_gone() {
             return;
         }
         let times = self.came.map(|came| (came, Instant::now()));
         // First: from `on_done` on, a cancel finds the children only here.
-        self.core.remember_children(&self.task, self.owner);
+        self.runner.children.remember_children(&self.task, self.owner);
         if let ReplyTo::Call(actor) = self.to {
-            self.core.hosted.on_results(actor, self.id);
+            self.runner.hosted.on_results(actor, self.id);
         }
         let ended_in_turn = times.filter(|_| !self.is_additional).map(|(_, now)| now);
-        let Some(Finished { is_last, before }) = self.core.receiver.on_done(self.key, ended_in_turn) else {
+        let Some(Finished { is_last, before }) = self.runner.receiver.on_done(self.key, ended_in_turn) else {
             // The owner has stolen the task back.
             return;
         };
-        if matches!(self.to, ReplyTo::Call(actor) if self.core.hosted.is_abandoned(actor)) {
+        if matches!(self.to, ReplyTo::Call(actor) if self.runner.hosted.is_abandoned(actor)) {
             return;
         }
         // Other tasks of a lease run one after the other. So this one started when it arrived, or when the previous one ended.
@@ -137,15 +141,15 @@ impl Dependent for TaskReply {
                 at_once: is_last,
                 repetition: self.repetition,
             };
-            if let Some(answer) = self.core.hosted.hold(answer) {
-                self.core.send_answer(answer);
+            if let Some(answer) = self.runner.hosted.hold(answer) {
+                self.runner.send_answer(answer);
             }
             return;
         }
         let done = self.to.frame(self.id, ran_us, outcomes);
-        if let Err(error) = self.core.to_process_soon(self.owner, &done, is_last) {
+        if let Err(error) = self.runner.peers.send_soon(self.owner, &done, is_last) {
             let outcomes = vec![Err(super::serialize::not_sent("a task", error))];
-            let _ = self.core.to_process(self.owner, &self.to.frame(self.id, ran_us, outcomes));
+            let _ = self.runner.peers.send(self.owner, &self.to.frame(self.id, ran_us, outcomes));
         }
     }
 }
@@ -154,12 +158,14 @@ impl TaskReply {
     /// The results in order, or one error for all of them.
     fn outcomes(&self) -> Vec<WireOutcome> {
         let function = matches!(self.to, ReplyTo::Task(_)).then_some(self.id);
-        let encode = |object| self.core.outcome(object, self.owner, function);
+        let encode = |object| self.runner.lineage.outcome(object, self.owner, function);
         let mut outcomes: Vec<WireOutcome> = self.objects.iter().map(encode).collect();
-        if let Err(error) =
-            self.core.make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place))
+        if let Err(error) = self
+            .runner
+            .values
+            .make_fit(self.owner, &mut outcomes, value_of, |place| ObjectId::of_return(self.id, place))
         {
-            self.core.take_back(self.owner, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
+            self.runner.values.take_back(self.owner, &outcomes.iter().flatten().collect::<Vec<&WireValue>>());
             return vec![Err(error)];
         }
         outcomes
@@ -172,7 +178,7 @@ fn value_of(outcome: &mut WireOutcome) -> &mut [WireValue] {
 
 /// Waits for an object that another process has requested.
 struct ObjectReply {
-    core: Arc<CoreWorker>,
+    values: Arc<Values>,
     to: ProcessId,
     object: Arc<dyn Object>,
 }
@@ -180,10 +186,10 @@ struct ObjectReply {
 impl Dependent for ObjectReply {
     fn dependency_ready(self: Arc<Self>) {
         let id = self.object.id();
-        let outcome = self.core.answer(&self.object, self.to);
-        if let Err(error) = self.core.to_process(self.to, &WorkerToWorker::Object { id, outcome }) {
+        let outcome = self.values.answer(&self.object, self.to);
+        if let Err(error) = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome }) {
             let outcome = Err(super::serialize::not_sent("an object", error));
-            let _ = self.core.to_process(self.to, &WorkerToWorker::Object { id, outcome });
+            let _ = self.values.peers.send(self.to, &WorkerToWorker::Object { id, outcome });
         }
     }
 }

@@ -3,6 +3,7 @@
 //! The [`core`] decides. [`TaskSubmitter`] guards it; the [core worker](crate::core_worker) carries out the effects.
 
 pub mod core;
+mod sending;
 
 use std::{
     collections::BTreeMap,
@@ -23,11 +24,12 @@ use self::core::{
     TaskSubmitterCore, TaskSubmitterEffect,
 };
 use super::{
-    idle_monitor::REST_TICK, objects::locality::inputs_of, streams::SentStreams, submitted_task::SubmittedTask,
-    MAX_RETRIES_DEFAULT,
+    ended_parents::ChildCancels, idle_monitor::REST_TICK, lineage::Lineage, node_link::NodeLink,
+    objects::locality::inputs_of, peer_connections::PeerConnections, serialize::Values, streams::SentStreams,
+    submitted_task::SubmittedTask, user_code::RunsUserCode,
 };
 use crate::{
-    options::{RunSettings, TaskOptions},
+    options::{RunSettings, TaskOptions, MAX_RETRIES_DEFAULT},
     protocol::{ClassId, ClassSpec, LeaseId, ProcessId},
     runtime::task::{Task, TaskState},
 };
@@ -68,7 +70,12 @@ fn spec_of(task: &dyn Task) -> Option<ClassSpec> {
 }
 
 /// The tasks that this process has submitted to workers, and its leases.
-pub(super) struct TaskSubmitter {
+pub struct TaskSubmitter {
+    pub(super) link: Arc<NodeLink>,
+    pub(super) peers: Arc<PeerConnections>,
+    pub(super) values: Arc<Values>,
+    pub(super) lineage: Arc<Lineage>,
+    pub(super) children: Arc<ChildCancels>,
     state: Mutex<State>,
     gpus: LeasedGpus,
     pub(super) streams: SentStreams,
@@ -79,14 +86,31 @@ pub(super) struct TaskSubmitter {
     began: Instant,
 }
 
+impl RunsUserCode for TaskSubmitter {
+    fn link(&self) -> &NodeLink {
+        &self.link
+    }
+}
+
 impl TaskSubmitter {
-    /// The tasks of a process of node `home`.
-    pub(super) fn new(home: NodeId) -> Self {
-        let mut core = Core::at(home);
+    pub(super) fn new(values: Arc<Values>, children: Arc<ChildCancels>) -> Self {
+        let mut core = Core::at(values.link.me().node);
         let plain = core.class(&class_of(None));
         let state = Mutex::new(State { core, plain, pace: TickPace::default(), calls: BTreeMap::new() });
         let (gpus, wake) = (LeasedGpus::default(), Notify::new());
-        Self { state, gpus, streams: SentStreams::default(), helped: Mutex::default(), wake, began: Instant::now() }
+        Self {
+            state,
+            gpus,
+            link: values.link.clone(),
+            peers: values.peers.clone(),
+            values,
+            lineage: children.lineage.clone(),
+            children,
+            streams: SentStreams::default(),
+            helped: Mutex::default(),
+            wake,
+            began: Instant::now(),
+        }
     }
 
     fn now(&self) -> Millis {

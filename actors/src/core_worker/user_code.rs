@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::{submitted_task::SubmittedTask, task_submitter::core::TaskSubmitterEffect, CoreWorker};
+use super::{node_link::NodeLink, submitted_task::SubmittedTask, task_submitter::core::TaskSubmitterEffect};
 use crate::{panics::Contained, runtime::engine::Engine};
 
 thread_local! {
@@ -49,9 +49,12 @@ pub(super) fn runs_user_code(effect: &TaskSubmitterEffect<SubmittedTask>) -> boo
     )
 }
 
-impl CoreWorker {
+/// A part of the core worker.
+pub(super) trait RunsUserCode: Send + Sync + Sized + 'static {
+    fn link(&self) -> &NodeLink;
+
     /// Runs `work`, which can run user code: on this thread, or on a worker thread if this one reads from the node.
-    pub(super) fn run_user_code(self: &Arc<Self>, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
+    fn run_user_code(self: &Arc<Self>, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         if is_node_reader() {
             self.on_worker_thread(work);
         } else {
@@ -60,11 +63,11 @@ impl CoreWorker {
     }
 
     /// Runs `work` on a worker thread, or on this one if the engine has ended.
-    pub(super) fn on_worker_thread(self: &Arc<Self>, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
-        match self.engine().filter(|engine| !engine.is_down()) {
+    fn on_worker_thread(self: &Arc<Self>, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
+        match self.link().engine().filter(|engine| !engine.is_down()) {
             Some(engine) => {
-                let core = self.clone();
-                engine.call_back("the handler of a message", move |_| work(&core));
+                let part = self.clone();
+                engine.call_back("the handler of a message", move |_| work(&part));
             }
             None => work(self),
         }

@@ -3,15 +3,14 @@
 //! The caller cannot tell which of its calls have started, so the hosts decide. Without this, the queued calls would use the time that
 //! the actors have to drop their states.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use actinic_gcs::{ActorId, TaskId};
 
-use super::{task_replies::ReplyTo, CoreWorker};
+use super::actor_client::ActorClient;
 use crate::{
     protocol::{ActorStatus, WorkerToWorker},
     runtime::{
-        shutdown,
         task::{TaskKind, TaskState},
         task_registry,
     },
@@ -20,9 +19,9 @@ use crate::{
 /// The number of calls in one message.
 const CALLS_MAX: usize = 65_536;
 
-impl CoreWorker {
-    pub(super) fn withdraw_calls(self: &Arc<Self>) {
-        let Some(engine) = self.engine() else { return };
+impl ActorClient {
+    pub(super) fn withdraw_calls(&self) {
+        let Some(engine) = self.link.engine() else { return };
         let mut sent: BTreeMap<ActorId, Vec<TaskId>> = BTreeMap::new();
         for task in task_registry::snapshot(engine.tag) {
             // A running task may wait for the result.
@@ -33,19 +32,12 @@ impl CoreWorker {
             }
         }
         for (actor, calls) in sent {
-            let Some(ActorStatus::Alive { process, .. }) = self.actors.find(actor).map(|actor| actor.place()) else {
+            let Some(ActorStatus::Alive { process, .. }) = self.find(actor).map(|actor| actor.place()) else {
                 continue;
             };
             for calls in calls.chunks(CALLS_MAX) {
-                let _ = self.to_process_soon(process, &WorkerToWorker::WithdrawCalls(actor, calls.to_vec()), true);
+                let _ = self.peers.send_soon(process, &WorkerToWorker::WithdrawCalls(actor, calls.to_vec()), true);
             }
         }
-    }
-
-    pub(super) fn on_calls_withdrawn(&self, actor: ActorId, calls: &[TaskId]) {
-        let mut calls: Vec<_> =
-            calls.iter().filter_map(|call| self.receiver.task(*call, ReplyTo::Call(actor))).collect();
-        shutdown::sort_latest_first(&mut calls);
-        calls.iter().for_each(|call| shutdown::end_if_unstarted(&**call, None));
     }
 }

@@ -53,6 +53,8 @@ pub trait ClusterPort: ConnectionPoller + Any + std::fmt::Debug {
     /// This process.
     fn me(&self) -> ProcessId;
 
+    fn cluster_id(&self) -> u128;
+
     /// Whether this process is a driver.
     fn is_driver(&self) -> bool;
 

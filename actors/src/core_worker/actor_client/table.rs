@@ -12,14 +12,21 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{OnDeath, PendingCall, RemoteActor};
 use crate::{
-    core_worker::actors::KeptRefs,
+    core_worker::{
+        actors::KeptRefs, node_link::NodeLink, peer_connections::PeerConnections, queries::Queries, serialize::Values,
+        task_submitter::TaskSubmitter, user_code::RunsUserCode,
+    },
     panics,
     protocol::{ActorStatus, ProcessId},
     recent::{push_pruned, Recent},
 };
 
-#[derive(Default)]
-pub(in crate::core_worker) struct ActorClient {
+pub struct ActorClient {
+    pub(in crate::core_worker) link: Arc<NodeLink>,
+    pub(in crate::core_worker) peers: Arc<PeerConnections>,
+    pub(in crate::core_worker) values: Arc<Values>,
+    pub(in crate::core_worker) queries: Arc<Queries>,
+    pub(in crate::core_worker) submitter: Arc<TaskSubmitter>,
     state: Mutex<RemoteActors>,
 }
 
@@ -60,7 +67,28 @@ const ENDED_MAX: usize = 16_384;
 /// The time after the last creation in which a drain waits for constructors.
 const START_MAX: Duration = Duration::from_secs(5);
 
+impl RunsUserCode for ActorClient {
+    fn link(&self) -> &NodeLink {
+        &self.link
+    }
+}
+
 impl ActorClient {
+    pub(in crate::core_worker) fn new(
+        values: Arc<Values>,
+        queries: Arc<Queries>,
+        submitter: Arc<TaskSubmitter>,
+    ) -> Self {
+        Self {
+            link: values.link.clone(),
+            peers: values.peers.clone(),
+            values,
+            queries,
+            submitter,
+            state: Mutex::default(),
+        }
+    }
+
     /// The actor, if this process has a handle to it or waits for a call of it.
     pub(in crate::core_worker) fn find(&self, actor: ActorId) -> Option<Arc<RemoteActor>> {
         self.state.lock().known.get(&actor).and_then(Weak::upgrade)
@@ -178,7 +206,7 @@ impl ActorClient {
 
     /// Keeps the references of a checkpoint. Returns those that are no longer needed.
     #[must_use]
-    pub(in crate::core_worker) fn keep_refs(&self, actor: ActorId, refs: KeptRefs) -> Option<KeptRefs> {
+    pub(in crate::core_worker) fn replace_refs(&self, actor: ActorId, refs: KeptRefs) -> Option<KeptRefs> {
         let mut state = self.state.lock();
         if !state.owned.contains(&actor) {
             return Some(refs);
@@ -206,7 +234,8 @@ impl ActorClient {
     }
 
     /// Whether an actor of this process has no handle here, and waits for its constructor.
-    pub(in crate::core_worker) fn is_starting_unheld(&self, actor: ActorId) -> bool {
+    #[must_use]
+    pub fn is_starting_unheld(&self, actor: ActorId) -> bool {
         self.state.lock().starting.get(&actor).is_some_and(|actor| !actor.has_handles())
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use actinic_gcs::{ActorId, FunctionId};
 use parking_lot::Mutex;
 
-use super::CoreWorker;
+use super::Lineage;
 use crate::{
     core_worker::{actor_client::RemoteActor, disconnected},
     protocol::{ProcessId, RunTask},
@@ -33,9 +33,10 @@ pub(super) struct RepeatableCall {
 
 impl RepeatableCall {
     /// `None` for a function.
-    pub(super) fn of(core: &CoreWorker, task: &dyn Task, host: ProcessId) -> Option<Self> {
+    pub(super) fn of(lineage: &Lineage, task: &dyn Task, host: ProcessId) -> Option<Self> {
         let TaskKind::Method(actor) = task.head().kind() else { return None };
-        let handle = core.actors.find(actor).as_ref().map(Arc::downgrade).unwrap_or_default();
+        let handle =
+            lineage.port.upgrade().and_then(|port| port.actor(actor)).as_ref().map(Arc::downgrade).unwrap_or_default();
         Some(Self {
             actor,
             retries_max: task.max_task_retries(),
@@ -46,8 +47,8 @@ impl RepeatableCall {
     }
 
     /// Submits the recomputation of the call, or fails it. This waits for the control store.
-    pub(super) fn submit(&self, core: &CoreWorker, again: &Arc<dyn Task>) {
-        let actor = self.actor_without_checkpoints(core);
+    pub(super) fn submit(&self, lineage: &Lineage, again: &Arc<dyn Task>) {
+        let actor = self.actor_without_checkpoints(lineage);
         *self.refusal.lock() = actor.as_ref().err().copied();
         match actor {
             // As its own caller, since later calls of the first one may wait for the result.
@@ -56,9 +57,12 @@ impl RepeatableCall {
         }
     }
 
-    fn actor_without_checkpoints(&self, core: &CoreWorker) -> Result<Arc<RemoteActor>, &'static str> {
+    fn actor_without_checkpoints(&self, lineage: &Lineage) -> Result<Arc<RemoteActor>, &'static str> {
         let actor = self.handle.upgrade().ok_or("its caller has dropped all handles to the actor")?;
-        let info = core.engine().and_then(|engine| blocking::blocked(&engine, || engine.gcs.actor(self.actor)).ok()?);
+        let info = lineage
+            .link
+            .engine()
+            .and_then(|engine| blocking::blocked(&engine, || engine.gcs.actor(self.actor)).ok()?);
         let info = info.ok_or("its actor was not found in the control store")?;
         info.spec.checkpoint_every.is_none().then_some(actor).ok_or(SURVIVED)
     }
@@ -69,8 +73,8 @@ impl RepeatableCall {
     /// error. After the loss, the call is retried at the next one.
     pub(super) fn on_send(&self, host: ProcessId, run: &mut RunTask) {
         let actor = self.handle.upgrade().filter(|actor| !actor.may_have_moved());
-        let refusal = match actor.and_then(|actor| actor.core()) {
-            Some(core) if core.references.has_lent_result(run.id, host) => {
+        let refusal = match actor.and_then(|actor| actor.client()) {
+            Some(client) if client.values.references.has_lent_result(run.id, host) => {
                 Some("its actor has a reference to it, and may wait for it in a method")
             }
             Some(_) if std::mem::replace(&mut *self.host.lock(), host) != host => None,

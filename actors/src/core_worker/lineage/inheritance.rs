@@ -20,14 +20,15 @@ use std::{
     sync::Arc,
 };
 
-use actinic_gcs::{ActorId, ObjectId, TaskId};
+use actinic_gcs::{ObjectId, TaskId};
 use parking_lot::Mutex;
 
-use super::{fingerprints::refs_of, orphans::loss_of_owner, resubmission::InheritedCall, CoreWorker};
+use super::{fingerprints::refs_of, orphans::loss_of_owner, resubmission::InheritedCall, Lineage};
 use crate::{
+    core_worker::{disconnected, serialize, user_code::RunsUserCode},
     error::TaskError,
     protocol::{Bequest, Locator, ProcessId, Query, WireRef, WireValue, WorkerToWorker},
-    runtime::{recursion, references::BorrowedRef, WireForm},
+    runtime::{recursion, references::BorrowedRef, task::Object, WireForm},
 };
 
 #[derive(Default)]
@@ -79,16 +80,16 @@ pub(super) fn borrowed_in(value: &WireForm) -> Vec<WireRef> {
     refs_of(&[value]).filter_map(|inner| Some(inner.downcast_ref::<BorrowedRef>()?.wire())).collect()
 }
 
-impl CoreWorker {
+impl Lineage {
     /// Sends the objects that this process owns or has inherited, as far as the result of a task of `heir` reaches them.
     pub(in crate::core_worker) fn bequeath(self: &Arc<Self>, heir: ProcessId, returned_by: TaskId, result: &WireValue) {
-        let inheritance = &self.objects.lineage.inheritance;
+        let inheritance = &self.inheritance;
         let mut reached: VecDeque<WireRef> = result.refs.iter().copied().collect();
         let mut objects = BTreeSet::new();
         let mut tasks = BTreeSet::new();
         let mut bequests = Vec::new();
         while let Some(WireRef { id: object, owner, .. }) = reached.pop_front() {
-            let own = self.references.object(object);
+            let own = self.values.references.object(object);
             if owner == heir || !(own.is_some() || inheritance.contains(object, None)) || !objects.insert(object) {
                 continue;
             }
@@ -100,7 +101,7 @@ impl CoreWorker {
                 None => inheritance.call(object),
             };
             let value = own.map_or_else(|| inheritance.value(object), |own| own.encoded());
-            let value = value.map(|value| self.give(value?.latest(), heir));
+            let value = value.map(|value| self.values.give(value?.latest(), heir));
             let call = call.filter(|_| value.is_none()).and_then(|call| call.export(self, heir));
             tasks.extend(call.is_some().then_some(object.task));
             let bequest = Bequest { object, returned_by, value, call };
@@ -109,17 +110,17 @@ impl CoreWorker {
         }
         for bequest in bequests.into_iter().rev() {
             // Without it, the object depends on its origin.
-            let _ = self.to_process(heir, &WorkerToWorker::Bequest(Box::new(bequest)));
+            let _ = self.peers.send(heir, &WorkerToWorker::Bequest(Box::new(bequest)));
         }
     }
 
     pub(in crate::core_worker) fn on_bequest(self: &Arc<Self>, from: ProcessId, bequest: Bequest) {
         let Bequest { object, returned_by, value, call } = bequest;
-        let inheritance = &self.objects.lineage.inheritance;
+        let inheritance = &self.inheritance;
         let new = || Inherited { returned_by: Some(returned_by), ..Inherited::default() };
         inheritance.0.lock().entry(object).or_insert_with(new).awaited_from = Some(from);
         if let Some(value) = value {
-            inheritance.set_value(object, &value.map(|value| self.held(self.import(from, value))));
+            inheritance.set_value(object, &value.map(|value| self.held(self.values.import(from, value))));
         }
         if let Some(call) = call {
             inheritance.set_call(object.task, &InheritedCall::import(self, from, call));
@@ -130,40 +131,35 @@ impl CoreWorker {
     fn held(&self, value: WireForm) -> WireForm {
         match value {
             WireForm::Remote(remote) if !remote.is_held() => {
-                let locator = Locator { owner: self.me(), given: true, ..remote.locator().clone() };
-                self.objects.arrived(locator, remote.refs().clone(), self.me()).into()
+                let locator = Locator { owner: self.link.me(), given: true, ..remote.locator().clone() };
+                self.values.objects.arrived(locator, remote.refs().clone(), self.link.me()).into()
             }
             other => other,
         }
     }
 
     /// Requests the value of an inherited object that was not ready.
-    pub(in crate::core_worker) fn on_reference_received(self: &Arc<Self>, from: ProcessId, wire: WireRef) {
+    pub(in crate::core_worker) fn on_reference_received(&self, from: ProcessId, wire: WireRef) {
         let is_due = |entry: &mut Inherited| {
             entry.awaited_from.take_if(|sender| *sender == from).is_some() && entry.value.is_none()
         };
-        if self.objects.lineage.inheritance.0.lock().get_mut(&wire.id).is_some_and(is_due) {
-            let _ = self.to_process(wire.owner, &WorkerToWorker::Fetch(wire.id));
+        if self.inheritance.0.lock().get_mut(&wire.id).is_some_and(is_due) {
+            let _ = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id));
         }
     }
 
     /// Makes this process the heir of an object without a bequest. The caller has a reference.
-    fn request_inheritance(self: &Arc<Self>, wire: WireRef) {
-        let inheritance = &self.objects.lineage.inheritance;
+    fn request_inheritance(&self, wire: WireRef) {
+        let inheritance = &self.inheritance;
         if !inheritance.contains(wire.id, None) {
             inheritance.0.lock().entry(wire.id).or_default();
-            let _ = self.to_process(wire.owner, &WorkerToWorker::Fetch(wire.id));
+            let _ = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id));
         }
     }
 
     /// An owner has sent a value, which this process may inherit.
-    pub(super) fn on_inherited_value(
-        self: &Arc<Self>,
-        owner: ProcessId,
-        object: ObjectId,
-        value: &Result<WireForm, TaskError>,
-    ) {
-        let inheritance = &self.objects.lineage.inheritance;
+    pub(super) fn on_inherited_value(&self, owner: ProcessId, object: ObjectId, value: &Result<WireForm, TaskError>) {
+        let inheritance = &self.inheritance;
         let is_due = inheritance.0.lock().get(&object).is_some_and(|entry| entry.value.is_none());
         if is_due && value.as_ref().err().and_then(loss_of_owner).is_none() {
             let inner = value.iter().flat_map(borrowed_in).filter(|inner| inner.owner == owner);
@@ -173,41 +169,35 @@ impl CoreWorker {
     }
 
     /// Inherits the objects that a received value reaches. Waits for the values of those that are ready.
-    pub fn inherit(self: &Arc<Self>, value: &WireForm) {
+    pub fn inherit(&self, value: &WireForm) {
         let mut seen = BTreeSet::new();
         let mut reached = borrowed_in(value);
         while !reached.is_empty() {
             reached.iter().for_each(|wire| self.request_inheritance(*wire));
             let owners: BTreeSet<ProcessId> = reached.iter().map(|wire| wire.owner).collect();
-            self.query(&owners.into_iter().map(|owner| (owner, Query::Ready)).collect::<Vec<_>>());
-            let values = reached.iter().filter_map(|wire| self.objects.lineage.inheritance.value(wire.id)?.ok());
+            self.queries.query(&owners.into_iter().map(|owner| (owner, Query::Ready)).collect::<Vec<_>>());
+            let values = reached.iter().filter_map(|wire| self.inheritance.value(wire.id)?.ok());
             reached = values.flat_map(|value| borrowed_in(&value)).filter(|wire| seen.insert(wire.id)).collect();
         }
-    }
-
-    /// The process with which a hosted actor ends.
-    #[must_use]
-    pub fn owner_of_hosted(&self, actor: ActorId) -> Option<ProcessId> {
-        self.hosted.owner_of(actor)
     }
 
     /// The children of an ended task were cancelled.
     pub(in crate::core_worker) fn cancel_inherited_from(&self, task: TaskId) {
         let call = |entry: &Inherited| entry.call.clone().filter(|_| entry.returned_by == Some(task));
-        let calls: Vec<_> = self.objects.lineage.inheritance.0.lock().values().filter_map(call).collect();
+        let calls: Vec<_> = self.inheritance.0.lock().values().filter_map(call).collect();
         calls.iter().for_each(|call| call.cancel());
     }
 
     /// This process has no reference to an object of another one any more.
     pub(in crate::core_worker) fn on_forgotten(self: &Arc<Self>, object: ObjectId) {
-        let mut all = self.objects.lineage.inheritance.0.lock();
-        let is_needed = |entry: &Inherited| entry.awaited_from.is_some() || self.references.has_entry(object);
+        let mut all = self.inheritance.0.lock();
+        let is_needed = |entry: &Inherited| entry.awaited_from.is_some() || self.values.references.has_entry(object);
         if all.get(&object).is_some_and(is_needed) {
             return;
         }
         let entry = all.remove(&object);
         drop(all);
-        self.objects.lineage.orphans.forget(object);
+        self.orphans.forget(object);
         if let Some(entry) = entry {
             // It can refer to inherited objects, in a chain of any length.
             self.run_user_code(move |_| recursion::bounded(move || drop(entry)));
@@ -217,9 +207,42 @@ impl CoreWorker {
     /// A process has ended, perhaps between its bequests and their result.
     pub(in crate::core_worker) fn forget_unreceived(self: &Arc<Self>, process: ProcessId) {
         let mut unreceived = Vec::new();
-        for (object, entry) in self.objects.lineage.inheritance.0.lock().iter_mut() {
+        for (object, entry) in self.inheritance.0.lock().iter_mut() {
             unreceived.extend(entry.awaited_from.take_if(|sender| *sender == process).map(|_| *object));
         }
         unreceived.into_iter().for_each(|object| self.on_forgotten(object));
+    }
+
+    /// Requests a value from its owner.
+    pub(crate) fn fetch(&self, wanted: &Arc<BorrowedRef>) {
+        let wire = wanted.wire();
+        let is_first = self.values.references.await_value(wanted);
+        if self.link.is_gone() {
+            // Checked after the insertion: `node_died` fails only the references that were inserted before it.
+            self.values.references.on_value(wire.id, &Err(disconnected()));
+        } else if let Some(small) =
+            self.inherited_value(wire.id).filter(|value| !matches!(value, Ok(WireForm::Remote(_))))
+        {
+            self.values.references.on_value(wire.id, &small);
+        } else if is_first {
+            if let Err(error) = self.peers.send(wire.owner, &WorkerToWorker::Fetch(wire.id)) {
+                self.values.references.on_value(wire.id, &Err(serialize::not_sent("fetch", error)));
+            }
+        }
+    }
+
+    /// Encodes the result of another process's task. That process owns the result and holds it from now on.
+    /// If the task is a `function`, that process also inherits the objects to which the result refers.
+    pub(in crate::core_worker) fn outcome(
+        self: &Arc<Self>,
+        object: &Arc<dyn Object>,
+        to: ProcessId,
+        function: Option<TaskId>,
+    ) -> Result<WireValue, TaskError> {
+        let value = self.values.give(object.encoded().unwrap_or_else(|| Err(super::disconnected()))?, to)?;
+        if let Some(task) = function.filter(|_| value.refs.len() > value.actors.len()) {
+            self.bequeath(to, task, &value);
+        }
+        Ok(value)
     }
 }

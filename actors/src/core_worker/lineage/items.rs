@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use actinic_gcs::{resources::CPU, ObjectId, TaskId};
 use parking_lot::Mutex;
 
-use super::CoreWorker;
+use super::Lineage;
 use crate::{
     protocol::StreamCredit,
     runtime::{task::SendCredit, WireForm},
@@ -36,16 +36,17 @@ impl LostItems {
     ///
     /// # Errors
     /// Why the task does not run again now.
-    pub(super) fn of(core: &Arc<CoreWorker>, task: TaskId) -> Result<Self, &'static str> {
+    pub(super) fn of(lineage: &Arc<Lineage>, task: TaskId) -> Result<Self, &'static str> {
         // The first run may wait for the very reader that waits for this one, and lends only its CPUs.
-        let options = core.submitter.streams.unfinished(task).and_then(|(_, open)| open.head().options.clone());
+        let options =
+            lineage.port.upgrade().and_then(|port| port.open_stream(task)).and_then(|open| open.head().options.clone());
         if options.is_some_and(|options| options.resources().iter().any(|(name, _)| name != CPU)) {
             return Err(
                 "its stream holds the resources for another run; read the item again after the stream has ended",
             );
         }
         let mut missing = BTreeSet::new();
-        core.with_lineage(|state, finder, _| {
+        lineage.with_lineage(|state, finder, _| {
             let items = state.results.keys().filter(|item| item.task == task);
             missing.extend(items.filter(|item| finder.find(&state.results, **item).is_none()).map(|item| item.index));
         });

@@ -11,10 +11,11 @@ use std::sync::{
 
 use parking_lot::Mutex;
 
-use super::{CoreWorker, State};
+use super::{Lineage, State};
 use crate::{
+    core_worker::user_code::RunsUserCode,
     error::TaskError,
-    protocol::{LeaseId, Locator, ProcessId, WorkerToWorker},
+    protocol::Locator,
     runtime::{task::Task, WireForm},
 };
 
@@ -25,17 +26,17 @@ struct Recovering {
     error: Mutex<Option<TaskError>>,
 }
 
-impl CoreWorker {
+impl Lineage {
     /// The arguments of a task that this process owns, and that have no copy.
     pub(in crate::core_worker) fn lost_arguments(&self, task: &dyn Task) -> Vec<Locator> {
         let mut lost = Vec::new();
-        if !self.objects.lineage.has_had_loss.load(Ordering::Acquire) {
+        if !self.has_had_loss.load(Ordering::Acquire) {
             return lost;
         }
         let mut check = |form: &WireForm| {
             if let WireForm::Remote(remote) = form {
                 let locator = remote.locator();
-                let is_lost = locator.owner == self.me() && self.objects.is_lost(locator.stored);
+                let is_lost = locator.owner == self.link.me() && self.values.objects.is_lost(locator.stored);
                 lost.extend(is_lost.then(|| locator.clone()));
             }
         };
@@ -60,13 +61,13 @@ impl CoreWorker {
         }
         let recovering = Arc::new(Recovering { task, missing: AtomicUsize::new(lost.len()), error: Mutex::new(None) });
         for locator in lost {
-            let (core, recovering) = (self.clone(), recovering.clone());
+            let (lineage, recovering) = (self.clone(), recovering.clone());
             let then = move |recovered: Result<Option<WireForm>, TaskError>| {
                 if let Err(error) = recovered {
                     recovering.error.lock().get_or_insert(error);
                 }
                 if recovering.missing.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    core.run_user_code(move |core| core.on_arguments_recovered(&recovering));
+                    lineage.run_user_code(move |lineage| lineage.on_arguments_recovered(&recovering));
                 }
             };
             self.recover(locator, None, Box::new(then));
@@ -75,21 +76,12 @@ impl CoreWorker {
 
     fn on_arguments_recovered(&self, recovering: &Recovering) {
         let (task, error) = (&recovering.task, recovering.error.lock().take());
-        match (error, self.engine()) {
+        match (error, self.link.engine()) {
             _ if !(task.head().mark_queued() && task.head().claim()) => {}
             (Some(error), _) => task.fail(error),
             (None, None) => task.fail(super::disconnected()),
             (None, Some(engine)) if task.head().put_back() => engine.enqueue(task.clone(), None),
             (None, Some(_)) => task.fail(task.head().cancelled_error()),
-        }
-    }
-
-    /// A worker cannot read an object. Takes back its tasks with lost arguments, which were sent before the loss was known.
-    pub(super) fn steal_tasks_with_lost_arguments(self: &Arc<Self>, worker: ProcessId) {
-        let has_lost = |(_, task): &(LeaseId, Arc<dyn Task>)| !self.lost_arguments(&**task).is_empty();
-        for (lease, task) in self.submitter.tasks_at(worker).into_iter().filter(has_lost) {
-            // If the request cannot be sent, the loss of the worker is reported.
-            let _ = self.to_process(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
         }
     }
 }

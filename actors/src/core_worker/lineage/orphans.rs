@@ -31,11 +31,12 @@ use super::{
     fingerprints::{outline_of, refs_of},
     inheritance::borrowed_in,
     pairing::{pair, ValueOutline},
-    CoreWorker, CountedResult,
+    CountedResult, Lineage,
 };
 use crate::{
-    core_worker::{disconnected, MAX_RETRIES_DEFAULT},
+    core_worker::{disconnected, user_code::RunsUserCode},
     error::{TaskError, TaskErrorKind},
+    options::MAX_RETRIES_DEFAULT,
     protocol::{ProcessId, StoredId, WireArg, WireOutcome, WorkerToWorker},
     recent::Recent,
     runtime::{
@@ -153,17 +154,14 @@ impl Orphans {
     }
 }
 
-impl CoreWorker {
-    // --- origins -----------------------------------------------------------------------------------------------------
-
+impl Lineage {
     /// Call it before the values are imported. A task that only returns references of its arguments cannot recover them.
     pub(in crate::core_worker) fn new_refs(&self, outcomes: &[WireOutcome], task: Option<TaskId>) -> NewRefs {
-        let is_new = |object: &ObjectId| {
-            !self.references.has_entry(*object) || self.objects.lineage.inheritance.contains(*object, task)
-        };
+        let is_new =
+            |object: &ObjectId| !self.values.references.has_entry(*object) || self.inheritance.contains(*object, task);
         let mut new = NewRefs::default();
         for value in outcomes.iter().flatten().filter(|value| value.refs.len() > value.actors.len()) {
-            let others = value.refs.iter().filter(|wire| wire.owner != self.me());
+            let others = value.refs.iter().filter(|wire| wire.owner != self.link.me());
             new.0.extend(others.map(|wire| wire.id).filter(is_new));
         }
         new
@@ -171,7 +169,7 @@ impl CoreWorker {
 
     /// Enters the results of a task as the origin of new references. Returns whether there are any.
     pub(super) fn enter_origin(
-        &self,
+        self: &Arc<Self>,
         head: &TaskHead,
         outcomes: &[Result<WireForm, TaskError>],
         new: &NewRefs,
@@ -182,10 +180,10 @@ impl CoreWorker {
         let retries_max = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
         let values: Result<Vec<&WireForm>, _> = outcomes.iter().map(Result::as_ref).collect();
         let (Ok(values), true) = (values, retries_max > 0) else { return false };
-        let lineage = &self.objects.lineage;
-        lineage.state.lock().core.on_stored(head.id);
-        let _counted = CountedResult { lineage: lineage.clone(), object: ObjectId::of_return(head.id, 0) };
-        lineage.orphans.insert(
+
+        self.state.lock().core.on_stored(head.id);
+        let _counted = CountedResult { lineage: Arc::downgrade(self), object: ObjectId::of_return(head.id, 0) };
+        self.orphans.insert(
             OriginSource::Task { task: head.id, retries_max, _counted },
             (head.function(), 1),
             &values,
@@ -195,28 +193,27 @@ impl CoreWorker {
     }
 
     /// The owner of an object has sent its value.
-    pub(in crate::core_worker) fn on_object(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
+    pub(in crate::core_worker) fn on_object(&self, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
         let new = self.new_refs(std::slice::from_ref(&outcome), None);
-        let outcome = outcome.map(|value| self.import(from, value));
-        outcome.iter().for_each(|value| self.objects.lineage.orphans.insert_nested(object, value, &new));
+        let outcome = outcome.map(|value| self.values.import(from, value));
+        outcome.iter().for_each(|value| self.orphans.insert_nested(object, value, &new));
         self.on_inherited_value(from, object, &outcome);
-        self.references.on_value(object, &outcome);
+        self.values.references.on_value(object, &outcome);
     }
 
     /// The value of an inherited object, for a reader.
     pub(in crate::core_worker) fn inherited_value(&self, object: ObjectId) -> Option<Result<WireForm, TaskError>> {
-        let lineage = &self.objects.lineage;
-        Some(lineage.inheritance.value(object)?.inspect(|value| {
+        Some(self.inheritance.value(object)?.inspect(|value| {
             let inner = borrowed_in(value).into_iter().map(|wire| wire.id);
-            let new = NewRefs(inner.filter(|inner| lineage.inheritance.contains(*inner, None)).collect());
-            lineage.orphans.insert_nested(object, value, &new);
+            let new = NewRefs(inner.filter(|inner| self.inheritance.contains(*inner, None)).collect());
+            self.orphans.insert_nested(object, value, &new);
         }))
     }
 
     /// The task of an object of another owner was cancelled. The task that has returned its reference must not submit it again.
     pub fn cancel_origin(self: &Arc<Self>, object: ObjectId) {
-        self.objects.lineage.inheritance.call(object).inspect(|call| call.cancel());
-        let Some(first) = self.objects.lineage.orphans.origins.lock().get(&object).cloned() else { return };
+        self.inheritance.call(object).inspect(|call| call.cancel());
+        let Some(first) = self.orphans.origins.lock().get(&object).cloned() else { return };
         let mut origin = &first.origin;
         loop {
             match &origin.source {
@@ -228,15 +225,13 @@ impl CoreWorker {
 
     /// The arguments of a constructor come from an actor manager, but only the actor's `owner` can recover their objects.
     pub(in crate::core_worker) fn on_constructor_args(&self, owner: ProcessId, args: &[WireArg]) {
-        let mut senders = self.objects.lineage.orphans.senders.lock();
+        let mut senders = self.orphans.senders.lock();
         for value in args.iter().flat_map(WireArg::values) {
             for object in value.refs.iter().map(|wire| wire.id).chain(value.remote.iter().map(|large| large.object)) {
                 senders.insert(object, owner);
             }
         }
     }
-
-    // --- recovery ----------------------------------------------------------------------------------------------------
 
     /// Recovers the value of an orphan. `sender` has sent its locator, and `loss` says why the owner has ended.
     pub(in crate::core_worker) fn recover_orphan(
@@ -246,13 +241,13 @@ impl CoreWorker {
         loss: String,
         then: OnFetched,
     ) {
-        self.run_user_code(move |core| {
-            match core.inherited_value(object).map(|value| value.map(|value| value.latest())) {
-                Some(Ok(WireForm::Remote(lost))) if core.objects.is_lost(lost.locator().stored) => {
-                    core.replace_inherited(object, lost, then);
+        self.run_user_code(move |lineage| {
+            match lineage.inherited_value(object).map(|value| value.map(|value| value.latest())) {
+                Some(Ok(WireForm::Remote(lost))) if lineage.values.objects.is_lost(lost.locator().stored) => {
+                    lineage.replace_inherited(object, lost, then);
                 }
                 Some(value) => then(value),
-                None => core.recover_from_lender(object, sender, loss, then),
+                None => lineage.recover_from_lender(object, sender, loss, then),
             }
         });
     }
@@ -277,7 +272,7 @@ impl CoreWorker {
     fn replace_inherited(self: &Arc<Self>, object: ObjectId, lost: Arc<RemoteObject>, then: OnFetched) {
         let loss = format!("it has ended, and the copy on node {} cannot be read", lost.locator().stored.node.short());
         let then: OnFetched = Box::new(move |value| then(value.inspect(|value| lost.replace_once(value))));
-        if self.objects.lineage.orphans.origins.lock().contains_key(&object) {
+        if self.orphans.origins.lock().contains_key(&object) {
             self.recover_from_origin(object, &loss, disconnected(), then);
         } else {
             self.recover_from_lender(object, None, loss, then);
@@ -291,41 +286,41 @@ impl CoreWorker {
         loss: String,
         then: OnFetched,
     ) {
-        self.run_user_code(move |core| {
-            let lender = core.references.lender_of(object).or(sender).filter(|lender| !lender.is_manager());
-            let lender = lender.or_else(|| core.objects.lineage.orphans.senders.lock().get(&object).copied());
-            let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != core.me()) else {
+        self.run_user_code(move |lineage| {
+            let lender = lineage.values.references.lender_of(object).or(sender).filter(|lender| !lender.is_manager());
+            let lender = lender.or_else(|| lineage.orphans.senders.lock().get(&object).copied());
+            let Some(lender) = lender.filter(|lender| !lender.is_manager() && *lender != lineage.link.me()) else {
                 let error = owner_died(object, format!("{loss}; {NO_ORIGIN}"));
-                return core.recover_from_call(object, loss, error, then);
+                return lineage.recover_from_call(object, loss, error, then);
             };
             // The lender first: its task is a part of the task that this process would run again.
-            let this = core.clone();
+            let this = lineage.clone();
             let answered = move |outcome: Result<WireForm, TaskError>| match outcome {
                 Err(error) if loss_of_owner(&error).is_some() => {
-                    this.run_user_code(move |core| core.recover_from_call(object, loss, error, then));
+                    this.run_user_code(move |lineage| lineage.recover_from_call(object, loss, error, then));
                 }
                 outcome => then(outcome),
             };
-            core.request_orphan(lender, object, Box::new(answered));
+            lineage.request_orphan(lender, object, Box::new(answered));
         });
     }
 
     /// `error` is the outcome if the object has neither an inherited call nor an origin.
     fn recover_from_call(self: &Arc<Self>, object: ObjectId, loss: String, error: TaskError, then: OnFetched) {
-        let Some(call) = self.objects.lineage.inheritance.call(object) else {
+        let Some(call) = self.inheritance.call(object) else {
             // The call may have ended meanwhile. Without an origin, this can be the replacement of its value.
-            let has_origin = self.objects.lineage.orphans.origins.lock().contains_key(&object);
+            let has_origin = self.orphans.origins.lock().contains_key(&object);
             return match self.inherited_value(object) {
                 Some(value) if has_origin || !matches!(value, Ok(WireForm::Remote(_))) => then(value),
                 _ => self.recover_from_origin(object, &loss, error, then),
             };
         };
-        let core = self.clone();
+        let lineage = self.clone();
         let ended = move |outcome: Result<WireForm, TaskError>| match outcome {
             // The cause may be an input or an actor that was lost, too.
             Err(error) if !error.is_cancelled() => {
                 let failure = error.clone();
-                core.recover_from_origin(object, &loss, error, Box::new(move |value| then(value.or(Err(failure)))));
+                lineage.recover_from_origin(object, &loss, error, Box::new(move |value| then(value.or(Err(failure)))));
             }
             outcome => then(outcome),
         };
@@ -334,7 +329,7 @@ impl CoreWorker {
 
     /// `error` is the outcome if the object has no origin.
     fn recover_from_origin(self: &Arc<Self>, object: ObjectId, loss: &str, error: TaskError, then: OnFetched) {
-        let origin = self.objects.lineage.orphans.origins.lock().get(&object).cloned();
+        let origin = self.orphans.origins.lock().get(&object).cloned();
         let Some(origin) = origin else { return then(Err(error)) };
         let failure = format!("{loss}; task `{}` cannot compute it again", origin.origin.name);
         self.with_replacement(origin, move |replacement| match replacement {
@@ -382,17 +377,15 @@ impl CoreWorker {
         }
     }
 
-    // --- requests ----------------------------------------------------------------------------------------------------
-
-    fn request_orphan(self: &Arc<Self>, lender: ProcessId, object: ObjectId, then: OnFetched) {
-        let mut requested = self.objects.lineage.orphans.requested.lock();
+    fn request_orphan(&self, lender: ProcessId, object: ObjectId, then: OnFetched) {
+        let mut requested = self.orphans.requested.lock();
         let waiting = requested.entry((lender, object)).or_default();
         waiting.push(then);
         let is_first = waiting.len() == 1;
         drop(requested);
         // Checked after the insertion: `fail_orphan_requests` fails only what was inserted before it.
-        if self.is_gone()
-            || (is_first && self.to_process_soon(lender, &WorkerToWorker::FetchOrphan(object), true).is_err())
+        if self.link.is_gone()
+            || (is_first && self.peers.send_soon(lender, &WorkerToWorker::FetchOrphan(object), true).is_err())
         {
             self.orphan_answered(lender, object, &Err(disconnected()));
         }
@@ -400,35 +393,35 @@ impl CoreWorker {
 
     /// Another process has received a reference or a locator from this one, and has lost the owner.
     pub(in crate::core_worker) fn recover_orphan_for(self: &Arc<Self>, from: ProcessId, object: ObjectId) {
-        let core = self.clone();
+        let lineage = self.clone();
         let then = Box::new(move |outcome: Result<WireForm, TaskError>| {
-            let outcome = outcome.and_then(|value| core.export_value(from, value));
-            let _ = core.to_process_soon(from, &WorkerToWorker::Orphan { id: object, outcome }, true);
+            let outcome = outcome.and_then(|value| lineage.values.export_value(from, value));
+            let _ = lineage.peers.send_soon(from, &WorkerToWorker::Orphan { id: object, outcome }, true);
         });
         self.recover_orphan(object, None, "it has ended".to_owned(), then);
     }
 
     /// A lender has answered.
-    pub(in crate::core_worker) fn on_orphan(self: &Arc<Self>, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
+    pub(in crate::core_worker) fn on_orphan(&self, from: ProcessId, object: ObjectId, outcome: WireOutcome) {
         if let Some(replacement) = outcome.as_ref().ok().and_then(|value| value.remote.as_ref()) {
-            self.objects.lineage.orphans.senders.lock().insert(replacement.object, from);
+            self.orphans.senders.lock().insert(replacement.object, from);
         }
-        self.orphan_answered(from, object, &outcome.map(|value| self.import(from, value)));
+        self.orphan_answered(from, object, &outcome.map(|value| self.values.import(from, value)));
     }
 
     fn orphan_answered(&self, lender: ProcessId, object: ObjectId, outcome: &Result<WireForm, TaskError>) {
-        let waiting = self.objects.lineage.orphans.requested.lock().remove(&(lender, object));
+        let waiting = self.orphans.requested.lock().remove(&(lender, object));
         waiting.into_iter().flatten().for_each(|then| then(outcome.clone()));
     }
 
     fn requested_orphans(&self, is_lender: impl Fn(ProcessId) -> bool) -> Vec<(ProcessId, ObjectId)> {
-        self.objects.lineage.orphans.requested.lock().keys().filter(|(lender, _)| is_lender(*lender)).copied().collect()
+        self.orphans.requested.lock().keys().filter(|(lender, _)| is_lender(*lender)).copied().collect()
     }
 
     /// The connection to a living lender was replaced, and requests or answers may be lost.
-    pub(super) fn repeat_orphan_requests(self: &Arc<Self>, lender: ProcessId) {
+    pub(super) fn repeat_orphan_requests(&self, lender: ProcessId) {
         for (_, object) in self.requested_orphans(|other| other == lender) {
-            let _ = self.to_process(lender, &WorkerToWorker::FetchOrphan(object));
+            let _ = self.peers.send(lender, &WorkerToWorker::FetchOrphan(object));
         }
     }
 

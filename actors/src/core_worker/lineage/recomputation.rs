@@ -7,8 +7,9 @@ use std::{
 
 use actinic_gcs::{ObjectId, TaskId};
 
-use super::{items::LostItems, recipe::Recipe, CoreWorker};
+use super::{items::LostItems, recipe::Recipe, Lineage};
 use crate::{
+    core_worker::user_code::RunsUserCode,
     error::TaskError,
     panics,
     protocol::{RunTask, StreamCredit},
@@ -22,7 +23,7 @@ use crate::{
 /// It runs at a worker, as its first attempt did, but before other tasks.
 pub(super) struct Recomputation {
     head: TaskHead,
-    core: Weak<CoreWorker>,
+    lineage: Weak<Lineage>,
     recipe: Arc<Recipe>,
     inputs: Vec<(ObjectId, WireForm)>,
     first_attempt: u32,
@@ -39,14 +40,14 @@ pub(in crate::core_worker) fn first_run_of(task: &dyn Task) -> TaskId {
 
 impl Recomputation {
     pub(super) fn start(
-        core: &Arc<CoreWorker>,
+        lineage: &Arc<Lineage>,
         task: TaskId,
         recipe: Arc<Recipe>,
         mut inputs: Vec<(ObjectId, WireForm)>,
     ) {
-        let items = match recipe.is_stream.then(|| LostItems::of(core, task)).transpose() {
+        let items = match recipe.is_stream.then(|| LostItems::of(lineage, task)).transpose() {
             Ok(items) => items,
-            Err(reason) => return core.on_recomputation_failed(task, reason),
+            Err(reason) => return lineage.on_recomputation_failed(task, reason),
         };
         let first_attempt = recipe.next_attempt();
         // The first run of a stream may still continue.
@@ -58,7 +59,7 @@ impl Recomputation {
         tracing::info!(task = head.name(), "the results of a task were lost; it runs again");
         let again = Self {
             head,
-            core: Arc::downgrade(core),
+            lineage: Arc::downgrade(lineage),
             recipe: recipe.clone(),
             inputs,
             first_attempt,
@@ -66,22 +67,23 @@ impl Recomputation {
             items,
         };
         let again: Arc<dyn Task> = Arc::new(again);
-        if let Some(engine) = core.engine() {
+        if let Some(engine) = lineage.link.engine() {
             // A shutdown fails the tasks in the registry.
             task_registry::enter(engine.tag, again.head().live(), Arc::downgrade(&again));
         }
         if recipe.call.is_some() {
-            return core.on_worker_thread(move |core| recipe.call.iter().for_each(|call| call.submit(core, &again)));
+            return lineage
+                .on_worker_thread(move |lineage| recipe.call.iter().for_each(|call| call.submit(lineage, &again)));
         }
         // It must not run in this process, which may be a driver.
         again.head().mark_suspect();
-        core.submit(again);
+        lineage.port.upgrade().inspect(|port| port.submit_again(again));
     }
 
     /// Ends the task. Returns the core worker, unless the outcome is reported already.
-    fn finish(&self) -> Option<Arc<CoreWorker>> {
+    fn finish(&self) -> Option<Arc<Lineage>> {
         let is_due = self.head.finish() && !self.items.as_ref().is_some_and(LostItems::is_complete);
-        self.core.upgrade().filter(|_| is_due)
+        self.lineage.upgrade().filter(|_| is_due)
     }
 
     /// The function has failed. Runs the user's `retry_exceptions`.
@@ -107,10 +109,10 @@ impl Task for Recomputation {
     }
 
     fn fail(&self, error: TaskError) {
-        if let Some(core) = self.finish() {
+        if let Some(lineage) = self.finish() {
             let refusal = self.recipe.call.as_ref().and_then(|call| call.refusal());
             let reason = refusal.map_or_else(|| format!("its task could not run again: {error}"), str::to_owned);
-            core.on_recomputation_failed(self.original, &reason);
+            lineage.on_recomputation_failed(self.original, &reason);
         }
     }
 
@@ -162,10 +164,10 @@ impl Task for Recomputation {
             }
             Err(error) => self.fail(error),
             Ok(results) => match self.finish() {
-                Some(core) if self.items.is_some() => {
-                    core.on_recomputation_failed(self.original, "its stream ran again and yielded fewer items");
+                Some(lineage) if self.items.is_some() => {
+                    lineage.on_recomputation_failed(self.original, "its stream ran again and yielded fewer items");
                 }
-                Some(core) => core.on_recomputed(&*self, &results),
+                Some(lineage) => lineage.on_recomputed(&*self, &results),
                 None => {}
             },
         }
@@ -181,8 +183,8 @@ impl RemoteStream for Recomputation {
 
     fn on_item(&self, index: u32, value: WireForm) {
         let all = self.items.as_ref().and_then(|items| items.on_item(ObjectId::of_return(self.original, index), value));
-        if let (Some(all), Some(core)) = (all, self.core.upgrade()) {
-            core.on_recomputed(self, &all);
+        if let (Some(all), Some(lineage)) = (all, self.lineage.upgrade()) {
+            lineage.on_recomputed(self, &all);
         }
     }
 

@@ -11,9 +11,9 @@ use actinic_gcs::ObjectId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::CoreWorker;
+use super::Lineage;
 use crate::{
-    core_worker::{disconnected, task_submitter::class_of},
+    core_worker::{disconnected, task_submitter::class_of, user_code::RunsUserCode},
     data::codec::{AnyRef, Parts},
     error::{TaskError, TaskErrorKind},
     options::TaskOptions,
@@ -64,10 +64,10 @@ impl TaskEncoder for EdgeEncoder {
 
 impl InheritedCall {
     /// `None` if the task must not run again, or needs a placement group that ends with this process. This runs user code.
-    pub(super) fn of(core: &CoreWorker, task: &dyn Task) -> Option<Arc<Self>> {
+    pub(super) fn of(lineage: &Lineage, task: &dyn Task) -> Option<Arc<Self>> {
         let head = task.head();
         let class = class_of(head.options.as_deref());
-        let is_in_own_group = class.strategy.group().is_some_and(|group| core.owns_group(group));
+        let is_in_own_group = class.strategy.group().is_some_and(|group| lineage.groups.owns_group(group));
         if head.kind() != TaskKind::Function || head.is_cancelled() || !class.retriable || is_in_own_group {
             return None;
         }
@@ -79,11 +79,12 @@ impl InheritedCall {
     }
 
     /// `None` if the call has ended, or an argument cannot leave this process.
-    pub(super) fn export(&self, core: &Arc<CoreWorker>, heir: ProcessId) -> Option<BequeathedCall> {
+    pub(super) fn export(&self, lineage: &Arc<Lineage>, heir: ProcessId) -> Option<BequeathedCall> {
         if self.progress.lock().results.is_some() {
             return None;
         }
-        let run = core.export_with(heir, true, |encoder| self.encode(self.values.iter().cloned().map(Ok), encoder));
+        let run =
+            lineage.values.export_with(heir, true, |encoder| self.encode(self.values.iter().cloned().map(Ok), encoder));
         Some(BequeathedCall { run: run.ok()?, ..self.wire.clone() })
     }
 
@@ -99,15 +100,15 @@ impl InheritedCall {
         Ok(run)
     }
 
-    pub(super) fn import(core: &Arc<CoreWorker>, from: ProcessId, mut wire: BequeathedCall) -> Arc<Self> {
+    pub(super) fn import(lineage: &Arc<Lineage>, from: ProcessId, mut wire: BequeathedCall) -> Arc<Self> {
         wire.run.attempt = wire.run.attempt.wrapping_add(ATTEMPTS_OF_HEIR);
         let values = wire.run.args.iter_mut().flat_map(WireArg::values_mut);
-        let values = values.map(|value| core.import(from, std::mem::take(value))).collect();
+        let values = values.map(|value| lineage.values.import(from, std::mem::take(value))).collect();
         Arc::new(Self { wire, values, progress: Mutex::default() })
     }
 
     /// Passes the result with this index to `then`.
-    pub(super) fn result(self: Arc<Self>, core: &Arc<CoreWorker>, index: u32, then: OnFetched) {
+    pub(super) fn result(self: Arc<Self>, lineage: &Arc<Lineage>, index: u32, then: OnFetched) {
         let mut progress = self.progress.lock();
         progress.readers.push((index, then));
         let is_first = progress.readers.len() == 1;
@@ -116,7 +117,7 @@ impl InheritedCall {
         match results {
             Some(results) => self.end(&results),
             // On another stack, since the chain of its inputs can have any length.
-            None if is_first => core.on_worker_thread(move |core| Resubmission::start(core, self)),
+            None if is_first => lineage.on_worker_thread(move |lineage| Resubmission::start(lineage, self)),
             None => {}
         }
     }
@@ -207,15 +208,15 @@ impl Object for BorrowedInput {
 /// The task of an inherited call.
 struct Resubmission {
     head: TaskHead,
-    core: Weak<CoreWorker>,
+    lineage: Weak<Lineage>,
     call: Arc<InheritedCall>,
     /// For each value of the call, its object if it is a data edge.
     inputs: Vec<Option<Arc<dyn Object>>>,
 }
 
 impl Resubmission {
-    fn start(core: &Arc<CoreWorker>, call: Arc<InheritedCall>) {
-        let Some(engine) = core.engine() else { return call.end(&Err(disconnected())) };
+    fn start(lineage: &Arc<Lineage>, call: Arc<InheritedCall>) {
+        let Some(engine) = lineage.link.engine() else { return call.end(&Err(disconnected())) };
         let BequeathedCall { run, class, max_retries } = call.wire.clone();
         let options = TaskOptions {
             demand: Some(class.demand),
@@ -232,7 +233,7 @@ impl Resubmission {
         // As a suspect, it never runs in this process, which has no typed form of it.
         head.mark_suspect();
         let _ = head.claim() && head.wait_again();
-        let task: Arc<dyn Task> = Arc::new(Self { head, core: Arc::downgrade(core), call: call.clone(), inputs });
+        let task: Arc<dyn Task> = Arc::new(Self { head, lineage: Arc::downgrade(lineage), call: call.clone(), inputs });
         // A shutdown fails the tasks in the registry.
         task_registry::enter(engine.tag, task.head().live(), Arc::downgrade(&task));
         call.progress.lock().task = Some(Arc::downgrade(&task));
@@ -268,7 +269,7 @@ impl Task for Resubmission {
     }
 
     fn nudge(self: Arc<Self>) {
-        self.core.upgrade().inspect(|core| core.cancel(&self.head));
+        self.lineage.upgrade().and_then(|lineage| lineage.port.upgrade()).inspect(|port| port.cancel_again(&self.head));
     }
 
     fn is_urgent(&self) -> bool {
@@ -290,9 +291,9 @@ impl Task for Resubmission {
 
     fn settle(self: Arc<Self>, _node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
         self.head.finish();
-        if let Some(core) = self.core.upgrade().filter(|_| !self.head.is_cancelled()) {
+        if let Some(lineage) = self.lineage.upgrade().filter(|_| !self.head.is_cancelled()) {
             for (index, value) in (0..).zip(&outcomes).filter(|(_, value)| value.is_ok()) {
-                core.objects.lineage.inheritance.set_value(ObjectId::of_return(self.head.id, index), value);
+                lineage.inheritance.set_value(ObjectId::of_return(self.head.id, index), value);
             }
         }
         self.call.end(&outcomes.into_iter().collect());

@@ -23,11 +23,9 @@ use super::directory::core::{DirectoryCore, DirectoryEffect};
 use crate::{
     core_worker::{
         disconnected,
-        lineage::{
-            fingerprints::{self, FingerprintHasher},
-            Lineage, LINEAGE_BYTES_MAX,
-        },
-        poller, CoreWorker,
+        lineage::fingerprints::{self, FingerprintHasher},
+        poller,
+        ports::ValueEvents,
     },
     data::codec::{AnyRef, Encoded},
     error::{sentence, TaskError, TaskErrorKind},
@@ -118,17 +116,19 @@ pub struct ObjectClient {
     socket: PathBuf,
     state: Mutex<State>,
     directory: Mutex<DirectoryCore>,
-    core: Weak<CoreWorker>,
-    /// How lost objects of this process are computed again.
-    pub(in crate::core_worker) lineage: Arc<Lineage>,
+    port: Weak<dyn ValueEvents>,
 }
 
 impl ObjectClient {
     /// `sender` sends to the node of process `me`, which has this socket.
     #[must_use]
-    pub fn new(core: Weak<CoreWorker>, me: ProcessId, sender: FrameSender, socket: PathBuf) -> Arc<Self> {
-        let (state, directory, lineage) = (Mutex::default(), Mutex::default(), Lineage::new(LINEAGE_BYTES_MAX));
-        Arc::new(Self { me, sender, socket, state, directory, core, lineage })
+    pub(in crate::core_worker) fn new(
+        port: Weak<dyn ValueEvents>,
+        me: ProcessId,
+        sender: FrameSender,
+        socket: PathBuf,
+    ) -> Arc<Self> {
+        Arc::new(Self { me, sender, socket, state: Mutex::default(), directory: Mutex::default(), port })
     }
 
     // --- writing ---------------------------------------------------------------------------------------------------
@@ -255,7 +255,7 @@ impl ObjectClient {
     }
 
     fn observed(&self, object: Arc<RemoteObject>) -> Arc<RemoteObject> {
-        if let Some(engine) = self.core.upgrade().and_then(|core| core.engine()) {
+        if let Some(engine) = self.port.upgrade().and_then(|port| port.engine()) {
             let Locator { object: id, bytes, stored, .. } = object.locator();
             engine.observer.on_object(&object, (*id, *bytes, stored.node), object.is_held());
         }
@@ -393,7 +393,7 @@ impl ObjectClient {
     pub fn node_died(&self, node: NodeId) {
         let mut effects = Vec::new();
         self.directory.lock().on_node_died(node, &mut effects);
-        self.lineage.on_node_died();
+        self.port.upgrade().inspect(|port| port.on_copies_lost());
         self.carry_out(effects);
     }
 
@@ -471,7 +471,7 @@ impl Drop for Pin {
 
 impl ObjectAccess for ObjectClient {
     fn cluster(&self) -> Option<u128> {
-        Some(self.core.upgrade()?.hello.cluster)
+        Some(self.port.upgrade()?.cluster_id())
     }
 
     fn places(&self, stored: StoredId) -> Vec<NodeId> {
@@ -495,8 +495,8 @@ impl ObjectAccess for ObjectClient {
     }
 
     fn recover(&self, locator: &Locator, sender: Option<ProcessId>, then: OnRecovered) {
-        match self.core.upgrade() {
-            Some(core) => core.recover(locator, sender, then),
+        match self.port.upgrade() {
+            Some(port) => port.recover(locator, sender, then),
             None => then(Ok(None)),
         }
     }
@@ -519,8 +519,12 @@ mod tests {
         let (segment, offset) = (store.segment_name().unwrap().to_owned(), room.location().offset as u64);
         let place = SegmentLocation { segment, offset, file: None, mapping_lock: None };
         let node = NodeId(1);
-        let client =
-            ObjectClient::new(Weak::new(), ProcessId { node, worker: WorkerId(1) }, FrameSender::new(), socket);
+        let client = ObjectClient::new(
+            Weak::<crate::core_worker::CoreWorker>::new(),
+            ProcessId { node, worker: WorkerId(1) },
+            FrameSender::new(),
+            socket,
+        );
         let pin = Pin { client: client.clone(), stored: StoredId { node, serial: 1 } };
         let view = client.view(&place, 100, pin).unwrap();
         client.disconnected();

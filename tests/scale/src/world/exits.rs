@@ -13,7 +13,7 @@ use super::{
 use crate::meter::Core;
 
 impl World {
-    /// Like `CoreWorker::is_needed`: asks a worker whether it may end.
+    /// Like `IdleMonitor::is_needed`: asks a worker whether it may end.
     pub(super) fn may_end(&mut self, process: u32, question: u64) {
         let proc = &mut self.procs[process as usize];
         let waits = proc.submit.has_queued() || proc.submit.has_under_way();

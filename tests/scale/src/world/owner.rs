@@ -166,7 +166,7 @@ impl World {
         self.queue.at(self.now + wait_ns, Event::Ready(process, tasks));
     }
 
-    /// Like `CoreWorker::submit`, for each task.
+    /// Like `TaskSubmitter::submit`, for each task.
     pub(super) fn submit(&mut self, process: u32, tasks: &[u32]) {
         if !self.procs[process as usize].alive {
             return;
@@ -216,7 +216,7 @@ impl World {
         self.carry_out(process, effects);
     }
 
-    /// Like `CoreWorker::carry_out`. Tasks for one worker are sent together.
+    /// Like `TaskSubmitter::carry_out`. Tasks for one worker are sent together.
     pub(super) fn carry_out(&mut self, process: u32, effects: Vec<TaskSubmitterEffect<SimTask>>) {
         let mut runs: BTreeMap<ProcessId, Vec<Data>> = BTreeMap::new();
         for effect in effects {

@@ -1,0 +1,322 @@
+//! Starts, calls and ends the actors of this worker, and reports their lives to their managing nodes.
+
+use std::{sync::Arc, time::Instant};
+
+use actinic_gcs::ActorId;
+
+use super::{hosted::Hosted, Departure, HostedActors};
+use crate::{
+    core_worker::{
+        actor_client::{ActorClient, RemoteActor},
+        dispatch::unknown_function,
+        held_answers::core::HeldAnswers,
+        lineage::Lineage,
+        node_link::NodeLink,
+        peer_connections::PeerConnections,
+        queries::Queries,
+        serialize::Values,
+        task_replies::ReplyTo,
+        task_runner::TaskRunner,
+        task_submitter::TaskSubmitter,
+        user_code::RunsUserCode,
+        ActorImporter, ReceivedArgs, StateSaver,
+    },
+    error::{TaskError, TaskErrorKind},
+    net::connection::SendError,
+    protocol::{
+        ActorRequest, HostActor, LeaseId, LinkedActor, ProcessId, RunTask, SavedAnswers, WireActor, WorkerToWorker,
+    },
+    runtime::{blocking, log_label, shutdown},
+    supervision::Exit,
+};
+
+pub struct ActorHost {
+    pub(in crate::core_worker) link: Arc<NodeLink>,
+    pub(in crate::core_worker) peers: Arc<PeerConnections>,
+    pub(in crate::core_worker) values: Arc<Values>,
+    pub(in crate::core_worker) queries: Arc<Queries>,
+    pub(in crate::core_worker) lineage: Arc<Lineage>,
+    pub(in crate::core_worker) submitter: Arc<TaskSubmitter>,
+    pub(in crate::core_worker) actors: Arc<ActorClient>,
+    pub(in crate::core_worker) runner: Arc<TaskRunner>,
+    pub(in crate::core_worker) hosted: Arc<HostedActors>,
+}
+
+impl RunsUserCode for ActorHost {
+    fn link(&self) -> &NodeLink {
+        &self.link
+    }
+}
+
+impl ActorHost {
+    /// A hosted actor as the end of a link.
+    #[must_use]
+    pub fn linked_hosted(&self, actor: ActorId) -> Option<LinkedActor> {
+        self.hosted.owner_of(actor).map(|owner| LinkedActor { id: actor, owner })
+    }
+
+    /// Starts an actor in this process.
+    pub(in crate::core_worker) fn start(
+        &self,
+        host: HostActor,
+        start: impl FnOnce(ActorImporter, HostActor) -> Result<(), TaskError>,
+    ) {
+        let (actor, lease, managing_node) = (host.new.spec.id, host.lease, host.managing_node);
+        log_label::hosts(actor, &host.new.spec.class_name, host.new.spec.name.as_deref());
+        self.lineage.on_constructor_args(host.new.owner, &host.args);
+
+        let held = host.new.spec.checkpoint_every.map(|_| HeldAnswers::new());
+
+        let mut answered = SavedAnswers::default();
+        host.answers.iter().cloned().for_each(|answer| answered.add(answer));
+        let (is_detached, unsaved) = (host.new.owner.is_manager(), Vec::new());
+        let hosted = Hosted {
+            managing_node,
+            lease,
+            is_detached,
+            unconfirmed: Default::default(),
+            held,
+
+            answered,
+            unsaved,
+            deferred: None,
+            description: None,
+        };
+        self.hosted.insert(actor, hosted);
+        // An actor lends its CPU while its method or constructor waits for a task.
+        self.runner.receiver.serve(lease, None, false);
+        self.submitter.wake();
+        let made = match self.hosted.classes.actors.get(&host.new.spec.class) {
+            Some(import) => start(*import, host),
+            None => Err(TaskErrorKind::codec("an actor", "the worker's executable has no such class".to_owned())),
+        };
+        if let Err(error) = made {
+            let reason = format!("its constructor failed: {error}");
+            self.on_down(actor, lease, &reason, Exit::Failed(reason.clone()));
+        }
+    }
+
+    /// The own node has taken over a detached actor. The former managing node may have missed the last reports.
+    pub(in crate::core_worker) fn on_taken_over(&self, actor: ActorId, lease: LeaseId) {
+        let node = self.link.me().node;
+        self.hosted.take_over(actor, lease, node, |request| self.link.to_actor_manager(node, request));
+    }
+
+    /// Ends actors without answers to their callers, which their managing node may send elsewhere.
+    pub(super) fn abandon_hosted(&self, is_abandoned: impl Fn(&Hosted) -> bool, reason: &str) {
+        for actor in self.hosted.all_with(is_abandoned) {
+            self.hosted.abandon(actor);
+            self.end(actor, reason, false);
+        }
+    }
+
+    pub(in crate::core_worker) fn abandon_actor(&self, lease: LeaseId) {
+        self.abandon_hosted(|hosted| hosted.lease == lease, "its managing node was lost");
+    }
+
+    /// A hosted actor continues in another process.
+    pub(in crate::core_worker) fn abandon_moved(&self, actor: ActorId, lease: LeaseId) {
+        if self.hosted.lease_of(actor).is_some_and(|(_, own)| own == lease) {
+            self.hosted.state.lock().departure = Some(Departure::Moved);
+            self.hosted.abandon(actor);
+            self.link.engine().and_then(|node| node.actors.get(actor)).inspect(|cell| cell.on_moved());
+            self.end(actor, "it has moved to another node", false);
+        }
+    }
+
+    /// Ends an actor of this process.
+    pub(in crate::core_worker) fn end(&self, actor: ActorId, reason: &str, drain: bool) {
+        let Some(node) = self.link.engine() else { return };
+        match node.actors.get(actor) {
+            Some(cell) if drain => cell.handle_gone(),
+            Some(cell) => cell.kill(reason),
+            // The report of its end, with the cause, follows.
+            None if self.hosted.has_ended(actor) => {}
+            None => {
+                let Some((_, lease)) = self.hosted.lease_of(actor) else { return };
+                self.on_down(actor, lease, reason, Exit::Killed);
+            }
+        }
+    }
+
+    pub(in crate::core_worker) fn restart(self: &Arc<Self>, actor: ActorId, reason: String) {
+        let Some(node) = self.link.engine() else { return };
+        if let Some(cell) = node.actors.get(actor) {
+            cell.crash(reason);
+            self.end_actor_if_stuck(&cell);
+        }
+    }
+
+    /// Runs a call that another process has sent.
+    pub(in crate::core_worker) fn run_call(&self, from: ProcessId, actor: ActorId, mut run: RunTask) {
+        let inputs = run.large_inputs();
+        let args = ReceivedArgs::of(&self.values, from, std::mem::take(&mut run.args));
+        if run.attempt > 0 && self.runner.repeat_answer(from, actor, run.id) {
+            return;
+        }
+        let Some(node) = self.link.engine() else { return };
+        let (id, function, classes) = (run.id, run.function, &self.hosted.classes);
+        let direct = classes.direct.filter(|(direct, _)| *direct == function);
+        let imported = match direct {
+            Some((_, import)) => import(args, actor, &run),
+            None => match (node.actors.get(actor), classes.methods.get(&function)) {
+                (Some(cell), Some(import)) => import(args, cell, run),
+                (None, _) => {
+                    let (actor, method) = (actor.to_string(), "a call".to_owned());
+                    let reason = "it is no longer in this worker".to_owned();
+                    Err(TaskErrorKind::ActorUnavailable { actor, method, reason }.into())
+                }
+                (_, None) => Err(unknown_function(&node)),
+            },
+        };
+        match imported {
+            // It is in a mailbox already, and has neither large arguments nor checkpoints.
+            Ok(imported) if direct.is_some() => self.runner.answer_when_done(from, ReplyTo::Call(actor), imported),
+            Ok(imported) => {
+                self.values.objects.check_inputs(&imported.task, &inputs);
+                let call = imported.task.clone();
+                self.runner.answer_when_done(from, ReplyTo::Call(actor), imported);
+                // Only now: a call that ended before would be answered at once, without its checkpoint.
+                call.pass_to_actor();
+            }
+            Err(_) if self.hosted.is_abandoned(actor) => {}
+            Err(error) => {
+                let answer = match self.hosted.state.lock().ended.get(&actor) {
+                    Some(reason) => WorkerToWorker::ActorDied { actor, task: id, reason: reason.to_string() },
+                    None => WorkerToWorker::Answer { actor, task: id, outcomes: vec![Err(error)] },
+                };
+                let _: Result<(), SendError> = self.peers.send(from, &answer);
+            }
+        }
+    }
+
+    /// Keeps what other processes need of a hosted actor to have a handle to it.
+    pub fn describe_hosted(&self, wire: WireActor, owner: ProcessId, save: StateSaver) {
+        if let Some(hosted) = self.hosted.state.lock().hosted.get_mut(&wire.id) {
+            hosted.description = Some(Box::new((wire, owner, save)));
+        }
+    }
+
+    /// A reference to a hosted actor that can leave this process. This may wait for the owner, which counts the handles. `None` if
+    /// the actor is not hosted for a managing node.
+    #[must_use]
+    pub fn share_hosted(&self, actor: ActorId) -> Option<Result<Arc<RemoteActor>, TaskError>> {
+        let died = |actor, reason: &str| {
+            TaskErrorKind::ActorDied { actor, method: "a call".to_owned(), reason: reason.to_owned() }.into()
+        };
+        let state = self.hosted.state.lock();
+        let Some(hosted) = state.hosted.get(&actor) else {
+            return state.ended.get(&actor).map(|reason| Err(died(actor.to_string(), reason)));
+        };
+        let (wire, owner, _) = *hosted.description.clone()?;
+        drop(state);
+        let label = wire.label.clone();
+        Some(self.actors.found(wire, owner).ok_or_else(|| died(label, "no handle to it was left")))
+    }
+
+    /// Whether this process hosts the actor for a managing node.
+    #[must_use]
+    pub fn hosts(&self, actor: ActorId) -> bool {
+        self.hosted.contains(actor)
+    }
+
+    pub(in crate::core_worker) fn tell_actor_manager(
+        &self,
+        actor: ActorId,
+        request: impl FnOnce(LeaseId) -> ActorRequest,
+    ) {
+        if let Some((managing_node, lease)) = self.hosted.lease_of(actor) {
+            self.link.to_actor_manager(managing_node, request(lease));
+        }
+    }
+
+    /// The state of a hosted actor is built.
+    pub fn on_up(&self, actor: ActorId) {
+        self.hosted.set_starting(actor, false);
+        self.tell_actor_manager(actor, |lease| ActorRequest::Up(actor, lease));
+    }
+
+    /// The constructor of a hosted actor has failed, and may run again.
+    pub fn on_constructor_failed(&self, actor: ActorId, reason: &str) {
+        let reason = reason.to_owned();
+        self.tell_actor_manager(actor, |lease| ActorRequest::ConstructorFailed { actor, lease, reason });
+    }
+
+    /// The state of a hosted actor is being built again.
+    pub fn on_restarting(&self, actor: ActorId) {
+        self.hosted.set_starting(actor, true);
+        self.submitter.wake();
+        self.tell_actor_manager(actor, |lease| ActorRequest::Restarting(actor, lease));
+    }
+
+    /// A hosted actor leaves the directory of this process. Returns its lease.
+    pub fn on_ending(&self, actor: ActorId, reason: &str) -> Option<LeaseId> {
+        let mut state = self.hosted.state.lock();
+        state.ended.insert(actor, reason.into());
+        state.hosted.get(&actor).map(|hosted| hosted.lease)
+    }
+
+    /// Answers the calls of a killed actor that still run: nothing interrupts a synchronous method.
+    fn answer_running_calls(&self, actor: ActorId, reason: &str) {
+        for (owner, call) in self.runner.receiver.take_calls(actor) {
+            let method = call.head().function().to_string();
+            let class = method.split_once('.').map_or_else(|| actor.to_string(), |(class, _)| class.to_owned());
+            let error = TaskErrorKind::ActorUnavailable { actor: class, method, reason: reason.to_owned() };
+            let answer = WorkerToWorker::Answer { actor, task: call.head().id, outcomes: vec![Err(error.into())] };
+            let _: Result<(), SendError> = self.peers.send(owner, &answer);
+        }
+    }
+
+    /// A drain stops the next actor after this report. That stop must not overtake the calls of the hook `stopping`.
+    pub(in crate::core_worker) fn report_down_after_calls(
+        self: &Arc<Self>,
+        actor: ActorId,
+        lease: LeaseId,
+        reason: &str,
+        exit: Exit,
+    ) {
+        /// This long after the last call has left, those without an answer have probably arrived.
+        const ANSWERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
+        let Some(engine) = self.link.engine().filter(|engine| exit == Exit::Normal && engine.actors.port.is_draining())
+        else {
+            return self.on_down(actor, lease, reason, exit);
+        };
+        let reason = reason.to_owned();
+        let host = self.clone();
+        engine.call_back("the end of an actor", move |engine| {
+            blocking::blocked(engine, || {
+                engine.actors.port.services.get().inspect(|services| services.flush_recipients());
+                // The timeout of the drain limits this wait, since the worker ends with its job.
+                let mut until = Instant::now() + ANSWERS_WAIT_MAX;
+                shutdown::wait_until(None, || {
+                    if host.actors.has_unsent_calls(actor) {
+                        until = Instant::now() + ANSWERS_WAIT_MAX;
+                    }
+                    engine.is_down() || !host.actors.has_any_calls() || Instant::now() > until
+                });
+            });
+            host.on_down(actor, lease, &reason, exit);
+        });
+    }
+
+    /// The actor that this process has hosted under this lease is dead for good.
+    pub fn on_down(&self, actor: ActorId, lease: LeaseId, reason: &str, exit: Exit) {
+        let Some((managing_node, answers)) = self.hosted.remove(actor, lease) else { return };
+        self.runner.send_answers(answers);
+        log_label::hosts_no_more(actor);
+        if exit == Exit::Normal {
+            self.hosted.state.lock().departure.get_or_insert(Departure::Ended);
+        }
+        if exit == Exit::Killed && !self.hosted.is_abandoned(actor) {
+            self.answer_running_calls(actor, reason);
+        }
+        let request = ActorRequest::Down { actor, lease, reason: reason.to_owned(), exit };
+        self.link.to_actor_manager(managing_node, request);
+    }
+
+    /// The process with which a hosted actor ends.
+    #[must_use]
+    pub fn owner_of_hosted(&self, actor: ActorId) -> Option<ProcessId> {
+        self.hosted.owner_of(actor)
+    }
+}

@@ -1,0 +1,106 @@
+//! Runs the tasks of other processes, and answers them and their calls.
+
+use std::sync::Arc;
+
+use actinic_gcs::{ActorId, TaskId};
+
+use super::{
+    actors::HostedActors, dispatch::unknown_function, ended_parents::ChildCancels, lineage::Lineage,
+    node_link::NodeLink, peer_connections::PeerConnections, serialize::Values, task_receiver::TaskReceiver,
+    task_replies::ReplyTo, task_submitter::TaskSubmitter, ReceivedArgs,
+};
+use crate::{
+    protocol::{CancelMode, LeaseId, ProcessId, RunTask, WorkerToWorker},
+    runtime::{
+        cancel, context, shutdown,
+        task::{Grant, RunMark},
+    },
+};
+
+pub(super) struct TaskRunner {
+    pub(super) link: Arc<NodeLink>,
+    pub(super) peers: Arc<PeerConnections>,
+    pub(super) values: Arc<Values>,
+    pub(super) lineage: Arc<Lineage>,
+    pub(super) children: Arc<ChildCancels>,
+    pub(super) submitter: Arc<TaskSubmitter>,
+    pub(super) hosted: Arc<HostedActors>,
+    pub(super) receiver: TaskReceiver,
+}
+
+impl TaskRunner {
+    pub(super) fn on_calls_withdrawn(&self, actor: ActorId, calls: &[TaskId]) {
+        let mut calls: Vec<_> =
+            calls.iter().filter_map(|call| self.receiver.task(*call, ReplyTo::Call(actor))).collect();
+        shutdown::sort_latest_first(&mut calls);
+        calls.iter().for_each(|call| shutdown::end_if_unstarted(&**call, None));
+    }
+
+    /// Runs a task of another process.
+    pub(super) fn run(self: &Arc<Self>, from: ProcessId, lease: LeaseId, mut run: RunTask) {
+        let inputs = run.large_inputs();
+        let args = ReceivedArgs::of(&self.values, from, std::mem::take(&mut run.args));
+        let Some(node) = self.link.engine() else { return };
+        let (id, function, has_cpu, is_additional) = (run.id, run.function, run.has_cpu, run.is_additional);
+        if !self.receiver.serve(lease, Some(from), has_cpu) {
+            drop(args);
+            let _ = self.peers.send(from, &WorkerToWorker::TasksStolen { lease, tasks: vec![id] });
+            return;
+        }
+        let imported = match self.receiver.importer(function) {
+            Some(import) => import(args, run),
+            None => Err(unknown_function(&node)),
+        };
+        match imported {
+            Ok(imported) => {
+                imported.task.head().keep_here();
+                if is_additional {
+                    imported.task.head().set_grant(Grant::beside_others());
+                }
+                self.values.objects.check_inputs(&imported.task, &inputs);
+                let _ = context::with_thread(|thread| node.submit_here(&imported.task, thread));
+                self.answer_when_done(from, ReplyTo::Task(lease), imported);
+            }
+            Err(error) => {
+                let _ = self
+                    .peers
+                    .send(from, &WorkerToWorker::Done { lease, task: id, ran_us: 0, outcomes: vec![Err(error)] });
+            }
+        }
+    }
+
+    /// The owner takes back tasks that have not started. Claiming a task decides whether it runs here or returns.
+    pub(super) fn give_back(&self, to: ProcessId, lease: LeaseId, mut tasks: Vec<TaskId>) {
+        let Some(node) = self.link.engine() else { return };
+        tasks.retain(|id| {
+            let Some(task) = self.receiver.task(*id, ReplyTo::Task(lease)) else { return false };
+            // Large arguments may still be on their way to this node.
+            task.head().mark_queued();
+            if task.head().is_inflight() || !task.head().claim() {
+                return false;
+            }
+            if task.head().is_inflight() {
+                // An async task that has started and was queued for its next poll.
+                task.head().unclaim();
+                node.enqueue(task, None);
+                return false;
+            }
+            // The completion handler does not find the task and sends nothing.
+            self.receiver.on_stolen(*id, ReplyTo::Task(lease));
+            task.head().set_run_mark(RunMark::Elsewhere);
+            task.fail(task.head().cancelled_error());
+            true
+        });
+        if !tasks.is_empty() {
+            let _ = self.peers.send_soon(to, &WorkerToWorker::TasksStolen { lease, tasks }, true);
+        }
+    }
+
+    pub(super) fn cancel_here(&self, owner: ProcessId, task: TaskId, mode: CancelMode) {
+        // Together with all tasks that they have submitted, in any process.
+        for task in self.receiver.executions(task) {
+            cancel::cancel_as(&task, mode);
+        }
+        self.children.cancel_children_here(owner, task, mode);
+    }
+}

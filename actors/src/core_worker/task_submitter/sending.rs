@@ -1,0 +1,299 @@
+//! Carries out the decisions of the submitter: sends tasks to workers, and stores their results.
+
+use std::sync::Arc;
+
+use actinic_gcs::TaskId;
+
+use super::{
+    core::{
+        losses::{after_loss, AfterLoss},
+        TaskSubmitterEffect,
+    },
+    Effects, TaskSubmitter,
+};
+use crate::{
+    core_worker::{
+        disconnected,
+        next_work::{self, NextWork, TaskResults},
+        serialize::{self, Values},
+        stuck,
+        submitted_task::SubmittedTask,
+        user_code::{is_node_reader, runs_user_code, RunsUserCode},
+    },
+    error::{TaskError, TaskErrorKind},
+    options::MAX_RETRIES_DEFAULT,
+    protocol::{ClassId, LeaseEnd, LeaseId, ProcessId, RunTask, WireArg, WireOutcome, WorkerToNode, WorkerToWorker},
+    runtime::{
+        cancel,
+        observer::Ending,
+        task::{Task, TaskHead, TaskKind},
+        WireForm,
+    },
+};
+
+impl TaskSubmitter {
+    /// Sends a task with all its arguments to a leased worker, or queues it until there is one.
+    pub fn submit(self: &Arc<Self>, task: Arc<dyn Task>) {
+        if self.link.is_gone() {
+            return task.fail(disconnected());
+        }
+        self.carry_out(self.on_submit(task));
+    }
+
+    pub(in crate::core_worker) fn carry_out(self: &Arc<Self>, effects: Effects) {
+        self.carry_out_loss(effects, "it ended");
+    }
+
+    /// As [`TaskSubmitter::carry_out`], with the reason for the loss of a worker.
+    pub(in crate::core_worker) fn carry_out_loss(self: &Arc<Self>, effects: Effects, reason: &str) {
+        if is_node_reader() && effects.iter().any(runs_user_code) {
+            let reason = reason.to_owned();
+            self.run_user_code(move |submitter| submitter.carry_out_all(effects, &reason));
+        } else {
+            self.carry_out_all(effects, reason);
+        }
+    }
+
+    /// A task that cannot be sent makes room for the next one. The effects that follow are carried out in the same loop, since
+    /// thousands of such tasks must not nest.
+    pub(in crate::core_worker) fn carry_out_all(self: &Arc<Self>, mut effects: Effects, reason: &str) {
+        while !effects.is_empty() {
+            // Sending a task runs user code, which may wait. The node must not wait for it.
+            effects.sort_by_key(|effect| {
+                !matches!(effect, TaskSubmitterEffect::Demand(_) | TaskSubmitterEffect::Return(_))
+            });
+            for effect in std::mem::take(&mut effects) {
+                effects.extend(self.carry_out_one(effect, reason));
+            }
+        }
+    }
+
+    /// Returns the effects that follow.
+    fn carry_out_one(self: &Arc<Self>, effect: TaskSubmitterEffect<SubmittedTask>, reason: &str) -> Effects {
+        match effect {
+            TaskSubmitterEffect::Demand(demand) => self.link.send(&WorkerToNode::Demand(*demand)),
+            TaskSubmitterEffect::Return(lease) => {
+                self.on_returned(lease);
+                self.link.send(&WorkerToNode::Return(lease, LeaseEnd::Idle));
+            }
+            TaskSubmitterEffect::Send { lease, worker, task, at_once, is_additional } => {
+                return self.send((lease, worker), &task.0, at_once, is_additional);
+            }
+            TaskSubmitterEffect::Infeasible(task, reason) => {
+                let head = task.0.head();
+                let demand = head.options.as_ref().map_or("1 CPU".to_owned(), |o| o.resources().to_string());
+                let task_name = head.name().to_owned();
+                task.0.fail(if head.attempts() > 0 || head.is_suspect() {
+                    // It may have run in part, so it is not safe to retry.
+                    let reason = format!("the task cannot run again: {reason}");
+                    TaskErrorKind::WorkerLost { task: task_name, node: String::new(), reason }.into()
+                } else {
+                    TaskErrorKind::Infeasible { task: task_name, demand, reason }.into()
+                });
+            }
+            TaskSubmitterEffect::Lost { task, worker, was_alone } => self.lost(&task.0, worker, was_alone, reason),
+            TaskSubmitterEffect::StealTasks { lease, worker, tasks } => {
+                // If the request cannot be sent, the worker runs the tasks, or its loss is reported.
+                let _ = self.peers.send_soon(worker, &WorkerToWorker::StealTasks { lease, tasks }, true);
+            }
+            TaskSubmitterEffect::Cancelled(task) => task.0.fail(task.0.head().cancelled_error()),
+            TaskSubmitterEffect::Discard(task) => drop(task),
+        }
+        Effects::new()
+    }
+
+    /// Returns the effects that follow if the task does not run there.
+    pub(in crate::core_worker) fn send(
+        self: &Arc<Self>,
+        (lease, worker): (LeaseId, ProcessId),
+        task: &Arc<dyn Task>,
+        at_once: bool,
+        is_additional: bool,
+    ) -> Effects {
+        if task.head().is_inflight() {
+            return self.keep_started(lease, task);
+        }
+        let lost = self.lineage.lost_arguments(&**task);
+        if !lost.is_empty() {
+            let (taken_back, effects) = self.on_not_sent(lease, task.head().id);
+            if taken_back.is_some() {
+                self.lineage.submit_after_recovery(task.clone(), &lost);
+            }
+            return effects;
+        }
+        if let Some(options) = task.head().options.as_ref().filter(|options| !options.labels.is_empty()) {
+            self.carry_out(self.on_call(lease, options));
+            self.link.engine().inspect(|engine| cancel::limit_time(engine, task));
+        }
+        let exported = self.export_task(worker, task);
+        let refused = match exported {
+            Ok(mut run) => {
+                (run.gpus, run.is_additional) = (self.gpus_of(lease), is_additional);
+                let sent = self.peers.send_soon(worker, &WorkerToWorker::Run(lease, run), at_once);
+                sent.err().map(|error| serialize::not_sent(task.head().name(), error))
+            }
+            Err(error) => Some(error),
+        };
+        let Some(error) = refused else {
+            self.connect_stream(&**task);
+            self.repeat_cancel(worker, task.head());
+            return Effects::new();
+        };
+        let (ended, effects) = self.on_not_sent(lease, task.head().id);
+        if ended.is_some() && !self.runs_stream_here(task, &error) {
+            task.fail(error);
+        }
+        effects
+    }
+
+    /// A waiting thread of this process has started the task, and the submitter has claimed it between two polls: it continues here.
+    fn keep_started(&self, lease: LeaseId, task: &Arc<dyn Task>) -> Effects {
+        let (_, effects) = self.on_not_sent(lease, task.head().id);
+        task.head().unclaim();
+        if let Some(engine) = self.link.engine() {
+            engine.enqueue(task.clone(), None);
+        }
+        effects
+    }
+
+    /// Encodes a task or call for the process that is to run it. A cancelled one is not sent.
+    pub(in crate::core_worker) fn export_task(
+        &self,
+        to: ProcessId,
+        task: &Arc<dyn Task>,
+    ) -> Result<Box<RunTask>, TaskError> {
+        if task.head().is_cancelled() {
+            return Err(task.head().cancelled_error());
+        }
+        self.streams.on_send(to, task);
+        // The children of the task can depend on references within its arguments.
+        let has_fingerprints = !self.link.is_driver && task.head().kind() == TaskKind::Function;
+        self.values.export_with(to, has_fingerprints, |exporter| {
+            let mut run = task.export(exporter).unwrap_or_else(|| Err(disconnected()))?;
+            self.values.make_fit(to, &mut run.args, WireArg::values_mut, Values::argument_id(run.id))?;
+            Ok(run)
+        })
+    }
+
+    /// A task or call was sent. If it was cancelled meanwhile, the first [`WorkerToWorker::Cancel`] may have overtaken it.
+    pub(in crate::core_worker) fn repeat_cancel(&self, to: ProcessId, head: &TaskHead) {
+        if head.is_cancelled() {
+            let _ = self.peers.send(to, &stuck::cancel_of(head));
+        }
+    }
+
+    /// The worker of a task was lost: the task runs again, or fails. The first loss together with other tasks does not count as an
+    /// attempt.
+    pub(in crate::core_worker) fn lost(&self, task: &Arc<dyn Task>, worker: ProcessId, was_alone: bool, reason: &str) {
+        let head = task.head();
+        let retries = head.options.as_ref().and_then(|options| options.max_retries).unwrap_or(MAX_RETRIES_DEFAULT);
+        let next = after_loss(was_alone, head.is_suspect(), head.retries(), retries);
+        match (next, self.link.engine()) {
+            _ if head.is_cancelled() => task.fail(head.cancelled_error()),
+            (AfterLoss::RunAlone | AfterLoss::RunAgain, Some(node)) => {
+                tracing::info!(task = head.name(), %worker, reason, "the task's worker was lost; the task runs again");
+                let (name, reason) = (head.name().to_owned(), reason.to_owned());
+                let error = TaskErrorKind::WorkerLost { task: name, node: worker.to_string(), reason }.into();
+                node.observer.on_end_elsewhere(head, Ending::Retried(&error));
+                if next == AfterLoss::RunAlone {
+                    head.mark_suspect();
+                } else {
+                    head.mark_requeued();
+                }
+                // If only the connection was lost, a later cancel must reach this attempt.
+                self.children.remember_worker(head.id, worker);
+                node.enqueue(task.clone(), None);
+            }
+            _ => {
+                let (name, node) = (head.name().to_owned(), worker.to_string());
+                let reason = format!("{reason}; no retry is left of `max_retries({retries})`");
+                task.fail(TaskErrorKind::WorkerLost { task: name, node, reason }.into());
+            }
+        }
+    }
+
+    /// Cancels a function of this process with force, if it is at a worker.
+    pub fn force_at_worker(&self, task: TaskId) {
+        if let Some(worker) = self.worker_of(task) {
+            let _ = self.peers.send(worker, &WorkerToWorker::ForceCancel(task));
+        }
+    }
+
+    /// A worker was leased, and a route to it exists.
+    pub(in crate::core_worker) fn granted(
+        self: &Arc<Self>,
+        class: ClassId,
+        lease: LeaseId,
+        worker: ProcessId,
+        gpus: Vec<u32>,
+    ) {
+        self.carry_out(self.on_granted(class, lease, worker, gpus));
+        self.wake();
+    }
+
+    pub(in crate::core_worker) fn recalled(self: &Arc<Self>, lease: LeaseId) {
+        self.carry_out(self.on_recalled(lease));
+    }
+
+    /// A task of this process has ended at a worker.
+    pub(in crate::core_worker) fn done(
+        self: &Arc<Self>,
+        from: ProcessId,
+        lease: LeaseId,
+        task: TaskId,
+        ran_us: u64,
+        outcomes: Vec<WireOutcome>,
+    ) {
+        let (ended, effects) = self.on_done(lease, task, ran_us);
+        let mut results = TaskResults { from, task: ended, outcomes };
+        if !effects.is_empty() {
+            // First, so that the worker soon has its next task. If an argument of that task waits for these results, another thread
+            // stores them.
+            let next = next_work::run_before(NextWork::Store(self.clone(), results), || self.carry_out(effects));
+            let Some(NextWork::Store(_, kept)) = next else { return };
+            results = kept;
+        }
+        self.store_results(results);
+    }
+
+    /// Stores the results of a task or call of this process.
+    pub(in crate::core_worker) fn store_results(self: &Arc<Self>, results: TaskResults) {
+        let TaskResults { from, task, outcomes } = results;
+        let new_refs = self.lineage.new_refs(&outcomes, task.as_ref().map(|task| task.head().id));
+        // The references in a result are imported even if the task is no longer awaited, so that they are released.
+        let outcomes: Vec<_> =
+            outcomes.into_iter().map(|outcome| outcome.map(|value| self.values.import(from, value))).collect();
+        if let (Some(task), Some(node)) = (task, self.link.engine()) {
+            if matches!(&outcomes[..], [Err(error)] if self.runs_stream_here(&task, error)) {
+                return;
+            }
+            for outcome in &outcomes {
+                if let Ok(WireForm::Remote(object)) = outcome {
+                    node.observer.on_object_made(object.locator().object, task.head().name().to_owned());
+                }
+            }
+            let entered = self.lineage.enter_lineage(&*task, &outcomes, &new_refs).then(|| task.clone());
+            task.settle(&node, outcomes);
+            if let Some(task) = entered {
+                self.on_worker_thread(move |submitter| submitter.lineage.encode_recipe(&task, from));
+            }
+        }
+    }
+
+    /// Returns the leases of a lost worker. Their tasks run again elsewhere, but it may live and run them, too.
+    pub(in crate::core_worker) fn abandon_leases(&self, leases: Vec<LeaseId>) {
+        for lease in leases {
+            self.on_returned(lease);
+            self.link.send(&WorkerToNode::Return(lease, LeaseEnd::Abandoned));
+        }
+    }
+
+    /// A worker cannot read an object. Takes back its tasks with lost arguments, which were sent before the loss was known.
+    pub(in crate::core_worker) fn steal_tasks_with_lost_arguments(&self, worker: ProcessId) {
+        let has_lost = |(_, task): &(LeaseId, Arc<dyn Task>)| !self.lineage.lost_arguments(&**task).is_empty();
+        for (lease, task) in self.tasks_at(worker).into_iter().filter(has_lost) {
+            // If the request cannot be sent, the loss of the worker is reported.
+            let _ = self.peers.send(worker, &WorkerToWorker::StealTasks { lease, tasks: vec![task.head().id] });
+        }
+    }
+}
