@@ -151,7 +151,7 @@ impl Runtime {
     /// # Errors
     /// If the request is invalid. For an embedded runtime also if its node can never satisfy it; a cluster waits for further nodes.
     pub fn placement_group(&self, bundles: Vec<ResourceSet>, strategy: PlacementStrategy) -> Result<PlacementGroup> {
-        self.create_group(None, bundles, strategy)
+        self.create_group(None, spec::Lifetime::Job(self.node.config.job), bundles, strategy)
     }
 
     /// The placement group in which the current task or actor runs.
@@ -163,6 +163,7 @@ impl Runtime {
     fn create_group(
         &self,
         name: Option<Arc<str>>,
+        lifetime: spec::Lifetime,
         bundles: Vec<ResourceSet>,
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
@@ -170,7 +171,7 @@ impl Runtime {
         let (_, object) = context::next_put(&self.node);
         let ready = ObjectCell::<()>::pending(object);
         let ours = Placed(ready.clone());
-        let lifetime = spec::Lifetime::Job(self.node.config.job);
+
         let recorded = spec::PlacementGroupSpec { id, name, strategy, bundles: bundles.clone(), lifetime };
         if let Some(cluster) = CoreWorker::of(&self.node) {
             let request = GroupRequest { id, bundles: bundles.clone(), strategy, wait_for_nodes: true };
@@ -205,6 +206,11 @@ impl Runtime {
     pub fn remove_placement_group(&self, group: &PlacementGroup) {
         remove(&self.node, group.id);
     }
+}
+
+fn detach(node: &Arc<Engine>, group: PlacementGroupId) {
+    Services::of(node).groups.all.lock().retain(|(_, own), _| *own != group);
+    CoreWorker::of(node).inspect(|core| core.groups.detach(group));
 }
 
 fn remove(node: &Arc<Engine>, group: PlacementGroupId) {

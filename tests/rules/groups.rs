@@ -266,3 +266,24 @@ crate::both! {
         }
     }
 }
+
+#[test]
+fn a_detached_group_and_its_actor_serve_the_next_job() {
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 2.0), ("GPU", 1.0)]]).unwrap();
+    let connect = || Runtime::builder().address(cluster.address()).namespace("team").init().unwrap();
+    let rt = connect();
+    let group = rt.detached_placement_group("kept", vec![with_gpu(2)], Pack).unwrap();
+    let options = Tenant::options().name("model").lifetime(actinic::Lifetime::Detached);
+    assert_eq!(crate::result(options.num_gpus(1).placement_group(&group, 0).remote().gpus()), Ok(1));
+    assert!(rt.placement_group(vec![cpus(1)], Pack).unwrap().wait(PATIENCE).unwrap());
+    drop(rt);
+
+    let rt = connect();
+    // It is placed once the ordinary group has ended with the first job.
+    assert!(rt.placement_group(vec![cpus(1)], Pack).unwrap().wait(PATIENCE).unwrap());
+    let group = rt.get_placement_group("kept").unwrap().unwrap();
+    assert_eq!(crate::result(gpu_count.options().placement_group(&group, 0).remote()), Ok(0));
+    assert_eq!(crate::result(rt.get_actor::<TenantHandle>("model").unwrap().gpus()), Ok(1));
+    rt.remove_placement_group(&group);
+    assert!(rt.detached_placement_group("kept", vec![with_gpu(2)], Pack).unwrap().wait(PATIENCE).unwrap());
+}

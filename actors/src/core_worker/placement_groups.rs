@@ -73,6 +73,11 @@ impl PlacementGroups {
         self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Create(request)));
     }
 
+    /// Lets a group outlive this process.
+    pub fn detach(&self, group: PlacementGroupId) {
+        self.link.send(&WorkerToNode::Group(PlacementGroupRequest::Detach(group)));
+    }
+
     /// Whether this process has created a group that has not ended.
     #[must_use]
     pub fn owns_group(&self, group: PlacementGroupId) -> bool {

@@ -118,6 +118,7 @@ impl GlobalScheduler {
         match event {
             GlobalSchedulerEvent::GroupRequest(asker, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => self.groups.on_create(asker, request, effects),
+                PlacementGroupRequest::Detach(group) => self.groups.on_detach(group),
                 PlacementGroupRequest::Remove(group) => self.groups.on_remove_request(asker.process, group, effects),
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {

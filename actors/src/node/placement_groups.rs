@@ -11,7 +11,7 @@
 //! If tasks occupy the resources of a group, their nodes are requested to make room for it, and notified that it waits ([`notices`]).
 //! Jobs of one priority take turns by their weights.
 //!
-//! A group ends with the process or the failed task attempt that created it. A retry would wait for its resources.
+//! A group ends with the process or the failed task attempt that created it, unless it is detached. A retry would wait for its resources.
 //!
 //! Invariants:
 //! - A bundle is on at most one node.
@@ -142,6 +142,7 @@ struct Attempt {
 
 struct Group {
     asker: Requester,
+    is_detached: bool,
     strategy: PlacementStrategy,
     bundles: Vec<ResourceSet>,
     at: Vec<Option<NodeId>>,
@@ -246,6 +247,7 @@ impl PlacementGroupCore {
         let group = Group {
             asker,
             strategy,
+            is_detached: false,
             bundles,
             at,
             attempt: None,
@@ -274,6 +276,12 @@ impl PlacementGroupCore {
         let update = PlacementGroupUpdate::Refused("another process has removed it".to_owned());
         effects.push(PlacementGroupEffect::Tell(group.asker.process, id, update));
         self.on_remove(id, effects);
+    }
+
+    pub fn on_detach(&mut self, id: PlacementGroupId) {
+        if let Some(group) = self.groups.get_mut(&id) {
+            group.is_detached = true;
+        }
     }
 
     /// A group is removed.
@@ -308,7 +316,12 @@ impl PlacementGroupCore {
     }
 
     fn remove_all(&mut self, has_ended: impl Fn(&Requester) -> bool, effects: &mut Vec<PlacementGroupEffect>) {
-        let gone: Vec<_> = self.groups.iter().filter(|(_, group)| has_ended(&group.asker)).map(|(id, _)| *id).collect();
+        let gone: Vec<_> = self
+            .groups
+            .iter()
+            .filter(|(_, group)| !group.is_detached && has_ended(&group.asker))
+            .map(|(id, _)| *id)
+            .collect();
         for id in gone {
             self.on_remove(id, effects);
             effects.push(PlacementGroupEffect::Record(id));

@@ -28,6 +28,8 @@ use crate::placement::GroupRequest;
 pub enum PlacementGroupRequest {
     Create(GroupRequest),
     Remove(PlacementGroupId),
+    /// The group no longer ends with its creator or its job.
+    Detach(PlacementGroupId),
 }
 
 /// From a node to the process that created a group.

@@ -15,7 +15,7 @@ use actinic_actors::{
 };
 use actinic_gcs::{
     shard::Filter,
-    spec::{PlacementGroupSpec, PlacementGroupState},
+    spec::{Lifetime, PlacementGroupSpec, PlacementGroupState},
     tables::limits::NAME_BYTES_MAX,
     NodeId, PlacementGroupId, ResourceSet,
 };
@@ -44,9 +44,35 @@ impl Runtime {
         bundles: Vec<ResourceSet>,
         strategy: PlacementStrategy,
     ) -> Result<PlacementGroup> {
+        self.create_named(name, Lifetime::Job(self.node.config.job), bundles, strategy)
+    }
+
+    /// As [`Runtime::named_placement_group`], for a group that outlives its creator and its job, as a detached actor does. It lasts until
+    /// it is removed, or until the node of its creator ends.
+    ///
+    /// # Errors
+    /// As [`Runtime::named_placement_group`].
+    pub fn detached_placement_group(
+        &self,
+        name: &str,
+        bundles: Vec<ResourceSet>,
+        strategy: PlacementStrategy,
+    ) -> Result<PlacementGroup> {
+        // Only with its name, since no later job could find it otherwise.
+        self.create_named(name, Lifetime::Detached, bundles, strategy)
+            .inspect(|group| super::detach(&self.node, group.id))
+    }
+
+    fn create_named(
+        &self,
+        name: &str,
+        lifetime: Lifetime,
+        bundles: Vec<ResourceSet>,
+        strategy: PlacementStrategy,
+    ) -> Result<PlacementGroup> {
         let key = self.group_key(name)?;
         // The group comes first, so that its node ends it if this process dies after the claim.
-        let group = self.create_group(Some(name.into()), bundles, strategy)?;
+        let group = self.create_group(Some(name.into()), lifetime, bundles, strategy)?;
         let error = match briefly_blocked(&self.node, || claim(&self.node.gcs, &key, group.id, self.node_id())) {
             Ok(true) => return Ok(group),
             Ok(false) => GroupError::NameTaken { name: name.to_owned(), namespace: self.namespace().to_owned() }.into(),

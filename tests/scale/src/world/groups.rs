@@ -106,6 +106,7 @@ impl World {
         self.meter.timed(Core::Global, || match event {
             GlobalSchedulerEvent::GroupRequest(requester, ask) => match *ask {
                 PlacementGroupRequest::Create(request) => core.on_create(requester, request, &mut effects),
+                PlacementGroupRequest::Detach(group) => core.on_detach(group),
                 PlacementGroupRequest::Remove(group) => core.on_remove(group, &mut effects),
             },
             GlobalSchedulerEvent::GroupPrepared { from, group, round, taken } => {
