@@ -11,6 +11,7 @@ mod owners;
 #[path = "../support/processes.rs"]
 mod processes;
 mod retries;
+mod stalls;
 mod waits;
 mod workers;
 

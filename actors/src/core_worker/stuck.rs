@@ -4,7 +4,7 @@
 //!
 //! Invariant: no process is killed while it hosts another actor.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use actinic_gcs::{ActorId, TaskId};
 
@@ -13,13 +13,12 @@ use crate::{
     protocol::{ActorRequest, ProcessId, WorkerToNode, WorkerToWorker},
     runtime::{
         actor::AnyActor,
+        cancel::GRACE,
         shutdown,
         task::{Task, TaskHead, TaskKind, TaskState},
     },
 };
 
-/// The time in which interrupted code can return.
-const GRACE: Duration = Duration::from_millis(500);
 /// The number of calls in one message.
 const CALLS_MAX: usize = 65_536;
 

@@ -4,7 +4,10 @@
 //! the task waits is cancelled, so that the task can end. Calls that a task makes after it was cancelled are not affected: they
 //! clean up.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use actinic_gcs::TaskId;
 
@@ -16,6 +19,9 @@ use crate::runtime::{
     wait,
 };
 use crate::{error::TaskErrorKind, options::RunSettings, protocol::CancelMode};
+
+/// The time in which interrupted code can return, before it counts as stuck.
+pub(crate) const GRACE: Duration = Duration::from_millis(500);
 
 /// Cancels `task` with its direct and indirect children. A task that has not started never runs; a running one is [interrupted](wait).
 /// Returns `false` if `task` had already ended.
@@ -114,8 +120,14 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
 
 fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     let head = task.head();
-    if mode == CancelMode::Force {
+    if mode == CancelMode::Force && !head.is_forced() {
         head.mark_forced();
+        let is_exposed = |engine: &Arc<Engine>| {
+            engine.config.cluster.is_none() && head.kind() == TaskKind::Function && head.has_begun()
+        };
+        context::engine_of(head)
+            .filter(is_exposed)
+            .inspect(|engine| lend_cpu_while_stuck(engine, Arc::downgrade(task), false));
     }
     if mode == CancelMode::Force || (mode == CancelMode::Settle && head.kind() == TaskKind::Function) {
         head.overrule();
@@ -131,6 +143,25 @@ fn cancel_one(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     // Whatever its state: it may have left children in another process.
     task.clone().nudge();
     !is_done
+}
+
+/// Embedded, no process can be killed. A stuck task keeps its thread, but other tasks get its CPU.
+fn lend_cpu_while_stuck(engine: &Arc<Engine>, task: Weak<dyn Task>, has_lent_permit: bool) {
+    engine.call_back_after(GRACE, "the CPU of a stuck task", move |engine| {
+        let stuck =
+            task.upgrade().filter(|task| matches!(task.head().state(), TaskState::Running | TaskState::Notified));
+        match stuck.map(|task| task.head().grant()) {
+            None if has_lent_permit => engine.run_queue.force_permit(),
+            None => {}
+            Some(Some(grant)) => engine.scheduler.blocked(grant.id),
+            Some(None) => {
+                if !has_lent_permit {
+                    engine.put_permit();
+                }
+                lend_cpu_while_stuck(engine, task, true);
+            }
+        }
+    });
 }
 
 /// A cancelled task may still be in a queue, which keeps its memory until the queue is searched for such tasks.
