@@ -73,6 +73,8 @@ struct Inner<T> {
     producer: Option<Waker>,
     /// Whether the task waits for room.
     is_paused: bool,
+    /// The items by which a method may exceed its room.
+    extra: u32,
     /// See [`RemoteStream::is_local`].
     is_local: bool,
     /// Set in the consumer's process if the task runs in another one.
@@ -166,7 +168,7 @@ impl<T: Data> Streaming<T> {
             if inner.is_over() {
                 return Poll::Ready(());
             }
-            if inner.items.len() >= self.room {
+            if inner.items.len() >= self.room.saturating_add(inner.extra as usize) {
                 inner.is_paused = true;
                 return Poll::Pending;
             }
@@ -198,8 +200,8 @@ impl<T: Data> Streaming<T> {
             };
             match repeated.is_next() {
                 true => {}
-                false if is_remote => self.send(self.seal_next(node, value)?).await?,
-                false => self.push(self.seal_next(node, value)?).await,
+                false if is_remote => self.unblocking(self.send(self.seal_next(node, value)?)).await??,
+                false => self.unblocking(self.push(self.seal_next(node, value)?)).await?,
             }
         }
         self.check(node, &repeated)?;
@@ -270,6 +272,7 @@ impl<T: Data> Output for Streaming<T> {
             reading: None,
             producer: None,
             is_paused: false,
+            extra: 0,
             is_local: false,
             consumer_end: None,
             producer_end: None,

@@ -84,7 +84,7 @@ impl<T: Data> Streaming<T> {
         let turn = poll_fn(|_| {
             let inner = &mut *self.inner.lock();
             let Some(end) = inner.producer_end.as_ref().filter(|_| !inner.is_over()) else { return Poll::Ready(None) };
-            inner.is_paused = inner.delivered >= end.limit;
+            inner.is_paused = inner.delivered >= end.limit.saturating_add(inner.extra);
             if inner.is_paused {
                 return Poll::Pending;
             }

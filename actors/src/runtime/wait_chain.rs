@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The interval between searches.
-const SEARCH_EVERY: Duration = Duration::from_millis(500);
+pub const SEARCH_EVERY: Duration = Duration::from_millis(500);
 /// A wait is examined at each doubling of its age, and later after this many intervals.
 const AGE_STEP_MAX: u32 = 16;
 /// The maximum number of calls that one search examines.

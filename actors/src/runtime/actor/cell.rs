@@ -145,6 +145,8 @@ pub trait AnyActor: Send + Sync {
     /// Returns the actor as `Any`, to downcast it to its class.
     fn into_any(self: Arc<Self>) -> Arc<dyn std::any::Any + Send + Sync>;
     fn prefetch_hint(&self) -> PrefetchHint;
+    /// Whether a call must wait until all running ones have ended.
+    fn awaits_all_calls(&self) -> bool;
     /// The number of the latest call.
     fn latest_call(&self) -> u64;
     /// The number of waiting and of running calls.

@@ -231,6 +231,15 @@ impl<C> MailboxCore<C> {
         self.shared as usize + usize::from(self.exclusive)
     }
 
+    /// Whether a call waits until all running ones have ended.
+    #[must_use]
+    pub fn awaits_all_calls(&self) -> bool {
+        self.groups
+            .iter()
+            .filter_map(|group| group.queue.front())
+            .any(|call| self.exclusive || call.access.is_exclusive())
+    }
+
     // --- calls -----------------------------------------------------------------------------------------------------
 
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.

@@ -487,6 +487,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.current_hint()
     }
 
+    fn awaits_all_calls(&self) -> bool {
+        self.inner.lock().core.awaits_all_calls()
+    }
+
     fn latest_call(&self) -> u64 {
         self.inner.lock().core.next_sequence() - 1
     }
