@@ -241,7 +241,10 @@ pub fn wait_all(node: &Arc<Engine>, objects: &[Arc<dyn Object>], deadline: Optio
     // All errors count as read.
     let first_error =
         || objects.iter().filter_map(|object| object.error()).reduce(|first, _| first).map_or(Ok(()), Err);
-    first_error()?;
+    if context::depth() > 0 {
+        // Before this thread helps or searches for cycles.
+        first_error()?;
+    }
     if deadline.is_none() && context::depth() > 0 && would_take_threads(node, objects) {
         for object in objects.iter().take_while(|_| !context::is_cancelled()) {
             help_toward(node, object.clone());
