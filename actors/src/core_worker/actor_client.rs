@@ -13,6 +13,7 @@ pub mod core;
 mod kept_args;
 mod placement;
 mod table;
+mod timers;
 
 use std::{
     any::Any,
@@ -43,11 +44,7 @@ use crate::{
     options::OverflowPolicy,
     protocol::{ActorRequest, ActorStatus, ProcessId, WireActor},
     runtime::{
-        actor::{
-            caller_queue::CallerQueue,
-            timer::{self, Tick, TimerOwner, TimerTarget},
-            TimerHandle,
-        },
+        actor::caller_queue::CallerQueue,
         blocking, context,
         engine::Engine,
         task::{Task, TaskHead, TaskState},
@@ -260,30 +257,6 @@ impl RemoteActor {
 
     pub(super) fn has_handles(&self) -> bool {
         self.handles.load(Ordering::Relaxed) > 0
-    }
-
-    /// Calls `tick` after a period, and repeatedly if that is set, until it returns `false` or the actor is dead.
-    pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
-        let Some(engine) = self.engine() else { return TimerHandle::ended() };
-        let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
-        let crash = move |reason: String| {
-            tracing::warn!(actor = %id, "{reason}");
-            if let Some(client) = client.upgrade() {
-                client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
-            }
-        };
-        let target = TimerTarget {
-            owner: TimerOwner::Remote(id, Some(owner)),
-            has_id: Box::new(move |other| other == id),
-            remote_concurrency: Some(self.wire.max_concurrency),
-            crash: Box::new(crash),
-        };
-        let handle = timer::start(&engine, target, when, tick);
-        // Checked after the insertion, since the actor's death ends only the timers that it finds.
-        if self.is_ended() {
-            handle.cancel();
-        }
-        handle
     }
 
     /// The description of the actor that handles take to other processes.
@@ -786,24 +759,6 @@ fn held(caller: Option<TaskId>) -> Option<TaskId> {
 }
 
 impl ActorClient {
-    /// The actors of other processes for which this one has timers, with their owners, from the id `first` on.
-    pub(super) fn timed_from(&self, first: ActorId) -> impl Iterator<Item = (ActorId, ProcessId)> + use<> {
-        let engine = self.link.engine();
-        let from = move |id| engine.as_ref()?.actors.timers.remote_from(id);
-        std::iter::successors(from(first), move |(last, _)| from(ActorId(last.0.checked_add(1)?)))
-    }
-
-    pub(super) fn timers_for(&self, actor: ActorId) -> Option<TimerOwner> {
-        self.timed_from(actor)
-            .next()
-            .filter(|(id, _)| *id == actor)
-            .map(|(_, owner)| TimerOwner::Remote(actor, Some(owner)))
-    }
-
-    pub(super) fn has_timers(&self) -> bool {
-        self.timed_from(ActorId(0)).next().is_some()
-    }
-
     /// Runs the callbacks for an actor's death on worker threads. Without an engine they are dropped.
     pub(super) fn notify_of_death(&self, actor: ActorId, exit: &Exit) {
         let callbacks = self.on_dead(actor);

@@ -1,0 +1,63 @@
+//! Timers of this process for actors in other ones. They belong to no handle, and end with their actor.
+
+use std::{sync::Arc, time::Duration};
+
+use actinic_gcs::ActorId;
+
+use super::{ActorClient, RemoteActor, WeakRemoteActor};
+use crate::{
+    protocol::{ActorRequest, ProcessId, WireActor},
+    runtime::actor::{
+        timer::{self, Tick, TimerOwner, TimerTarget},
+        TimerHandle,
+    },
+};
+
+impl RemoteActor {
+    /// Calls `tick` after a period, and repeatedly if that is set, until it returns `false` or the actor is dead.
+    pub fn start_timer(self: &Arc<Self>, when: (Duration, bool), tick: Tick) -> TimerHandle {
+        let Some(engine) = self.engine() else { return TimerHandle::ended() };
+        let WeakRemoteActor { wire: WireActor { id, .. }, owner, client, .. } = self.downgrade();
+        let crash = move |reason: String| {
+            tracing::warn!(actor = %id, "{reason}");
+            if let Some(client) = client.upgrade() {
+                client.link.to_manager_of(id, owner, ActorRequest::Restart(id, reason));
+            }
+        };
+        let target = TimerTarget {
+            owner: TimerOwner::Remote(id, Some(owner)),
+            has_id: Box::new(move |other| other == id),
+            remote_concurrency: Some(self.wire.max_concurrency),
+            crash: Box::new(crash),
+        };
+        let handle = timer::start(&engine, target, when, tick);
+        // Checked after the insertion, since the actor's death ends only the timers that it finds.
+        if self.is_ended() {
+            handle.cancel();
+        }
+        handle
+    }
+}
+
+impl ActorClient {
+    /// The actors of other processes for which this one has timers, with their owners, from the id `first` on.
+    pub(in crate::core_worker) fn timed_from(
+        &self,
+        first: ActorId,
+    ) -> impl Iterator<Item = (ActorId, ProcessId)> + use<> {
+        let engine = self.link.engine();
+        let from = move |id| engine.as_ref()?.actors.timers.remote_from(id);
+        std::iter::successors(from(first), move |(last, _)| from(ActorId(last.0.checked_add(1)?)))
+    }
+
+    pub(in crate::core_worker) fn timers_for(&self, actor: ActorId) -> Option<TimerOwner> {
+        self.timed_from(actor)
+            .next()
+            .filter(|(id, _)| *id == actor)
+            .map(|(_, owner)| TimerOwner::Remote(actor, Some(owner)))
+    }
+
+    pub(in crate::core_worker) fn has_timers(&self) -> bool {
+        self.timed_from(ActorId(0)).next().is_some()
+    }
+}
