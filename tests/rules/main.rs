@@ -7,6 +7,7 @@ mod checkpoints;
 mod generics;
 mod groups;
 mod lives;
+mod moves;
 mod owners;
 #[path = "../support/processes.rs"]
 mod processes;

@@ -136,6 +136,9 @@ impl ActorHost {
             }
             let state = match host.actors.timers_for(actor).is_some() {
                 true => Err("its process has set timers for it, which end with that process".to_owned()),
+                false if host.actors.has_delayed_calls() => {
+                    Err("its later calls could overtake those that wait in its process".to_owned())
+                }
                 false => save(cell).and_then(|state| host.export_checkpoint(actor, &state)),
             };
             if state.is_err() {

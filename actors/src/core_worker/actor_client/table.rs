@@ -303,6 +303,14 @@ impl ActorClient {
         self.all().iter().any(|actor| actor.load().0 > 0 && actor.id() != ending && has_started(actor))
     }
 
+    /// Whether a call waits in this process for its arguments, for room, or for a restart. Calls to a moving actor do not count, since
+    /// its move may wait for this process.
+    pub(in crate::core_worker) fn has_delayed_calls(&self) -> bool {
+        let stays =
+            |actor: &RemoteActor| matches!(actor.place(), ActorStatus::Alive { .. } | ActorStatus::Unavailable { .. });
+        self.all().iter().any(|actor| actor.load().0 > 0 && stays(actor))
+    }
+
     /// The actors that this process calls at another one.
     pub(in crate::core_worker) fn at(&self, process: ProcessId) -> Vec<Arc<RemoteActor>> {
         let is_there =
