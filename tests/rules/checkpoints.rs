@@ -47,7 +47,7 @@ impl Learner {
 fn a_large_state_survives_its_node() {
     let (mut cluster, _rt) = cluster(&[&[("CPU", 1.0)], &[("seat", 1.0)]]);
     let learner = Learner::options().resource("seat", 1).remote(0);
-    result([(); 4].map(|()| learner.step(LARGE))).unwrap();
+    result([(); 4].map(|()| learner.step(LARGE).0)).unwrap();
     cluster.nodes()[1].kill().unwrap();
     cluster.add_node(&[("seat", 1.0)]).unwrap();
     assert_eq!(result(learner.step(1_usize)), Ok((Some(4), LARGE)));
@@ -56,7 +56,7 @@ fn a_large_state_survives_its_node() {
 fn check_unsaved(exits: bool) {
     let [unsaved, saved_again] = [11, 12].map(|steps| {
         let learner = Learner::remote(steps);
-        result([learner.step(1_usize), learner.step(1_usize)]).unwrap();
+        result((learner.step(1_usize), learner.step(1_usize))).unwrap();
         result(learner.crash(exits)).unwrap_err();
         result(learner.step(1_usize))
     });

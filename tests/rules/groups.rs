@@ -273,7 +273,7 @@ fn a_detached_group_and_its_actor_serve_the_next_job() {
     let connect = || Runtime::builder().address(cluster.address()).namespace("team").init().unwrap();
     let rt = connect();
     let group = rt.detached_placement_group("kept", vec![with_gpu(2)], Pack).unwrap();
-    let options = Tenant::options().name("model").lifetime(actinic::Lifetime::Detached);
+    let options = Tenant::options().name("model").lifetime(Lifetime::Detached);
     assert_eq!(crate::result(options.num_gpus(1).placement_group(&group, 0).remote().gpus()), Ok(1));
     assert!(rt.placement_group(vec![cpus(1)], Pack).unwrap().wait(PATIENCE).unwrap());
     drop(rt);

@@ -166,6 +166,15 @@ impl Gateway {
         actix::spawn(async move { child.send(Count).await.unwrap() }).await.unwrap()
     }
 
+    /// Serves a page on loopback, and requests it.
+    async fn request(&self) -> Vec<u8> {
+        let app = || actix_web::App::new().default_service(actix_web::web::to(|| async { "a page" }));
+        let server = actix_web::HttpServer::new(app).workers(1).disable_signals().bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", server.addrs()[0]);
+        actix::spawn(server.run());
+        awc::Client::default().get(url).timeout(PATIENCE).send().await.unwrap().body().await.unwrap().to_vec()
+    }
+
     async fn fail(&mut self) {
         panic!("on purpose");
     }
@@ -230,6 +239,11 @@ crate::both! {
 
         let error = Unbound::remote().spawn().get_timeout(PATIENCE).unwrap_err();
         assert!(error.to_string().contains("#[remote(arbiter)]"), "{error}");
+    }
+
+    fn a_method_on_an_arbiter_can_use_awc(_rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(crate::result(Gateway::remote(folder.path().to_owned()).request()).unwrap(), b"a page");
     }
 
     fn own_timers_do_not_keep_an_ending_actor(_rt: Runtime) {

@@ -62,7 +62,7 @@ fn a_move_waits_for_a_call_that_lacks_its_argument() {
     wait_until("the move is refused", || {
         cluster.nodes()[1].drain(Duration::from_secs(5)).unwrap_err().to_string().contains("overtake")
     });
-    result(diarist.write(diary.clone(), rt.put(2))).unwrap();
+    result(diarist.write(diary.clone(), rt.put(2_u32).unwrap())).unwrap();
     processes::let_go(gate.path());
     cluster.nodes()[1].drain(PATIENCE).unwrap();
     assert_eq!(result(diary.entries()).unwrap(), [1, 2]);

@@ -51,7 +51,7 @@ const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     ("src/cluster/local.rs", &["dashboard"]),
     ("src/cluster/role.rs", &["builder"]),
     ("src/runtime.rs", &["builder", "dashboard"]),
-    ("src/runtime/services.rs", &["actor", "entity", "message"]),
+    ("src/runtime/services.rs", &["entity", "message"]),
     // `Error` has a variant for each of their errors.
     ("src/error.rs", &["cluster", "collective", "message", "state", "storage", "topic", "util"]),
     // Wrappers of a body, and errors that contain a `TaskError`.

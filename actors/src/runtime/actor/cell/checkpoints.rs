@@ -167,7 +167,7 @@ mod tests {
                 recorded.push(done);
                 true
             };
-            drop(checkpoints.set(done.into(), parts(done), record));
+            drop(checkpoints.set(done.into(), Ok(parts(done)), record));
         }
         assert_eq!((recorded, checkpoints.load()), (vec![2, 3], Some(Ok(3))));
     }

@@ -1,5 +1,7 @@
 //! Tests of the records of detached actors, and of their takeover.
 
+use std::collections::VecDeque;
+
 use actinic_gcs::spec::{ActorInfo, ActorState};
 use proptest::prelude::*;
 
