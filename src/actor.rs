@@ -407,15 +407,14 @@ impl<A: Send + Sync + 'static> ActorHandle<A> {
     /// Ends the actor now. Waiting calls return the error `ActorDied`. If the actor has a name, this waits until the
     /// name is free in the whole cluster.
     ///
-    /// Embedded, a running synchronous call is not interrupted. On a cluster, an actor with a demand for resources has a process
-    /// of its own, which can end in the middle of that call (as in Ray).
+    /// A kill ends each wait of the runtime in a running call. Other synchronous code is interrupted only if the actor has a
+    /// process of its own, which then ends (as in Ray).
     ///
     /// Embedded, that call keeps the actor's resources until it returns, and its caller gets the result. On a cluster,
     /// the caller gets an error at once, so a method should end its own actor with `stop`.
     ///
-    /// A kill ends a `get` in a method, but no `wait`, no sleep and no task that runs on the method's thread. It does
-    /// not interrupt `stopping` or `Drop`; `watch` then gives `Normal` embedded, and `Killed` on a cluster. During a
-    /// move, it discards the saved state without `stopping`.
+    /// Without such a process, a kill does not interrupt `stopping` or `Drop`; `watch` then gives `Normal` embedded,
+    /// and `Killed` on a cluster. During a move, it discards the saved state without `stopping`.
     pub fn kill(&self) {
         self.end("it was killed");
         if let Ok(Place::There(remote)) = self.place() {

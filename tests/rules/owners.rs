@@ -59,3 +59,19 @@ fn a_lost_result_recovers_the_freed_objects_in_its_arguments() {
     let (sum, returned) = read(&sum);
     assert_eq!((sum[0], read(&returned[0])[0]), (4_321, 1));
 }
+
+#[test]
+fn a_recovered_put_is_recovered_again_as_an_argument() {
+    #[remote]
+    fn stored() -> Blocks {
+        vec![actinic::put(vec![7; LARGE]).unwrap()]
+    }
+
+    let (mut cluster, _rt) = apart();
+    let block = read(&stored.remote()).remove(0);
+    replace_node(&mut cluster);
+    let result = incremented.remote(block);
+    wait_until("it has run", || result.is_ready());
+    replace_node(&mut cluster);
+    assert_eq!(read(&result)[0], 8);
+}

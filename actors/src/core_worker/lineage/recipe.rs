@@ -83,7 +83,8 @@ pub(super) struct Recipe {
 /// A recipe of which the large arguments are not yet divided into those that can be computed again and the others.
 pub(super) struct Draft {
     recipe: Recipe,
-    dependencies: Vec<Arc<dyn Object>>,
+    /// With the id under which the value is stored. That of an inherited `put` changes when its creator runs again.
+    dependencies: Vec<(ObjectId, Arc<dyn Object>)>,
 }
 
 /// Collects the values of a task.
@@ -120,6 +121,8 @@ impl Draft {
         let run = *task.export(&encoder).ok_or("its arguments are missing")?.map_err(|error| error.to_string())?;
         let mut dependencies = Vec::new();
         task.each_dependency(&mut |object| dependencies.push(object));
+        let stored_as = |object: &dyn Object| object.remote().map_or(object.id(), |remote| remote.locator().object);
+        let dependencies = dependencies.into_iter().map(|object| (stored_as(&*object), object)).collect();
         let (values, head) = (encoder.values.take(), task.head());
         let (name, options) = (head.function(), head.options.clone());
         let recipe = Recipe {
@@ -155,9 +158,15 @@ impl Draft {
             inputs.insert(object);
             unused.push(std::mem::replace(value, Value::Computed(object)));
         }
-        let (needed, mut others): (_, Vec<_>) =
-            dependencies.into_iter().partition(|object| kept.contains_key(&object.id()));
-        recipe.kept = needed;
+        let mut others = Vec::new();
+        for (stored_as, object) in dependencies {
+            if kept.contains_key(&stored_as) || kept.contains_key(&object.id()) {
+                &mut recipe.kept
+            } else {
+                &mut others
+            }
+            .push(object);
+        }
         for inner in recipe.values.iter_mut().flat_map(Value::inner_refs) {
             let Some(found) = &inner.kept else { continue };
             let object = found.object.id();
