@@ -68,13 +68,14 @@ if [[ ${1:-} == browser ]]; then
     exit 0
 fi
 
-# `setup.sh services`: PostgreSQL for the tests of that store, wrk for the benchmark of web handlers, and strace for the test that kills
+# `setup.sh services`: PostgreSQL and PgBouncer for the tests of that store, wrk for the benchmark of web handlers, and strace for the test that kills
 # an upgrade. Each is skipped by name without.
 if [[ ${1:-} == services ]]; then
-    compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null && command -v wrk >/dev/null && command -v strace >/dev/null && exit 0
-    services() { as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends postgresql wrk strace >/dev/null 2>&1; }
+    compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null && command -v wrk >/dev/null && command -v strace >/dev/null &&
+        [[ -x /usr/sbin/pgbouncer ]] && exit 0
+    services() { as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends postgresql pgbouncer wrk strace >/dev/null 2>&1; }
     command -v apt-get >/dev/null && { services || { as_root apt-get update >/dev/null 2>&1 && services; }; } ||
-        echo "PostgreSQL, wrk or strace is not installed (Debian: postgresql, wrk, strace): their tests and benchmarks are skipped"
+        echo "PostgreSQL, PgBouncer, wrk or strace is not installed (Debian: postgresql, pgbouncer, wrk, strace): their tests and benchmarks are skipped"
     exit 0
 fi
 

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `folder:PATH` | an SQLite database in a folder. The default of an embedded runtime is `folder:actinic-data` | `sqlite` (default) |
 //! | `control-store` | the control store: the default on a cluster. It survives what the control store survives; embedded without `gcs_folder` it is in memory | |
-//! | `postgres://USER:PASSWORD@HOST/DATABASE` | two tables in PostgreSQL, without TLS | `postgres` |
+//! | `postgres://USER:PASSWORD@HOST/DATABASE` | two tables in PostgreSQL; see `docs/how-to/postgres.md` | `postgres` |
 //! | `SCHEME:…` | a [`Storage`] of the program: see [`register_storage`](crate::register_storage) | |
 //!
 //! The data of different [namespaces](crate::RuntimeBuilder::namespace) is separate. One embedded runtime at a time can use a namespace
@@ -67,6 +67,12 @@ pub trait Storage: Send + Sync + 'static {
     fn write_bytes_max(&self) -> usize {
         64 << 20
     }
+
+    /// Why a claim is void, if the store has noticed that by itself. The runtime then claims and loads the partition again.
+    /// It asks at least once a second, so this method must not block.
+    fn revocation(&self, _partition: u16, _epoch: u64) -> Option<StorageError> {
+        None
+    }
 }
 
 /// The result of [`Storage::scan`].
@@ -117,6 +123,8 @@ pub enum Role {
     Driver,
     /// One of the processes that host the entities of a cluster.
     Host,
+    /// A [`Store`](crate::entity::Store), which only scans. A runtime may use the namespace at the same time.
+    Reader,
 }
 
 /// Opens a store.
@@ -159,7 +167,16 @@ impl StorageUrl {
     }
 
     pub(crate) fn open(&self, node: &Arc<Engine>, role: Role) -> Result<Box<dyn Storage>, StorageError> {
-        let location = Location { url: &self.0, namespace: &node.config.kv_namespace, role };
+        self.open_namespace(Some(node), &node.config.kv_namespace, role)
+    }
+
+    pub(crate) fn open_namespace(
+        &self,
+        node: Option<&Arc<Engine>>,
+        namespace: &str,
+        role: Role,
+    ) -> Result<Box<dyn Storage>, StorageError> {
+        let location = Location { url: &self.0, namespace, role };
         let scheme = self.0.split(':').next().unwrap_or_default();
         if let Some(own) = inventory::iter::<RegisteredStorage>.into_iter().find(|own| own.0 == scheme) {
             let opened = actinic_actors::panics::catch(|| (own.1)(location));
@@ -173,13 +190,22 @@ impl StorageUrl {
             ))
         };
         match scheme {
-            "control-store" => Ok(Box::new(control_store::ControlStore::new(node))),
+            "control-store" => {
+                let node =
+                    node.ok_or_else(|| StorageError::new(self, "only a runtime can open it; use `Store::of`"))?;
+                Ok(Box::new(control_store::ControlStore::new(node)))
+            }
             #[cfg(feature = "sqlite")]
             "folder" => Ok(Box::new(folder::Folder::open(location)?)),
             #[cfg(not(feature = "sqlite"))]
             "folder" => needs("sqlite"),
             #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => Ok(Box::new(postgres::Postgres::open(location, self.to_string())?)),
+            "postgres" | "postgresql" => {
+                let cluster = node
+                    .and_then(|node| actinic_actors::core_worker::CoreWorker::of(node))
+                    .map(|core| core.link.hello.cluster);
+                Ok(Box::new(postgres::Postgres::open(location, self.to_string(), cluster)?))
+            }
             #[cfg(not(feature = "postgres"))]
             "postgres" | "postgresql" => needs("postgres"),
             _ => Err(StorageError::new(self, "unknown scheme; use `folder:PATH`, `control-store` or `postgres://…`")),

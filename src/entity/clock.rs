@@ -132,6 +132,7 @@ impl Clock {
             if host.is_closed() {
                 return;
             }
+            host.lose_revoked();
             if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
                 warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
                 self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);

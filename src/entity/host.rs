@@ -525,7 +525,10 @@ impl Host {
             return Ok(());
         }
         if !self.has_lease() {
-            return Err(StorageError::new(&store.url, "its host cannot reach the control store"));
+            return Err(StorageError::new(
+                &store.url,
+                "it was not asked, since this host waits for its lease from the control store",
+            ));
         }
         super::rows::check_format(&*storage, &store.url)?;
         for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
@@ -557,6 +560,13 @@ impl Host {
         let partition = &self.partitions[usize::from(tenure.partition)];
         partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));
         partition.activations().iter().for_each(|activation| activation.reload(reason));
+    }
+
+    /// Ends the tenures that the storage has revoked.
+    pub(super) fn lose_revoked(&self) {
+        for tenure in self.partitions.iter().filter_map(Partition::tenure) {
+            tenure.revocation().iter().for_each(|reason| self.lose(&tenure, reason));
+        }
     }
 
     /// Gives up a partition without activations. Its queued changes that are not written are only of its ledger.

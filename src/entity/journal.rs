@@ -139,7 +139,11 @@ impl Journal {
             for (at, part) in parts.iter().enumerate() {
                 match &written {
                     Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
-                    Ok(_) => host.lose(&part.tenure, "another process has claimed its partition in the storage"),
+                    Ok(_) => {
+                        // No message may leave the other partitions of a store that has lost writes.
+                        host.lose_revoked();
+                        host.lose(&part.tenure, "another process has claimed its partition in the storage");
+                    }
                     Err(error) => host.lose(&part.tenure, &error.to_string()),
                 }
             }

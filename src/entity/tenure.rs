@@ -11,6 +11,7 @@ use std::{
 use actinic_actors::{
     error::{TaskError, TaskErrorKind},
     log_rate::LogRateLimit,
+    panics,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -126,6 +127,12 @@ impl Tenure {
 
     pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, StorageError> {
         self.storage.upgrade().ok_or_else(|| StorageError::new("of this runtime", "it was closed"))
+    }
+
+    /// See [`Storage::revocation`].
+    pub(super) fn revocation(&self) -> Option<String> {
+        let storage = self.storage.upgrade()?;
+        Some(panics::catch(|| storage.revocation(self.partition, self.epoch)).ok()??.to_string())
     }
 
     pub(super) fn is_lost(&self) -> bool {

@@ -101,10 +101,18 @@ impl Folder {
         if location.role == Role::Host && !database.exists() {
             return Err(failed(&"this machine does not have the driver's folder; use `control-store` or PostgreSQL"));
         }
+        if location.role == Role::Reader && !database.exists() {
+            return Err(failed(&"it does not exist; check the folder and the namespace"));
+        }
         create_folder(folder).map_err(|error| failed(&error))?;
         let lock =
             private_file(&database.with_extension("lock")).map(FileLock::from).map_err(|error| failed(&error))?;
-        match if location.role == Role::Embedded { lock.try_lock() } else { lock.try_lock_shared() } {
+        let locked = match location.role {
+            Role::Embedded => lock.try_lock(),
+            Role::Reader => Ok(()),
+            Role::Driver | Role::Host => lock.try_lock_shared(),
+        };
+        match locked {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(failed(&"another runtime uses it; end that one, or set another `storage` or `namespace`"));

@@ -22,6 +22,8 @@ mod entities;
 mod faults;
 mod held_resources;
 mod hook_order;
+#[cfg(all(feature = "postgres", target_os = "linux"))]
+mod hosted_postgres;
 mod inline;
 mod life_races;
 #[path = "../rules/lives/durable.rs"]

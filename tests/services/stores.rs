@@ -40,7 +40,7 @@ fn survives_restarts(builder: &RuntimeBuilder) {
 }
 
 /// Also checks that namespaces are separate, and that one embedded runtime at a time has one.
-fn serves_embedded_runtimes_and_clusters(url: &str) {
+pub(crate) fn serves_embedded_runtimes_and_clusters(url: &str) {
     let builder = Runtime::builder().storage(url);
     survives_restarts(&builder);
     let _first = builder.clone().init().unwrap();

@@ -10,9 +10,11 @@ use crate::processes::wait_until;
 
 /// A server with a Unix socket in a folder of its own. It ends with the process of the test.
 pub(crate) struct Server {
-    folder: tempfile::TempDir,
+    pub(crate) folder: tempfile::TempDir,
     programs: PathBuf,
     shell: Option<Child>,
+    /// Further arguments for the next start.
+    pub(crate) options: String,
 }
 
 impl Server {
@@ -29,7 +31,7 @@ impl Server {
             crate::skips::passed_over(test, "PostgreSQL is not installed");
             return None;
         };
-        let mut server = Self { folder: tempfile::tempdir().unwrap(), programs, shell: None };
+        let mut server = Self { folder: tempfile::tempdir().unwrap(), programs, shell: None, options: String::new() };
         if rustix::process::geteuid().is_root() {
             std::os::unix::fs::chown(server.folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
         }
@@ -50,8 +52,10 @@ impl Server {
     }
 
     pub(crate) fn run(&mut self) {
-        let script = "\"$0/postgres\" -D data -k \"$PWD\" -c listen_addresses= & cat > /dev/null; kill -QUIT $!; wait";
-        self.shell = Some(self.shell(script).stdin(Stdio::piped()).process_group(0).spawn().unwrap());
+        let script =
+            "\"$0/postgres\" -D data -k \"$PWD\" -c listen_addresses= $1 & cat > /dev/null; kill -QUIT $!; wait";
+        self.shell =
+            Some(self.shell(script).arg(&self.options).stdin(Stdio::piped()).process_group(0).spawn().unwrap());
         wait_until("the server is ready", || {
             self.shell("\"$0/pg_isready\" -U actinic -h \"$PWD\"").status().unwrap().success()
         });

@@ -1,0 +1,148 @@
+//! TLS to PostgreSQL, with the meanings that libpq gives to `sslmode`.
+
+use std::sync::Arc;
+
+use deadpool_postgres::{ConfigConnectImpl, Connect};
+use futures::future::BoxFuture;
+use rustls::{
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{ring, verify_tls12_signature, verify_tls13_signature, WebPkiSupportedAlgorithms},
+    pki_types::{pem::PemObject, CertificateDer, PrivateKeyDer, ServerName, UnixTime},
+    server::ParsedCertificate,
+    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+use tokio::task::JoinHandle;
+use tokio_postgres::{config::SslMode, Client, Config, NoTls};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::database::Failure;
+
+/// The values of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+#[derive(Default)]
+pub(super) struct TlsSettings {
+    pub(super) mode: Option<String>,
+    pub(super) roots: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+pub(super) struct Connector(ConfigConnectImpl<MakeRustlsConnect>);
+
+fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(found) if found.is_empty() => Err(format!("{path} has no certificate in PEM format")),
+        read => read.map_err(|error| format!("{path} cannot be read: {error}")),
+    }
+}
+
+impl Connector {
+    /// Also sets the mode of `config`.
+    pub(super) fn new(settings: &TlsSettings, config: &mut Config) -> Result<Self, Failure> {
+        let default = if settings.roots.is_some() { "verify-full" } else { "prefer" };
+        let mode = settings.mode.as_deref().unwrap_or(default);
+        let (ssl_mode, trusted) = match (mode, settings.roots.as_deref()) {
+            ("disable", _) => (SslMode::Disable, None),
+            ("allow" | "prefer", _) => (SslMode::Prefer, None),
+            ("require", None) => (SslMode::Require, None),
+            ("verify-full", None | Some("system")) => {
+                (SslMode::Require, Some(rustls_native_certs::load_native_certs().certs))
+            }
+            ("require" | "verify-ca", None | Some("system")) => {
+                return Err("name the file of your authority in `sslrootcert`, or use `sslmode=verify-full`".into());
+            }
+            ("require" | "verify-ca" | "verify-full", Some(file)) => (SslMode::Require, Some(certificates(file)?)),
+            _ => return Err("`sslmode` is disable, allow, prefer, require, verify-ca or verify-full".into()),
+        };
+        config.ssl_mode(ssl_mode);
+        let provider = Arc::new(ring::default_provider());
+        let verifier = Verifier {
+            trusted,
+            checks_name: mode == "verify-full",
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let mut tls = match (&settings.certificate, &settings.key) {
+            (None, None) => builder.with_no_client_auth(),
+            (Some(certificate), Some(key)) => {
+                let key =
+                    PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key} cannot be read: {error}"))?;
+                builder.with_client_auth_cert(certificates(certificate)?, key)?
+            }
+            _ => return Err("give both `sslcert` and `sslkey`".into()),
+        };
+        tls.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(Self(ConfigConnectImpl { tls: MakeRustlsConnect::new(tls) }))
+    }
+}
+
+impl Connect for Connector {
+    fn connect(&self, config: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), tokio_postgres::Error>> {
+        let config = config.clone();
+        Box::pin(async move {
+            match self.0.connect(&config).await {
+                // A server can offer TLS, and admit this user only without it.
+                Err(error) if config.get_ssl_mode() == SslMode::Prefer => {
+                    ConfigConnectImpl { tls: NoTls }.connect(&config).await.map_err(|_| error)
+                }
+                connected => connected,
+            }
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts each server.
+    trusted: Option<Vec<CertificateDer<'static>>>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let (parsed, mut roots) = (ParsedCertificate::try_from(own)?, RootCertStore::empty());
+        // A self-signed certificate is often marked as an authority, which a chain does not allow at its end.
+        if !trusted.iter().any(|root| root == own) {
+            roots.add_parsable_certificates(trusted.iter().cloned());
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

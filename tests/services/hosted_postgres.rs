@@ -1,0 +1,178 @@
+//! PostgreSQL as providers offer it: with TLS, behind a pooler, and with stalls and failovers.
+
+use std::process::Stdio;
+
+use actinic::{cluster::Cluster, prelude::*, TaskErrorKind};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use crate::{
+    durable::{Account, OPENING_BALANCE},
+    postgres::Server,
+    processes::signal,
+    stores::serves_embedded_runtimes_and_clusters,
+    wait_until,
+};
+
+fn run(server: &Server, script: &str, arguments: &[&str]) -> String {
+    let output = server.shell(script).args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+fn query(server: &Server, port: &str, text: &str) -> String {
+    run(server, r#""$0/psql" -X -U actinic -h "$PWD" -p "$1" -d postgres -Atc "$2""#, &[port, text])
+}
+
+/// Returns the path of the file.
+fn write(server: &Server, name: &str, text: &str) -> String {
+    run(server, r#"umask 077; printf %s "$2" > "$1"; echo "$PWD/$1""#, &[name, text])
+}
+
+fn start(url: &str) -> Result<Runtime, String> {
+    Runtime::builder().storage(url).init().map_err(|error| error.to_string())
+}
+
+fn deposit(amount: i64) -> Result<i64, TaskError> {
+    Account::of(1).deposit(amount).get().map(|balance| balance - OPENING_BALANCE)
+}
+
+fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, name);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+}
+
+#[test]
+fn each_sslmode_checks_what_it_names() {
+    let Some(mut server) = Server::start("each_sslmode_checks_what_it_names") else { return };
+    // An address of its own, so that the port is free.
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let (address, issuer) = (format!("127.{}.{middle}.{low}", high + 64), authority("own"));
+    let issue = |file: &str, name: &str| {
+        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new([name.to_owned()]).unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        let certificate = write(&server, &format!("{file}.crt"), &params.signed_by(&key, &issuer).unwrap().pem());
+        format!("sslcert={certificate}&sslkey={}", write(&server, &format!("{file}.key"), &key.serialize_pem()))
+    };
+    let (_, client) = (issue("data/server", "db.test"), issue("client", "holder"));
+    let (own, other) =
+        (write(&server, "ca.pem", &issuer.pem()), write(&server, "other.pem", &authority("other").pem()));
+    query(
+        &server,
+        "5432",
+        "ALTER USER actinic PASSWORD 'secret'; CREATE USER holder SUPERUSER; CREATE USER plain SUPERUSER",
+    );
+    let rules = "local all all trust\nhostssl all actinic all scram-sha-256\nhostssl all holder all cert\nhostnossl all plain all trust\n";
+    write(&server, "data/pg_hba.conf", rules);
+    let url = |user: &str, options: &str| format!("postgres://{user}/postgres?hostaddr={address}&{options}");
+    let (named, misnamed, mut balance) = ("actinic:secret@db.test", "actinic:secret@other.test", 0);
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        server.crash();
+        server.options = format!("-h {address} -c ssl=on -c ssl_ca_file={own} -c ssl_max_protocol_version={version}");
+        server.run();
+        for (user, options) in [
+            (named, ""),
+            (misnamed, "sslmode=require&channel_binding=require"),
+            (misnamed, &format!("sslmode=verify-ca&sslrootcert={own}")),
+            (named, &format!("sslmode=verify-full&sslrootcert={own}")),
+            ("holder@db.test", &format!("sslrootcert={own}&{client}")),
+            ("plain@db.test", ""),
+        ] {
+            let _rt = start(&url(user, options)).unwrap();
+            balance += 1;
+            assert_eq!(deposit(1), Ok(balance), "{options}");
+        }
+    }
+    for (user, options, expected) in [
+        (named, "sslmode=disable", "pg_hba.conf"),
+        (named, "sslmode=verify-full", "UnknownIssuer"),
+        (named, &format!("sslmode=require&sslrootcert={other}"), "UnknownIssuer"),
+        (misnamed, &format!("sslmode=verify-full&sslrootcert={own}"), "not valid for name"),
+        (named, "sslmode=verify-ca", "sslrootcert"),
+        (named, "sslrootcert=missing.pem", "missing.pem cannot be read"),
+        (named, "sslmode=on", "verify-full"),
+        ("plain@db.test", "sslmode=require", "pg_hba.conf"),
+        ("actinic:secret2@db.test", "", "password authentication failed"),
+    ] {
+        let error = start(&url(user, options)).err().unwrap();
+        assert!(error.contains(expected) && !error.contains("secret"), "{options}: {error}");
+    }
+}
+
+#[test]
+fn the_sessions_of_a_pooler_stay_unchanged() {
+    const TEST: &str = "the_sessions_of_a_pooler_stay_unchanged";
+    if !std::path::Path::new("/usr/sbin/pgbouncer").exists() {
+        return crate::skips::passed_over(TEST, "PgBouncer is not installed");
+    }
+    let Some(server) = Server::start(TEST) else { return };
+    let folder = server.folder.path().display();
+    let pool = "auth_type = any\npool_mode = transaction\ndefault_pool_size = 2\nserver_round_robin = 1";
+    write(
+        &server,
+        "pool.ini",
+        &format!(
+            "[databases]\npostgres = host={folder} user=actinic\n[pgbouncer]\nunix_socket_dir = {folder}\n{pool}\n"
+        ),
+    );
+    let mut pooler = server
+        .shell("/usr/sbin/pgbouncer pool.ini & cat > /dev/null; kill $!; wait")
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    wait_until("the pooler listens", || server.folder.path().join(".s.PGSQL.6432").exists());
+    serves_embedded_runtimes_and_clusters(&format!("{}&port=6432", server.url()));
+    let traces = "SELECT current_setting('statement_timeout'), current_setting('enable_seqscan'),
+        (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'), (SELECT count(*) FROM pg_prepared_statements)";
+    assert_eq!([(); 2].map(|()| query(&server, "6432", traces)), ["0|on|0|0"; 2]);
+    pooler.wait().unwrap();
+}
+
+#[test]
+fn a_stalled_server_fails_a_call() {
+    let Some(server) = Server::start("a_stalled_server_fails_a_call") else { return };
+    let rt = start(&format!("{}&pool_size=1", server.url())).unwrap();
+    rt.get((0..100).map(|number| Account::of(number).deposit(1)).collect::<Vec<_>>()).unwrap();
+    let only_session = query(&server, "5432", "SELECT pid FROM pg_stat_activity WHERE application_name = 'actinic'");
+    let processes = [only_session, run(&server, "head -1 data/postmaster.pid", &[])].map(|id| id.parse().unwrap());
+    processes.iter().for_each(|process| signal("-STOP", *process));
+    let stalled = Account::of(1).deposit(10).get_timeout(crate::processes::PATIENCE);
+    processes.iter().for_each(|process| signal("-CONT", *process));
+    let error = stalled.unwrap_err();
+    assert!(
+        matches!(error.kind(), TaskErrorKind::ActorUnavailable { .. }) && error.to_string().contains("not answered"),
+        "{error}"
+    );
+    assert_eq!(deposit(100), Ok(101));
+}
+
+#[test]
+fn entities_load_an_older_copy_after_a_failover() {
+    let Some(mut server) = Server::start("entities_load_an_older_copy_after_a_failover") else { return };
+    let rt = start(&server.url()).unwrap();
+    assert_eq!(deposit(3), Ok(3));
+    run(&server, r#""$0/pg_basebackup" -N -c fast -U actinic -h "$PWD" -D copy"#, &[]);
+    assert_eq!(deposit(30), Ok(33));
+    server.crash();
+    run(&server, "mv data lost && mv copy data", &[]);
+    server.run();
+    wait_until("a read shows the copy", || Account::of(1).balance().get() == Ok(OPENING_BALANCE + 3));
+    assert_eq!(deposit(300), Ok(303));
+    drop(rt);
+    let _rt = start(&server.url()).unwrap();
+    assert_eq!(deposit(0), Ok(303));
+}
+
+#[test]
+fn a_namespace_has_one_cluster_at_a_time() {
+    let Some(server) = Server::start("a_namespace_has_one_cluster_at_a_time") else { return };
+    let [mut blue, green] = [(); 2].map(|()| Cluster::local(1).unwrap());
+    let join = |cluster: &Cluster| Runtime::builder().address(cluster.address()).storage(server.url()).init();
+    let first = join(&blue).unwrap();
+    assert_eq!(deposit(1), Ok(1));
+    assert!(join(&green).err().unwrap().to_string().contains("another runtime uses it"));
+    blue.nodes()[0].kill().unwrap();
+    drop(first);
+    wait_until("the lease expires", || join(&green).is_ok_and(|_rt| deposit(0) == Ok(1)));
+}
