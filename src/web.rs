@@ -162,6 +162,7 @@ impl ResponseError for Error {
 }
 
 /// Awaits a value, and responds with it as JSON. The task is cancelled if the client leaves, or the request times out.
+/// But a method on `&mut self` of a durable entity runs to its end once it has started.
 ///
 /// # Errors
 /// The error of the task, or `TimedOut` at the timeout of [`Requests`].

@@ -54,6 +54,11 @@ type Params<M> = <<M as Method>::Args as ArgSet>::Params;
 type Value<M> = <<M as Method>::Out as Output>::Value;
 type Refs<M> = <<M as Method>::Out as Output>::Refs;
 
+/// Whether the method can change the state, and answers when it returns. A kept `Reply` must learn that its caller has left.
+pub(super) const fn is_write<M: Method>() -> bool {
+    M::INFO.exclusive && !M::HAS_REPLY
+}
+
 /// Calls the method `M` of the entity behind `handle`.
 pub(crate) fn call<M: Method>(handle: &ActorHandle<M::Actor>, args: M::Args) -> Refs<M> {
     let entity = match handle.place() {
@@ -339,6 +344,10 @@ impl<M: Method> Invoke for EntityCall<M> {
         cell.kind.received.iter().for_each(|received| received.delivery.end(Outcome::Failed(error.clone())));
     }
 
+    fn outlasts_caller(cell: &TaskCell<Self>) -> bool {
+        is_write::<M>() && cell.kind.activation.class.is_durable()
+    }
+
     fn local_actor(cell: &TaskCell<Self>) -> Option<Arc<dyn AnyActor>> {
         Some(cell.kind.activation.cell.clone())
     }
@@ -367,6 +376,9 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         let EntityCall { activation, received, .. } = &self.kind;
         // User code that fails here has not touched the state, so it is no crash.
         let prepared = panics::catch(|| {
+            if self.head.is_withdrawn() {
+                return Err(self.head.cancelled_error());
+            }
             let input = match received {
                 Some(received) => received.input.lock().take(),
                 None => self.kind.take_direct_args().map(|args| Input::Live(opaque_args(args.into()))),

@@ -295,11 +295,20 @@ impl Client {
 
     /// Cancels a request, here or at its host.
     pub(super) fn cancel(&self, partition: u16, number: u64) {
+        self.recall(partition, number, |host| host.cancel(partition, (self.session, number)));
+    }
+
+    /// As [`Client::cancel`], unless the call has started.
+    pub(super) fn withdraw(&self, partition: u16, number: u64) {
+        self.recall(partition, number, |host| host.withdraw(partition, (self.session, number)));
+    }
+
+    fn recall(&self, partition: u16, number: u64, at_host: impl FnOnce(EntityHostHandle) -> ObjectRef<()>) {
         let lane = &self.lanes[usize::from(partition)];
         let mut frame = lane.sending.lock();
         let cancelled = lane.core.lock().cancel(number);
         match cancelled {
-            Some(Err((host, _))) => drop(self.in_frame(&mut frame, || host.cancel(partition, (self.session, number)))),
+            Some(Err((host, _))) => drop(self.in_frame(&mut frame, || at_host(host))),
             Some(Ok(waiting)) => {
                 drop(frame);
                 abandon(waiting);

@@ -207,6 +207,10 @@ impl EntityHost {
     fn cancel(&mut self, partition: u16, id: (u128, u64)) {
         self.member.cancel(partition, id);
     }
+
+    fn withdraw(&mut self, partition: u16, id: (u128, u64)) {
+        self.member.recall(partition, id).iter().for_each(cancel::on_caller_left);
+    }
 }
 
 impl Drop for EntityHost {
@@ -329,15 +333,19 @@ impl Member {
     pub(super) fn cancel(&self, partition: u16, id: RequestId) {
         let ended = self.ended.lock().remove(&(usize::from(partition), id));
         ended.iter().for_each(|(call, children)| cancel::cancel_children_of_ended(children, *call));
-        let Some(open) = self.open.get(usize::from(partition)) else { return };
-        let Some(delivery) = open.lock().get(&id).cloned().as_ref().and_then(Weak::upgrade) else { return };
+        self.recall(partition, id).map(|task| cancel::cancel(&task));
+    }
+
+    /// Rejects a request if it is parked. Otherwise it returns its call.
+    fn recall(&self, partition: u16, id: RequestId) -> Option<Arc<dyn Task>> {
+        let delivery = self.open.get(usize::from(partition))?.lock().get(&id).cloned()?.upgrade()?;
         if let Some(parked) = &mut self.gate(partition).parked {
             // The sender ends a cancelled call that has no outcome.
             parked
                 .extract_if(.., |arrival| Arc::ptr_eq(&arrival.delivery, &delivery))
                 .for_each(|arrival| arrival.delivery.end(Outcome::Rejected));
         }
-        delivery.task.get().and_then(Weak::upgrade).map(|task| cancel::cancel(&task));
+        delivery.task.get()?.upgrade()
     }
 
     fn gate(&self, partition: u16) -> parking_lot::MutexGuard<'_, Gate> {

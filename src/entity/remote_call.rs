@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use super::{
     activation::Activation,
     address::{Address, EntityRef},
+    call::is_write,
     client::{Client, QueueKey},
     direct::{has_no_params, is_rejection, opaque_args, rejection, DirectArgs, DirectHeader},
     system,
@@ -122,7 +123,9 @@ impl EncodedCall {
         let waiter = Arc::downgrade(&task);
         let on_outcome = move |outcome| {
             let results = match outcome {
-                Outcome::Rejected if task.head().is_cancelled() => vec![Err(task.head().cancelled_error())],
+                Outcome::Rejected if task.head().is_cancelled() || task.head().is_withdrawn() => {
+                    vec![Err(task.head().cancelled_error())]
+                }
                 outcome => outcome.into_results(&to.address, task.head().function()),
             };
             task.settle(&node, results);
@@ -301,6 +304,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
     #[inline]
     fn send_claimed(self: Arc<Self>, node: &Arc<Engine>) {
         let args = match self.encode_args() {
+            _ if self.head.is_withdrawn() => return self.end_without_retry(node, self.head.cancelled_error()),
             Some(Ok(args)) => args,
             Some(Err(error)) => return self.end_without_retry(node, error),
             None => return,
@@ -329,6 +333,8 @@ impl<M: Method> TaskCell<ToHost<M>> {
         self.kind.sent.set_number(self.kind.to.client.submit(message, delivery, self.kind.to.is_durable));
         if self.head.is_cancelled() {
             ToHost::on_cancel(self);
+        } else if self.head.is_withdrawn() {
+            ToHost::on_withdrawn(self);
         }
     }
 
@@ -397,6 +403,17 @@ impl<M: Method> Invoke for ToHost<M> {
     fn on_unanswered(cell: Arc<TaskCell<Self>>, error: TaskError) {
         if let Some(args) = cell.kind.take_direct() {
             cell.on_direct_failure(args, error);
+        }
+    }
+
+    fn outlasts_caller(cell: &TaskCell<Self>) -> bool {
+        is_write::<M>() && cell.kind.to.is_durable
+    }
+
+    fn on_withdrawn(cell: &TaskCell<Self>) {
+        let ToHost { to, sent, .. } = &cell.kind;
+        if sent.takes_cancel.load(Ordering::SeqCst) {
+            to.client.withdraw(to.partition, sent.number.load(Ordering::Relaxed));
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use actinic_actors::runtime::context;
+use actinic_actors::runtime::{cancel, context};
 use tokio::time::{sleep, Sleep};
 
 use crate::{object_ref::GetFuture, Cancel, Data, ObjectRef, TaskError, TaskErrorKind};
@@ -23,7 +23,7 @@ pub struct CancelOnDrop<T: Data> {
 
 impl<T: Data> ObjectRef<T> {
     /// A future of the value that [cancels](crate::Runtime::cancel) the task if it is dropped before the value is ready. So the work for a
-    /// web request ends when its client leaves.
+    /// web request ends when its client leaves. But a method on `&mut self` of a durable entity runs to its end once it has started.
     pub fn cancel_on_drop(self) -> CancelOnDrop<T> {
         CancelOnDrop { value: self.into_future(), timeout: None, timer: None }
     }
@@ -52,7 +52,7 @@ impl<T: Data> Future for CancelOnDrop<T> {
             })?),
         };
         timer.as_mut().poll(cx).map(|()| {
-            this.value.object().cancel();
+            leave(this.value.object());
             Err(TaskErrorKind::TimedOut { waited }.into())
         })
     }
@@ -61,7 +61,14 @@ impl<T: Data> Future for CancelOnDrop<T> {
 impl<T: Data> Drop for CancelOnDrop<T> {
     fn drop(&mut self) {
         if !self.value.object().has_come() {
-            self.value.object().cancel();
+            leave(self.value.object());
         }
+    }
+}
+
+fn leave<T: Data>(value: &ObjectRef<T>) {
+    match value.as_object().producer() {
+        Some(task) => cancel::on_caller_left(&task),
+        None => _ = value.cancel(),
     }
 }

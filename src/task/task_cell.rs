@@ -707,6 +707,14 @@ impl<K: Invoke> Task for TaskCell<K> {
         self.end(node, filled);
     }
 
+    fn outlasts_caller(&self) -> bool {
+        K::outlasts_caller(self)
+    }
+
+    fn on_withdrawn(&self) {
+        K::on_withdrawn(self);
+    }
+
     fn nudge(self: Arc<Self>) {
         if K::on_cancel(&self) {
             return;

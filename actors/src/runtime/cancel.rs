@@ -36,6 +36,17 @@ pub fn cancel_as(task: &Arc<dyn Task>, mode: CancelMode) -> bool {
     found
 }
 
+/// The caller no longer waits for `task`. This cancels it, unless it has started and [outlasts its caller](Task::outlasts_caller).
+pub fn on_caller_left(task: &Arc<dyn Task>) {
+    if !task.outlasts_caller() {
+        cancel(task);
+    } else if task.head().withdraw() {
+        task.fail(task.head().cancelled_error());
+    } else {
+        task.on_withdrawn();
+    }
+}
+
 /// An attempt of a task starts, in any process. If it has a time limit, this ends it then.
 pub fn limit_time(engine: &Arc<Engine>, task: &Arc<dyn Task>) {
     let Some(limit) = task.head().options.as_ref().and_then(|options| RunSettings::of(&options.labels).time_limit)
@@ -93,8 +104,12 @@ fn cancel_children(
         let mode = match child.head().kind() {
             TaskKind::Function if is_forced => CancelMode::Force,
             TaskKind::Function => CancelMode::Settle,
-            _ if may_wait && child.is_awaited() => CancelMode::Interrupt,
-            _ => continue,
+            _ if !(may_wait && child.is_awaited()) => continue,
+            _ if child.outlasts_caller() => {
+                on_caller_left(&child);
+                continue;
+            }
+            _ => CancelMode::Interrupt,
         };
         cancel_one(&child, mode);
         cancelled.push(child);
@@ -113,7 +128,7 @@ pub fn on_wait(objects: &[Arc<dyn Object>]) {
             && !head.is_cleanup()
             && context::runs_cancelled(|task| task == head.parent)
         {
-            cancel(&call);
+            on_caller_left(&call);
         }
     }
 }

@@ -158,6 +158,14 @@ pub trait Task: std::any::Any + Send + Sync {
     /// Wakes a suspended `async` task, so that it notices its cancellation. Also notifies a worker that runs or ran the task.
     fn nudge(self: Arc<Self>) {}
 
+    /// Whether the call runs to its end once it has started, even if its caller leaves.
+    fn outlasts_caller(&self) -> bool {
+        false
+    }
+
+    /// Notifies the process that has this call of [`TaskHead::withdraw`].
+    fn on_withdrawn(&self) {}
+
     /// Whether a thread or a future waits for a result.
     fn is_awaited(&self) -> bool {
         false

@@ -119,6 +119,8 @@ enum Flag {
     Forced = 1 << 12,
     /// Its cancel is its result, whatever it returns.
     Overruled = 1 << 13,
+    /// Its caller has left, so it must not start.
+    Withdrawn = 1 << 14,
 }
 
 /// Identity, state and edges of a task.
@@ -619,6 +621,23 @@ impl TaskHead {
             return false;
         }
         self.exchange(TaskState::Waiting, TaskState::Done) || self.exchange(TaskState::Queued, TaskState::Done)
+    }
+
+    /// The call must not start, but runs on if it has. Returns whether this has ended it, since it lacks arguments.
+    #[must_use]
+    pub fn withdraw(&self) -> bool {
+        self.set(Flag::Withdrawn);
+        let has_ended = self.exchange(TaskState::Waiting, TaskState::Done);
+        if has_ended {
+            self.request_cancel();
+        }
+        has_ended
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn is_withdrawn(&self) -> bool {
+        self.has(Flag::Withdrawn)
     }
 
     /// Ends the task if it has not started in any attempt. Returns whether it will never run.

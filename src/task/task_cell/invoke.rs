@@ -90,6 +90,12 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     fn on_cancel(_cell: &Arc<TaskCell<Self>>) -> bool {
         false
     }
+    /// See [`Task::outlasts_caller`].
+    fn outlasts_caller(_cell: &TaskCell<Self>) -> bool {
+        false
+    }
+    /// See [`Task::on_withdrawn`].
+    fn on_withdrawn(_cell: &TaskCell<Self>) {}
     /// See [`Task::is_abandoned`].
     fn is_actor_ended(_cell: &TaskCell<Self>) -> bool {
         false
