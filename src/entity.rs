@@ -48,7 +48,7 @@
 //!
 //! After each call on `&mut self`, the state of a durable entity is stored if it has changed. A method with `#[remote(event)]` stores only
 //! its arguments, and runs again when the entity is loaded. So it must be deterministic, and suits a large state. The runtime replaces the
-//! events by a snapshot when they have become larger than the last one.
+//! events by a snapshot when they have become larger than the last one, and at a passivation.
 //!
 //! `docs/guide/services.md` is the guide, and `docs/reference/entities.md` has the rules.
 
@@ -87,12 +87,12 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
-#[cfg(feature = "web")]
-pub(crate) use self::tenure::warn;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, stored, Input},
 };
+#[cfg(feature = "web")]
+pub(crate) use self::{activation::UNLOADABLE, tenure::warn};
 use self::{
     address::{Address, EntityRef},
     class::EntityClass,
@@ -135,30 +135,33 @@ pub trait Entity: Handle<Actor: EntityClass> {
 
     /// A sender for a message that is delivered as soon as it is stored.
     fn tell(&self) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender { to: address_of(self), reminder: None })
+        Self::Actor::sender(Sender::of(self, None))
     }
 
     /// A sender for a message that is delivered after `delay`, also after restarts. It activates the entity. An earlier reminder of the entity
     /// with this name is replaced, including a due tick that has not started. A name has at most 255 bytes.
     fn remind(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender { to: address_of(self), reminder: Some((name.to_owned(), due_after(delay), 0)) })
+        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), due_after(delay), 0))))
+    }
+
+    /// As [`Entity::remind`], unless the entity has a reminder with this name that has not fired.
+    fn remind_if_absent(&self, name: &str, delay: Duration) -> <Self::Actor as EntityClass>::Sender {
+        Self::Actor::sender(Sender {
+            if_absent: true,
+            ..Sender::of(self, Some((name.to_owned(), due_after(delay), 0)))
+        })
     }
 
     /// As [`Entity::remind`], at a time of the system's clock.
     fn remind_at(&self, name: &str, time: SystemTime) -> <Self::Actor as EntityClass>::Sender {
-        Self::Actor::sender(Sender {
-            to: address_of(self),
-            reminder: Some((name.to_owned(), unix_ms(time).saturating_add(1), 0)),
-        })
+        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), unix_ms(time).saturating_add(1), 0))))
     }
 
     /// As [`Entity::remind`], after each `period` until it is cancelled. Ticks that were missed while no runtime ran become one.
+    /// In a constructor or `started`, it keeps the due time of a reminder with the same name and period.
     fn remind_every(&self, name: &str, period: Duration) -> <Self::Actor as EntityClass>::Sender {
         let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
-        Self::Actor::sender(Sender {
-            to: address_of(self),
-            reminder: Some((name.to_owned(), due_after(period), period_ms)),
-        })
+        Self::Actor::sender(Sender::of(self, Some((name.to_owned(), due_after(period), period_ms))))
     }
 
     /// Cancels the reminder with this name, if there is one. A tick that is due, but has not started, does not run.
@@ -195,9 +198,14 @@ pub struct Sender {
     to: Result<Address, TaskError>,
     /// The name, the due time and the period.
     reminder: Option<(String, u64, u64)>,
+    if_absent: bool,
 }
 
 impl Sender {
+    fn of(handle: &impl Handle, reminder: Option<(String, u64, u64)>) -> Self {
+        Self { to: address_of(handle), reminder, if_absent: false }
+    }
+
     pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
         let message = self.to.and_then(|to| {
             // The trace of a periodic reminder would never end.
@@ -212,9 +220,11 @@ impl Sender {
             let action = match self.reminder {
                 Some((name, due, period_ms)) => {
                     // A constructor or the hook `started` may run because of a tick.
-                    let keeps_ticks =
-                        context::current_task().is_some_and(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
-                    Action::Remind { name: checked(&name)?, due, period_ms, message, keeps_ticks }
+                    let creation =
+                        context::current_task().filter(|task| matches!(task.head().kind(), TaskKind::Creation(_)));
+                    creation.as_deref().and_then(Activation::of_task).inspect(|own| own.on_reminder_of_start());
+                    let (keeps_ticks, if_absent) = (creation.is_some(), self.if_absent);
+                    Action::Remind { name: checked(&name)?, due, period_ms, message, keeps_ticks, if_absent }
                 }
                 None => Action::Post(message),
             };

@@ -117,6 +117,9 @@ impl Error {
         let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "a call was refused, and has not run; try again");
         let lost = || fixed(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect");
         match &self.0 {
+            E::Task(error) if matches!(error.kind(), K::ActorDied { reason, .. } if reason.contains(crate::entity::UNLOADABLE)) => {
+                fixed(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
+            }
             E::Task(error) if error.is_safe_to_retry() => not_run(),
             E::Task(error) => match error.origin().kind() {
                 K::Failed { message, .. } => (StatusCode::UNPROCESSABLE_ENTITY, message.clone()),

@@ -1,10 +1,12 @@
-//! `Activation`: one stay of an entity in memory, as an actor of its class. `Attempt`: one call of it, as a transaction.
+//! `Activation`: one stay of an entity in memory, as an actor of its class.
 //!
 //! Invariants:
 //! - An activation starts only when the earlier ones of its entity are gone, and their changes are decided.
 //! - The state of a durable entity is that of its rows after its queued changes. A call that cannot be stored restarts the actor,
 //!   which loads the rows again.
 //! - An answer leaves only when the changes that it may reveal are written.
+
+mod attempt;
 
 use std::{
     any::Any,
@@ -26,18 +28,17 @@ use actinic_actors::{
     },
 };
 use actinic_gcs::{ActorId, TaskId};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
+pub(super) use self::attempt::{Attempt, Skipped};
 use super::{
     address::Address,
     class::{Durability, EntityType},
     host::Host,
-    ledger::core::{Failure, Receipt, Seen},
     passivation::core::Cause,
     rows::{self, Change, STATE},
-    tenure::{Tenure, Transaction, EARLY},
+    tenure::{warn, Tenure, Transaction},
     wire::Message,
 };
 use crate::{
@@ -45,6 +46,8 @@ use crate::{
     storage::{each_row, Row, StorageError},
 };
 
+/// Part of the reason for the end of an activation, if another attempt of this build would fail, too.
+pub(crate) const UNLOADABLE: &str = "its stored state does not load";
 /// Set in `Activation::callers` once no further call is accepted.
 const CLOSED: usize = 1 << (usize::BITS - 1);
 /// No call has this number, so the next check for idleness finds a use.
@@ -86,6 +89,10 @@ struct Saved {
     acks: Acks,
     /// While a call changes the state: the deferred answers that were sent meanwhile.
     held: Option<Vec<OnStored>>,
+    /// Whether a call may have changed the state, and was not stored.
+    is_spoiled: bool,
+    /// Whether the constructor or the hook `started` has set a reminder.
+    has_reminded: bool,
 }
 
 pub(crate) struct Activation {
@@ -298,6 +305,12 @@ impl Activation {
         TaskErrorKind::Failed { task, node, message: message.to_string(), causes: Vec::new() }.into()
     }
 
+    fn unloadable(&self, why: &str) -> TaskError {
+        let error = self.load_error(format!("{UNLOADABLE}: {why}"));
+        warn(self.host.is_on_cluster(), || error.to_string());
+        error
+    }
+
     /// Reads the snapshot and the events, after the queued changes.
     fn read_rows(&self) -> Result<(Arc<Tenure>, Vec<Row>), StorageError> {
         let ticket = self.saved.lock().ticket;
@@ -324,19 +337,57 @@ impl Activation {
         let mut saved = Saved { tenure: Some(tenure), acks, ..Saved::default() };
         let Some(((_, snapshot), events)) = rows.split_first() else {
             *self.saved.lock() = saved;
-            return self.new_state();
+            let state = self.new_state()?;
+            // Otherwise the constructor would postpone its reminder at each activation.
+            if self.saved.lock().has_reminded {
+                self.store_snapshot(&*state)?;
+                self.saved.lock().snapshot.take_if(|_| self.class.has_started_hook);
+            }
+            return Ok(state);
         };
         let (mut state, is_current) =
-            self.class.load_snapshot(durability, snapshot).map_err(|why| self.load_error(why))?;
+            self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
         // A replay would lack the changes of the hook, so the first write is a snapshot.
         saved.snapshot = (is_current && !self.class.has_started_hook).then(|| (snapshot.len(), xxh3_128(snapshot)));
         for (key, event) in events {
-            self.class.replay(durability, &mut *state, event).map_err(|why| self.load_error(why))?;
+            self.class.replay(durability, &mut *state, event).map_err(|why| self.unloadable(&why))?;
             saved.events = rows::number_of(key).unwrap_or_default();
             saved.event_bytes += key.len() + event.len();
         }
         *self.saved.lock() = saved;
         Ok(state)
+    }
+
+    pub(super) fn on_reminder_of_start(&self) {
+        self.saved.lock().has_reminded = true;
+    }
+
+    /// Adds the changes that replace the rows by this state. Runs user code.
+    fn snapshot(&self, state: &dyn Any, changes: &mut Vec<Change>) -> Result<(), TaskError> {
+        let Self { class, address, saved, .. } = self;
+        let Some(durability) = &class.settings().durability else { return Ok(()) };
+        let mut snapshot = Vec::with_capacity(128);
+        snapshot.extend(durability.version.to_be_bytes());
+        (durability.save)(state, &mut snapshot)?;
+        let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
+        if saved.events > 0 {
+            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
+        }
+        if saved.snapshot != summary {
+            changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
+        }
+        (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
+        Ok(())
+    }
+
+    /// Queues a snapshot outside of calls.
+    fn store_snapshot(&self, state: &dyn Any) -> Result<(), TaskError> {
+        let Some(tenure) = self.saved.lock().tenure.clone() else { return Ok(()) };
+        let mut transaction = Transaction::default();
+        self.snapshot(state, &mut transaction.changes)?;
+        let ticket = tenure.commit(&self.host, transaction)?;
+        self.saved.lock().ticket = ticket;
+        Ok(())
     }
 
     /// Whether a durable call on `&mut self` runs.
@@ -423,6 +474,18 @@ impl Companion for Activation {
         self.host.has_lease_for_hook()
     }
 
+    /// Replaces the events by a snapshot, so that the code of a later build does not replay them.
+    fn before_stopping(&self, state: &dyn Any) {
+        let saved = self.saved.lock();
+        let has_events = saved.events > 0 && saved.snapshot.is_some() && !saved.is_spoiled;
+        drop(saved);
+        if let Some(Err(error)) =
+            (has_events && self.is_closed() && !self.host.is_closed()).then(|| self.store_snapshot(state))
+        {
+            warn(self.host.is_on_cluster(), || format!("{} keeps its events: {error}", self.address));
+        }
+    }
+
     fn on_gone(self: Arc<Self>) {
         let partition = self.host.partitions[usize::from(self.address.partition())].lock();
         self.callers.fetch_or(CLOSED, Ordering::AcqRel);
@@ -436,212 +499,5 @@ impl Companion for Activation {
             }
             self.host.remove(&self);
         });
-    }
-}
-
-/// Why a call does not run.
-pub(super) enum Skipped {
-    /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
-    Repeated(Bytes, Arc<Tenure>, u64),
-    Failed(TaskError),
-}
-
-/// One run of a call. If it is dropped before [`Attempt::commit`] has succeeded, it has had no durable effect.
-pub(super) struct Attempt {
-    activation: Arc<Activation>,
-    call: TaskId,
-    /// Whether the method takes `&mut self`, and the entity is durable.
-    changes_state: bool,
-    /// `None` if the call writes nothing.
-    tenure: Option<Arc<Tenure>>,
-    receipt: Option<Receipt>,
-    /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
-    is_late_call: bool,
-    has_returned: bool,
-    is_committed: bool,
-}
-
-impl Attempt {
-    /// May block: while the host has no lease, or the storage is behind.
-    pub(super) fn begin(
-        node: &Engine,
-        activation: &Arc<Activation>,
-        (call, method): (TaskId, &str),
-        is_exclusive: bool,
-        receipt: Option<Receipt>,
-    ) -> Result<Self, Skipped> {
-        let (host, is_durable) = (&activation.host, activation.class.is_durable());
-        let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
-        if !host.wait_for_lease() {
-            return Err(failed(&"its host has left the cluster"));
-        }
-        host.wait_for_room();
-        // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
-        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
-        let tenure = match &receipt {
-            _ if is_durable => activation.saved.lock().tenure.clone(),
-            Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
-            None => None,
-        };
-        if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
-            activation.reload("its rows could not be written");
-            return Err(failed(&"its rows could not be written, so it starts again"));
-        }
-        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
-            match tenure.begin(receipt) {
-                Seen::Never => {}
-                Seen::Early => return Err(failed(&EARLY)),
-                Seen::Running => {
-                    return Err(Skipped::Failed(
-                        activation.address.unavailable(method, "an earlier attempt still runs"),
-                    ))
-                }
-                Seen::Done(answer) => return Err(Skipped::Repeated(answer, tenure.clone(), tenure.last_ticket())),
-            }
-        }
-        let changes_state = is_durable && is_exclusive;
-        if changes_state {
-            activation.saved.lock().held = Some(Vec::new());
-        }
-        let is_late_call = node.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
-        Ok(Self {
-            activation: activation.clone(),
-            call,
-            changes_state,
-            tenure,
-            receipt,
-            is_late_call,
-            has_returned: false,
-            is_committed: false,
-        })
-    }
-
-    /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
-    pub(super) fn is_interrupted(&self, node: &Engine) -> bool {
-        self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
-    }
-
-    fn take_effects(&self) -> Effects {
-        let effects = &mut self.activation.saved.lock().effects;
-        effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
-    }
-
-    /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
-    /// Returns the ticket after which the answer may leave.
-    pub(super) fn commit(
-        mut self,
-        state: Option<&mut dyn Any>,
-        event: Option<Vec<u8>>,
-        answer: impl FnOnce() -> Bytes,
-    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
-        self.has_returned = true;
-        let Some(tenure) = self.tenure.clone() else {
-            self.is_committed = true;
-            return Ok(None);
-        };
-        let Effects { messages, mut changes, acks, deletes_state, failure } = self.take_effects();
-        failure.map_or(Ok(()), Err)?;
-        if let Some(state) = state.filter(|_| self.changes_state) {
-            self.save(state, event, deletes_state, &mut changes)?;
-        }
-        let is_read = !self.changes_state && changes.is_empty() && messages.is_empty();
-        // A repeated read does no harm.
-        let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
-        let receipt = receipt.map(|receipt| {
-            let answer = if receipt.is_of_outbox() { Bytes::new() } else { answer() };
-            (receipt, answer)
-        });
-        let mut ticket = 0;
-        if receipt.is_some() || !changes.is_empty() || !messages.is_empty() {
-            let has_receipt = receipt.is_some();
-            ticket = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt })?;
-            self.receipt.take_if(|_| has_receipt);
-        }
-        self.is_committed = true;
-        if self.activation.class.is_durable() {
-            let mut saved = self.activation.saved.lock();
-            saved.ticket = saved.ticket.max(ticket);
-            ticket = saved.ticket;
-            saved.acks.extend(acks);
-            if saved.acks.len() > ACKS_MAX {
-                saved.acks.clear();
-            }
-        }
-        if deletes_state {
-            // The call has succeeded, so the restart needs no pause.
-            self.activation.cell.on_served();
-            // The constructor and the hook `started` run as at any other start.
-            self.activation.reload("its state was deleted");
-        }
-        Ok(Some((tenure, ticket)))
-    }
-
-    fn save(
-        &self,
-        state: &mut dyn Any,
-        event: Option<Vec<u8>>,
-        deletes: bool,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), TaskError> {
-        let Activation { class, address, saved, .. } = &*self.activation;
-        let Some(durability) = &class.settings().durability else { return Ok(()) };
-        if deletes {
-            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
-            return Ok(());
-        }
-        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
-        if let Some(event) = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields)) {
-            let mut saved = saved.lock();
-            // So the cost of snapshots stays proportional to that of the events.
-            if saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN)) {
-                saved.events += 1;
-                let key = rows::numbered(STATE, address.as_bytes(), saved.events);
-                saved.event_bytes += key.len() + event.len();
-                changes.push(Change::Put(key, event));
-                return Ok(());
-            }
-        }
-        let mut snapshot = Vec::with_capacity(128);
-        snapshot.extend(durability.version.to_be_bytes());
-        (durability.save)(state, &mut snapshot)?;
-        let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
-        if saved.events > 0 {
-            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
-        }
-        if saved.snapshot != summary {
-            changes.push(Change::Put(rows::numbered(STATE, address.as_bytes(), 0), snapshot));
-        }
-        (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
-        Ok(())
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
-            // Otherwise a restart or a shutdown has interrupted it.
-            let is_own = self.has_returned || std::thread::panicking();
-            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Interrupted });
-        }
-        if !self.is_committed {
-            drop(self.take_effects());
-        }
-        if !self.changes_state {
-            return;
-        }
-        // After a panic the engine restarts the actor, with the text of the panic.
-        if !self.is_committed && !std::thread::panicking() {
-            self.activation.reload("a call has changed the state, and was not stored");
-        }
-        let held = self.activation.saved.lock().held.take().unwrap_or_default();
-        let Some(node) = held.first().and_then(|_| self.activation.host.engine()) else { return };
-        for then in held {
-            match self.is_committed {
-                true => self.activation.when_stored(&node, then),
-                false => node.call_back("the answer of an entity", |node| {
-                    then(node, Err("the call that has sent its answer was rolled back".to_owned()))
-                }),
-            }
-        }
     }
 }

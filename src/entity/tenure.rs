@@ -218,8 +218,13 @@ impl Tenure {
             for step in steps {
                 match step {
                     Step::Post(partition, message) => ledger.post(partition, message, changes),
-                    Step::Remind { name, due, period_ms, message, keeps_ticks } => {
-                        if !keeps_ticks {
+                    Step::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
+                        let due = match ledger.schedule_of(&name) {
+                            Some(_) if if_absent => continue,
+                            Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
+                            _ => due,
+                        };
+                        if !keeps_ticks && !if_absent {
                             ledger.withdraw_ticks(&name, now_ms(), changes);
                         }
                         ledger.remind(name, due, period_ms, message, changes)
@@ -345,7 +350,7 @@ impl Tenure {
 /// What a ledger does for a message.
 enum Step {
     Post(u16, Bytes),
-    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes, keeps_ticks: bool },
+    Remind { name: Bytes, due: UnixMs, period_ms: u64, message: Bytes, keeps_ticks: bool, if_absent: bool },
     Cancel(Bytes),
 }
 
@@ -355,8 +360,10 @@ impl Step {
             (message.to.partition(), |name: &str| Bytes::from([message.to.as_bytes(), name.as_bytes()].concat()));
         Ok(match &message.action {
             Action::Post(inner) => Self::Post(partition, inner.clone()),
-            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks } if partition == own_partition => {
-                Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks }
+            &Action::Remind { ref name, due, period_ms, ref message, keeps_ticks, if_absent }
+                if partition == own_partition =>
+            {
+                Self::Remind { name: name_of(name), due, period_ms, message: message.clone(), keeps_ticks, if_absent }
             }
             Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
             _ => Self::Post(partition, stored_record(&message)?),

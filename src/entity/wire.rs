@@ -64,9 +64,12 @@ pub(crate) enum Action {
         due: UnixMs,
         period_ms: u64,
         message: Bytes,
-        /// Whether the ticks of the replaced reminder still run, if they are due.
+        /// Whether the ticks of the replaced reminder still run, if they are due. With the same period, its due time stays, too.
         #[serde(default)]
         keeps_ticks: bool,
+        /// Whether an existing reminder with this name stays as it is.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        if_absent: bool,
     },
     CancelReminder {
         name: String,

@@ -418,6 +418,11 @@ impl LedgerCore {
         self.insert_reminder(name, Reminder { due, period_ms, message, last_tick: 0 });
     }
 
+    /// The due time and the period of a reminder.
+    pub(crate) fn schedule_of(&self, name: &[u8]) -> Option<(UnixMs, u64)> {
+        self.reminders.get(name).map(|reminder| (reminder.due, reminder.period_ms))
+    }
+
     fn insert_reminder(&mut self, name: Bytes, reminder: Reminder) {
         self.remove_reminder(&name);
         self.due.insert((reminder.due, name.clone()));

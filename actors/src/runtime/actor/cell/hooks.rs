@@ -44,6 +44,8 @@ pub trait Companion: Any + Send + Sync {
     fn on_gone(self: Arc<Self>);
     /// Whether the hook `stopping` may run now. It can block.
     fn allows_stopping(&self) -> bool;
+    /// The state is about to be dropped, and has not crashed. This may run user code.
+    fn before_stopping(&self, _state: &dyn Any) {}
 }
 
 /// What an actor has beside its constructor and methods. Few actors have any of it.

@@ -256,6 +256,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
     /// Drops the state, if there is one. The caller ensures that no call runs.
     pub(super) fn drop_state(&self) {
         let Some(mut state) = self.state.write().take() else { return };
+        if let Some(companion) = self.companion().filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed)) {
+            panics::contain("the last snapshot of an actor", || companion.before_stopping(&state));
+        }
         let stopping = self.extras.as_ref().and_then(|extras| extras.hooks.stopping);
         let stopping = stopping.filter(|_| !self.signals.skips_stopping.load(Ordering::Relaxed));
         let stopping = stopping.filter(|_| self.companion().is_none_or(|companion| companion.allows_stopping()));

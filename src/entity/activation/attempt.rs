@@ -1,0 +1,211 @@
+//! `Attempt`: one call of an activation, as a transaction.
+
+use std::{any::Any, sync::Arc};
+
+use actinic_actors::{error::TaskError, runtime::engine::Engine};
+use actinic_gcs::TaskId;
+use bytes::Bytes;
+
+use super::{Activation, Effects, ACKS_MAX, EVENT_BYTES_MIN};
+use crate::entity::{
+    ledger::core::{Failure, Receipt, Seen},
+    rows::{self, Change, STATE},
+    tenure::{Tenure, Transaction, EARLY},
+};
+
+/// Why a call does not run.
+pub(in crate::entity) enum Skipped {
+    /// It has taken effect before, with this stored answer. The ticket may not be decided yet.
+    Repeated(Bytes, Arc<Tenure>, u64),
+    Failed(TaskError),
+}
+
+/// One run of a call. If it is dropped before [`Attempt::commit`] has succeeded, it has had no durable effect.
+pub(in crate::entity) struct Attempt {
+    activation: Arc<Activation>,
+    call: TaskId,
+    /// Whether the method takes `&mut self`, and the entity is durable.
+    changes_state: bool,
+    /// `None` if the call writes nothing.
+    tenure: Option<Arc<Tenure>>,
+    receipt: Option<Receipt>,
+    /// Whether it is a call that has begun after the grace period of a shutdown, such as one from a hook `stopping`.
+    is_late_call: bool,
+    has_returned: bool,
+    is_committed: bool,
+}
+
+impl Attempt {
+    /// May block: while the host has no lease, or the storage is behind.
+    pub(in crate::entity) fn begin(
+        node: &Engine,
+        activation: &Arc<Activation>,
+        (call, method): (TaskId, &str),
+        is_exclusive: bool,
+        receipt: Option<Receipt>,
+    ) -> Result<Self, Skipped> {
+        let (host, is_durable) = (&activation.host, activation.class.is_durable());
+        let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
+        if !host.wait_for_lease() {
+            return Err(failed(&"its host has left the cluster"));
+        }
+        host.wait_for_room();
+        // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.
+        let receipt = receipt.filter(|receipt| is_durable || receipt.is_of_outbox());
+        let tenure = match &receipt {
+            _ if is_durable => activation.saved.lock().tenure.clone(),
+            Some(_) => Some(host.tenure(activation.address.partition()).map_err(|error| failed(&error))?),
+            None => None,
+        };
+        if tenure.as_ref().is_some_and(|tenure| tenure.is_lost()) {
+            activation.reload("its rows could not be written");
+            return Err(failed(&"its rows could not be written, so it starts again"));
+        }
+        if let Some((tenure, receipt)) = tenure.as_ref().zip(receipt.as_ref()) {
+            match tenure.begin(receipt) {
+                Seen::Never => {}
+                Seen::Early => return Err(failed(&EARLY)),
+                Seen::Running => {
+                    return Err(Skipped::Failed(
+                        activation.address.unavailable(method, "an earlier attempt still runs"),
+                    ))
+                }
+                Seen::Done(answer) => return Err(Skipped::Repeated(answer, tenure.clone(), tenure.last_ticket())),
+            }
+        }
+        let changes_state = is_durable && is_exclusive;
+        if changes_state {
+            let mut saved = activation.saved.lock();
+            (saved.held, saved.is_spoiled) = (Some(Vec::new()), true);
+        }
+        let is_late_call = node.actors.port.is_grace_over() && !receipt.as_ref().is_some_and(Receipt::is_of_outbox);
+        Ok(Self {
+            activation: activation.clone(),
+            call,
+            changes_state,
+            tenure,
+            receipt,
+            is_late_call,
+            has_returned: false,
+            is_committed: false,
+        })
+    }
+
+    /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
+    pub(in crate::entity) fn is_interrupted(&self, node: &Engine) -> bool {
+        self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
+    }
+
+    fn take_effects(&self) -> Effects {
+        let effects = &mut self.activation.saved.lock().effects;
+        effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
+    }
+
+    /// Queues the effects of the call: `event` or else `state`, its messages, and its receipt with `answer`. Runs user code.
+    /// Returns the ticket after which the answer may leave.
+    pub(in crate::entity) fn commit(
+        mut self,
+        state: Option<&mut dyn Any>,
+        event: Option<Vec<u8>>,
+        answer: impl FnOnce() -> Bytes,
+    ) -> Result<Option<(Arc<Tenure>, u64)>, TaskError> {
+        self.has_returned = true;
+        let Some(tenure) = self.tenure.clone() else {
+            self.is_committed = true;
+            return Ok(None);
+        };
+        let Effects { messages, mut changes, acks, deletes_state, failure } = self.take_effects();
+        failure.map_or(Ok(()), Err)?;
+        if let Some(state) = state.filter(|_| self.changes_state) {
+            self.save(state, event, deletes_state, &mut changes)?;
+        }
+        let is_read = !self.changes_state && changes.is_empty() && messages.is_empty();
+        // A repeated read does no harm.
+        let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
+        let receipt = receipt.map(|receipt| {
+            let answer = if receipt.is_of_outbox() { Bytes::new() } else { answer() };
+            (receipt, answer)
+        });
+        let mut ticket = 0;
+        if receipt.is_some() || !changes.is_empty() || !messages.is_empty() {
+            let has_receipt = receipt.is_some();
+            ticket = tenure.commit(&self.activation.host, Transaction { changes, messages, receipt })?;
+            self.receipt.take_if(|_| has_receipt);
+        }
+        self.is_committed = true;
+        if self.activation.class.is_durable() {
+            let mut saved = self.activation.saved.lock();
+            saved.ticket = saved.ticket.max(ticket);
+            ticket = saved.ticket;
+            saved.is_spoiled &= deletes_state || !self.changes_state;
+            saved.acks.extend(acks);
+            if saved.acks.len() > ACKS_MAX {
+                saved.acks.clear();
+            }
+        }
+        if deletes_state {
+            // The call has succeeded, so the restart needs no pause.
+            self.activation.cell.on_served();
+            // The constructor and the hook `started` run as at any other start.
+            self.activation.reload("its state was deleted");
+        }
+        Ok(Some((tenure, ticket)))
+    }
+
+    fn save(
+        &self,
+        state: &mut dyn Any,
+        event: Option<Vec<u8>>,
+        deletes: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), TaskError> {
+        let Activation { class, address, saved, .. } = &*self.activation;
+        if deletes {
+            changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 0..u64::MAX)));
+            return Ok(());
+        }
+        // The hook may set a skipped field that the event reads, and a replay comes before the hook.
+        if let Some(event) = event.filter(|_| !(class.has_started_hook && class.settings().has_skipped_fields)) {
+            let mut saved = saved.lock();
+            // So the cost of snapshots stays proportional to that of the events.
+            if saved.snapshot.is_some_and(|(bytes, _)| saved.event_bytes < bytes.max(EVENT_BYTES_MIN)) {
+                saved.events += 1;
+                let key = rows::numbered(STATE, address.as_bytes(), saved.events);
+                saved.event_bytes += key.len() + event.len();
+                changes.push(Change::Put(key, event));
+                return Ok(());
+            }
+        }
+        self.activation.snapshot(state, changes)
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()) {
+            // Otherwise a restart or a shutdown has interrupted it.
+            let is_own = self.has_returned || std::thread::panicking();
+            tenure.forget(receipt, if is_own { Failure::OfMessage } else { Failure::Interrupted });
+        }
+        if !self.is_committed {
+            drop(self.take_effects());
+        }
+        if !self.changes_state {
+            return;
+        }
+        // After a panic the engine restarts the actor, with the text of the panic.
+        if !self.is_committed && !std::thread::panicking() {
+            self.activation.reload("a call has changed the state, and was not stored");
+        }
+        let held = self.activation.saved.lock().held.take().unwrap_or_default();
+        let Some(node) = held.first().and_then(|_| self.activation.host.engine()) else { return };
+        for then in held {
+            match self.is_committed {
+                true => self.activation.when_stored(&node, then),
+                false => node.call_back("the answer of an entity", |node| {
+                    then(node, Err("the call that has sent its answer was rolled back".to_owned()))
+                }),
+            }
+        }
+    }
+}
