@@ -46,6 +46,12 @@
 //! | `version = N`, `upcast = f`, `upcast_event = g` | see [`Stored`] |
 //! | `max_pending_calls`, `max_concurrency`, `concurrency_group` | as for other actors |
 //!
+//! | option on a method of a durable entity | meaning |
+//! |---|---|
+//! | `max_attempts = N` | a message that returns `Err` is undone and sent again. After `N` failures it is set aside: see [`Store`] |
+//! | `backoff = DURATION` | the pause after the first failure, 50 ms by default. It doubles ten times at most |
+//! | `time_limit = DURATION` | an `async` call that runs longer is undone, and fails with `LimitExceeded` |
+//!
 //! After each call on `&mut self`, the state of a durable entity is stored if it has changed. A method with `#[remote(event)]` stores only
 //! its arguments, and runs again when the entity is loaded. So it must be deterministic, and suits a large state. The runtime replaces the
 //! events by a snapshot when they have become larger than the last one, and at a passivation.
@@ -62,6 +68,7 @@ mod clock;
 pub(crate) mod direct;
 mod directory;
 mod host;
+pub(crate) mod identity;
 mod journal;
 mod keeper;
 mod ledger;
@@ -69,6 +76,7 @@ mod member;
 mod own_timer;
 mod parking;
 mod passivation;
+pub(crate) mod policy;
 #[cfg(feature = "web")]
 mod probe;
 mod remote_call;
@@ -87,6 +95,7 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
+pub use self::identity::call_id;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, stored, Input},
@@ -118,7 +127,8 @@ const NAME_BYTES_MAX: usize = 255;
 /// at once. The arguments of a message cannot contain object references, or handles other than those to entities.
 ///
 /// A message to a durable entity takes effect exactly once, and one to another entity at least once. If the method returns an `Err`, that
-/// is logged. If it panics, the message is sent again, for about ten minutes and after each restart. While the entity or the storage is
+/// is logged, unless the method has `max_attempts`. If it panics, the message is sent up to 20 times, and again after each restart.
+/// While the entity or the storage is
 /// not available, its messages wait. Messages from one entity to another keep their order, if their methods take `&mut self`.
 /// Later ones overtake one that panics.
 ///
@@ -131,6 +141,17 @@ pub trait Entity: Handle<Actor: EntityClass> {
     /// If the key could not be encoded or decoded.
     fn key(&self) -> Result<<Self::Actor as EntityClass>::Key, TaskError> {
         from_stored(address_of(self)?.key())
+    }
+
+    /// A handle to a durable entity through which each method on `&mut self` takes effect once for this key, as a call or a message.
+    ///
+    /// For at least 24 hours, a repetition gets the first answer, whatever its arguments, and also if that is an `Err`. Only an answer of
+    /// up to 64 KiB without references or a `Reply` is kept; otherwise the repetition fails with `ActorUnavailable`. The key applies in
+    /// this process: an encoded handle has none.
+    #[must_use]
+    fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
+        let entity = entity_ref(self).and_then(|entity| entity.with_idempotency_key(key.as_ref()));
+        Self::from_raw(entity.map(EntityRef::typed).map_or_else(ActorHandle::nowhere, ActorHandle::of_entity))
     }
 
     /// A sender for a message that is delivered as soon as it is stored.
@@ -174,8 +195,12 @@ pub trait Entity: Handle<Actor: EntityClass> {
 impl<H: Handle<Actor: EntityClass>> Entity for H {}
 
 fn address_of(handle: &impl Handle) -> Result<Address, TaskError> {
+    Ok(entity_ref(handle)?.address.clone())
+}
+
+fn entity_ref(handle: &impl Handle) -> Result<&EntityRef, TaskError> {
     match handle.raw().place()? {
-        Place::Entity(entity) => Ok(entity.address.clone()),
+        Place::Entity(entity) => Ok(entity),
         _ => Err(TaskErrorKind::codec("a handle", "it refers to no entity".to_owned())),
     }
 }
@@ -199,11 +224,13 @@ pub struct Sender {
     /// The name, the due time and the period.
     reminder: Option<(String, u64, u64)>,
     if_absent: bool,
+    key: Option<u128>,
 }
 
 impl Sender {
     fn of(handle: &impl Handle, reminder: Option<(String, u64, u64)>) -> Self {
-        Self { to: address_of(handle), reminder, if_absent: false }
+        let key = entity_ref(handle).ok().and_then(|entity| entity.idempotency_key.as_deref().copied());
+        Self { to: address_of(handle), reminder, if_absent: false, key }
     }
 
     pub(crate) fn send<M: Method>(self, args: M::Args) -> ObjectRef<()> {
@@ -215,6 +242,7 @@ impl Sender {
                 input: Input::Stored(stored(&args.resolve()?)?),
                 version: class::named(to.class_name()).map_or(0, class::EntityType::version),
                 trace: crate::task::trace::current().filter(|_| is_once),
+                key: self.key.filter(|_| is_once),
             };
             let message = wire::stored_record(&Message { to: to.clone(), action })?;
             let action = match self.reminder {

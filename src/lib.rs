@@ -332,7 +332,9 @@ pub mod __private {
         },
         entity::{
             class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity},
-            entity_of, Sender,
+            entity_of,
+            policy::CallPolicy,
+            Sender,
         },
         message::{
             open_responses::track as track_response,

@@ -64,7 +64,7 @@ use actix_web::{
 use futures::future::{self, Either};
 
 pub use self::{
-    extract::{Actor, Named, Of},
+    extract::{Actor, Idempotent, Named, Of},
     requests::Requests,
     streams::{events, values, websocket},
 };

@@ -26,6 +26,8 @@ struct RemoteMethod {
     /// Whether its last parameter is a `Reply`, which is not in `params`.
     has_reply: bool,
     max_task_retries: Option<syn::Expr>,
+    /// The calls that set its `CallPolicy`.
+    policy: TokenStream,
 }
 
 struct Constructor {
@@ -264,6 +266,9 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
     if let Some(option) = arguments.find("inline").and(arguments.find("max_task_retries")) {
         return Err(Error::new_spanned(option, "an inline method has no retries of its own"));
     }
+    if let Some(option) = arguments.find("time_limit").filter(|_| !is_async) {
+        return Err(Error::new_spanned(option, "only an `async` method can have a time limit"));
+    }
     Ok(RemoteMethod {
         name: function.sig.ident.clone(),
         docs: attributes("doc"),
@@ -278,6 +283,7 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
         is_event: arguments.find("event").is_some(),
         has_reply: reply.is_some(),
         max_task_retries: arguments.value("max_task_retries").cloned(),
+        policy: arguments.calls_of(arguments::OF_DURABLE_METHODS),
     })
 }
 
@@ -632,14 +638,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
     });
-    let retries = method.max_task_retries.as_ref().map(|times| {
-        quote_spanned! {name.span()=>
-            fn max_task_retries() -> ::std::option::Option<u32> {
-                const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, "a method of an entity has no `max_task_retries`");
-                ::std::option::Option::Some(::actinic::__private::retry_limit(#times))
-            }
-        }
-    });
+    let retries = retries(&handle, method);
     let clause = returned.data_clause(params);
     let (entry, refs) = (entry_name(of, method), returned.refs());
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
@@ -694,4 +693,26 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
             }
         }
     }
+}
+
+/// The functions of `Method` for the options that concern failures.
+fn retries(handle: &TokenStream, method: &RemoteMethod) -> TokenStream {
+    let RemoteMethod { name, policy, .. } = method;
+    let retries = method.max_task_retries.as_ref().map(|times| {
+        quote_spanned! {name.span()=>
+            fn max_task_retries() -> ::std::option::Option<u32> {
+                const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, "a method of an entity has no `max_task_retries`");
+                ::std::option::Option::Some(::actinic::__private::retry_limit(#times))
+            }
+        }
+    });
+    let policy = (!policy.is_empty()).then(|| {
+        quote_spanned! {name.span()=>
+            fn policy() -> ::actinic::__private::CallPolicy {
+                const _: () = ::std::assert!(<#handle>::__IS_ENTITY, "only a method of a durable entity has this option");
+                ::actinic::__private::CallPolicy::default() #policy
+            }
+        }
+    });
+    quote!(#retries #policy)
 }

@@ -30,7 +30,11 @@ pub(crate) const OF_FUNCTIONS: &[&str] = &[
 ];
 
 /// Options that are allowed on methods, besides `num_returns`.
-pub(crate) const OF_METHODS: &[&str] = &["concurrency_group", "inline", "event", "max_task_retries", "fallible"];
+pub(crate) const OF_METHODS: &[&str] =
+    &["concurrency_group", "inline", "event", "max_task_retries", "fallible", "max_attempts", "backoff", "time_limit"];
+
+/// Options that only methods of durable entities have.
+pub(crate) const OF_DURABLE_METHODS: &[&str] = &["max_attempts", "backoff", "time_limit"];
 
 /// Options that are allowed on `impl` blocks.
 pub(crate) const OF_BLOCKS: &[&str] = &["extends", "for_types"];

@@ -31,7 +31,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     actor::{remote::RegisteredMethod, replay::replay_call, stop, ActorHandle, Place},
-    entity::{self, class::EntityMethod, Sender},
+    entity::{self, class::EntityMethod, policy::CallPolicy, Sender},
     object_ref::ObjectRef,
     task::arg::ArgSet,
     task::output::Output,
@@ -64,6 +64,10 @@ pub trait Method: Send + Sync + 'static {
     #[must_use]
     fn max_task_retries() -> Option<u32> {
         None
+    }
+    /// Its options as a method of a durable entity.
+    fn policy() -> CallPolicy {
+        CallPolicy::default()
     }
     /// The id. The macro computes it once.
     fn id() -> FunctionId

@@ -36,6 +36,7 @@ use super::{
     address::Address,
     class::{Durability, EntityType},
     host::Host,
+    identity::CallId,
     passivation::core::Cause,
     rows::{self, Change, STATE},
     tenure::{warn, Tenure, Transaction},
@@ -70,6 +71,7 @@ pub(crate) struct Effects {
     pub(crate) changes: Vec<Change>,
     pub(crate) acks: Acks,
     pub(super) deletes_state: bool,
+    pub(super) id: Option<CallId>,
     /// Why a message of the call cannot be stored.
     pub(super) failure: Option<TaskError>,
 }

@@ -182,6 +182,8 @@ impl<A> Deref for TypedEntity<A> {
 pub(crate) struct EntityRef {
     pub(crate) class: &'static EntityType,
     pub(crate) address: Address,
+    /// The hash of the key of [`Entity::idempotent`](super::Entity::idempotent). It is boxed, since few handles have one.
+    pub(super) idempotency_key: Option<Box<u128>>,
     /// On a cluster: the client, id and partition that the first call has found.
     pub(super) target: OnceLock<Arc<Target>>,
     /// The activation in which the handle was made.
@@ -190,7 +192,7 @@ pub(crate) struct EntityRef {
     timers: OnceLock<Arc<HandleTimers>>,
 }
 
-actinic_actors::thread_safe!(EntityRef { class, address, target, made_in, timers });
+actinic_actors::thread_safe!(EntityRef { class, address, idempotency_key, target, made_in, timers });
 
 /// The engines that have such timers.
 #[derive(Default)]
@@ -246,7 +248,13 @@ impl Drop for HandleTimers {
 impl EntityRef {
     #[inline]
     pub(crate) fn new(class: &'static EntityType, address: Address) -> Self {
-        Self { class, address, target: OnceLock::new(), made_in: None, timers: OnceLock::new() }
+        Self { class, address, idempotency_key: None, target: OnceLock::new(), made_in: None, timers: OnceLock::new() }
+    }
+
+    pub(super) fn with_idempotency_key(&self, key: &[u8]) -> Result<Self, TaskError> {
+        let other = || TaskErrorKind::codec(self.class.name, "only a durable entity has idempotent calls".to_owned());
+        let key = self.class.is_durable().then(|| Box::new(xxh3_128(key))).ok_or_else(other)?;
+        Ok(Self { idempotency_key: Some(key), ..Self::new(self.class, self.address.clone()) })
     }
 
     /// `A` must be the type of its class.
@@ -340,7 +348,7 @@ impl EntityRef {
     pub(crate) fn watch(&self) -> Result<ObjectRef<Exit>, TaskError> {
         let node = context::with_thread(|thread| thread.node.clone())?;
         let input = Input::Live(Opaque::of(&())?);
-        let action = Action::Call { method: WATCH.to_owned(), input, version: 0, trace: None };
+        let action = Action::Call { method: WATCH.to_owned(), input, version: 0, trace: None, key: None };
         let answer = system::request_with(Message { to: self.address.clone(), action }, "watch", |results| results);
         let exit = async move {
             let Some(gone) = answer.await?.pop() else { return Ok(Exit::Normal) };

@@ -8,7 +8,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedTask},
-    error::TaskError,
+    error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
         actor::{dropping_here, inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
@@ -16,6 +16,7 @@ use actinic_actors::{
         engine::Engine,
         services::refused_by_drain,
         task::{CallsBefore, Task, TaskKind, TaskState},
+        WireForm,
     },
 };
 use actinic_gcs::TaskId;
@@ -29,9 +30,10 @@ use serde::{
 
 use super::{
     activation::{Activation, Attempt, Skipped},
-    address::TypedEntity,
+    address::{EntityRef, TypedEntity},
     direct::{has_no_params, opaque_args, ReceivedCall},
     host::Host,
+    identity::CallId,
     own_timer,
     remote_call::{self, Origin},
     system::{self, Access},
@@ -156,7 +158,7 @@ fn call_uncached<M: Method>(
         let _entered = own.enter_unless_closed().ok_or_else(ended)?;
         // On a cluster, an attempt checks the lease of the host.
         let call = if own.host.is_on_cluster() { call_as_attempt::<M> } else { call_activation::<M> };
-        return Ok(call(thread, &own, args));
+        return Ok(call(thread, &own, args, entity));
     }
     match system::access(&thread.node)? {
         Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
@@ -177,20 +179,33 @@ fn find_and_call<M: Method>(
         None => Err(args),
     };
     called.or_else(|args| {
-        host.with_activation(thread, entity.class, &entity.address, |found| call_activation::<M>(thread, found, args))
+        host.with_activation(thread, entity.class, &entity.address, |found| {
+            call_activation::<M>(thread, found, args, entity)
+        })
     })
 }
 
 #[inline]
-fn call_activation<M: Method>(thread: &ThreadState, activation: &Arc<Activation>, args: M::Args) -> Refs<M> {
+fn call_activation<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    args: M::Args,
+    entity: &EntityRef,
+) -> Refs<M> {
     if !activation.class.is_durable() {
         return call_on::<M>(thread, activation.actor(), args);
     }
-    call_as_attempt::<M>(thread, activation, args)
+    call_as_attempt::<M>(thread, activation, args, entity)
 }
 
-fn call_as_attempt<M: Method>(thread: &ThreadState, activation: &Arc<Activation>, args: M::Args) -> Refs<M> {
-    let cell = EntityCall::<M>::create(thread, activation, Some(args), None);
+fn call_as_attempt<M: Method>(
+    thread: &ThreadState,
+    activation: &Arc<Activation>,
+    args: M::Args,
+    entity: &EntityRef,
+) -> Refs<M> {
+    let id = entity.idempotency_key.as_deref().map(|key| CallId::of_key(&entity.address, own_name(M::INFO), *key));
+    let cell = EntityCall::<M>::create(thread, activation, Some(args), None, id);
     let refs = M::Out::refs(&cell);
     offer(thread, activation.actor(), cell);
     refs
@@ -204,7 +219,7 @@ pub(super) fn deliver<M: Method>(
     delivery: Arc<Delivery>,
 ) {
     let message = Box::new(Received { input: Mutex::new(Some(input)), delivery: delivery.clone() });
-    let cell = EntityCall::<M>::create(thread, activation, None, Some(message));
+    let cell = EntityCall::<M>::create(thread, activation, None, Some(message), delivery.id.get().copied());
     if activation.host.is_on_cluster() && !cell.kind.is_of_outbox() {
         // The process of its caller counts it.
         cell.head.keep_here();
@@ -229,6 +244,7 @@ pub(super) fn deliver_direct<M: Method>(
         activation: activation.clone(),
         caller,
         received: None,
+        id: None,
         direct: if call.has_args() { Direct::Args(Mutex::new(Some(call.args()))) } else { Direct::NoArgs },
         method: PhantomData,
     });
@@ -258,6 +274,7 @@ struct EntityCall<M: Method> {
     activation: Arc<Activation>,
     caller: TaskId,
     received: Option<Box<Received>>,
+    id: Option<CallId>,
     direct: Direct,
     method: PhantomData<fn() -> M>,
 }
@@ -268,11 +285,13 @@ impl<M: Method> EntityCall<M> {
         activation: &Arc<Activation>,
         args: Option<M::Args>,
         received: Option<Box<Received>>,
+        id: Option<CallId>,
     ) -> Arc<TaskCell<Self>> {
         TaskCell::with(thread, &M::INFO.name, TaskKind::Method(activation.cell.id()), args, None, |parent| Self {
             activation: activation.clone(),
             caller: thread.caller(parent),
             received,
+            id,
             direct: Direct::No,
             method: PhantomData,
         })
@@ -394,7 +413,8 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
             |(params, event)| {
                 Ok((
-                    Attempt::begin(node, activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?,
+                    Attempt::begin(node, activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?
+                        .identify(self.kind.id, M::INFO.name)?,
                     params,
                     event,
                 ))
@@ -407,7 +427,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                 let lost = || {
                     Err(activation
                         .address
-                        .unavailable(M::INFO.name, "the call has taken effect, but its answer was lost with the host"))
+                        .unavailable(M::INFO.name, "the call has taken effect, but its answer was lost"))
                 };
                 let answer = match self.kind.is_of_outbox() {
                     true => Ok(Vec::new()),
@@ -446,16 +466,23 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         Ran::Done
     }
 
-    /// Encodes the result if the call is a message. Runs user code.
+    /// Encodes the result if the call is a message or idempotent. Runs user code.
     fn ended(&self, node: &Engine, given: Given<Value<M>>) -> Ended<M> {
-        if self.kind.received.is_none() {
+        let is_kept = M::INFO.exclusive && self.kind.id.is_some_and(|id| id.is_idempotent);
+        if self.kind.received.is_none() && !is_kept {
             return Ended::Given(given);
         }
-        let has_caller = !self.kind.is_of_outbox();
+        let has_caller = is_kept || !self.kind.is_of_outbox();
         let encoded = panics::catch(|| match given {
             Ok(value) if has_caller => M::Out::encode(&value),
             Ok(_) => Ok(Vec::new()),
-            Err(error) => Err(self.failed(node, error)),
+            Err(error) => {
+                let error = self.failed(node, error);
+                if is_kept {
+                    error.encode_value();
+                }
+                Err(error)
+            }
         });
         Ended::Encoded(encoded.unwrap_or_else(|panic| Err(self.panicked(panic))))
     }
@@ -472,6 +499,11 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                 cell.end_without_retry(node, cell.kind.activation.address.unavailable(M::INFO.name, reason))
             }
             (Ok(()), Ended::Given(given)) => cell.finish(node, given),
+            (Ok(()), Ended::Encoded(answer)) if cell.kind.received.is_none() => {
+                let forms =
+                    answer.map(|results| results.into_iter().map(|result| WireForm::Inline(result.0)).collect());
+                cell.end(node, forms.and_then(|forms| cell.out.fill_encoded(forms)));
+            }
             (Ok(()), Ended::Encoded(answer)) => {
                 let result = answer.as_ref().map(drop).map_err(Clone::clone);
                 cell.kind.received.iter().for_each(|received| received.delivery.end(Outcome::Done(answer.clone())));
@@ -513,6 +545,10 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         }
         let state = state.map(|state| state as &mut dyn Any);
         let committed = match body {
+            Body::Now(Err(error)) if M::policy().max_attempts.is_some() && self.kind.is_of_outbox() => {
+                attempt.undo();
+                Err(self.failed(node, error))
+            }
             Body::Now(given) => {
                 let ended = self.ended(node, given);
                 let answer = || match &ended {
@@ -544,6 +580,14 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             self.end_without_retry(node, error);
         }
     }
+}
+
+async fn within_time_limit<M: Method, T>(method: impl std::future::Future<Output = T>) -> Result<T, TaskError> {
+    let Some(limit) = M::policy().time_limit else { return Ok(method.await) };
+    Box::pin(tokio::time::timeout(limit, method)).await.map_err(|_| {
+        let what = format!("the time limit of `{}`, in milliseconds", M::INFO.name);
+        TaskErrorKind::LimitExceeded { what, limit: usize::try_from(limit.as_millis()).unwrap_or(usize::MAX) }.into()
+    })
 }
 
 fn stored_event(
@@ -621,7 +665,14 @@ impl<M: Method> Call<M::Actor> for TaskCell<EntityCall<M>> {
         Box::pin(async move {
             let node = self.kind.actor().node().clone();
             let Some((attempt, params, _)) = self.begin(&node) else { return };
-            let given = self.observed_later(M::start(state.clone(), params)).await;
+            let method = self.observed_later(M::start(state.clone(), params));
+            let given = match within_time_limit::<M, _>(method).await {
+                Ok(given) => given,
+                Err(error) => {
+                    attempt.undo();
+                    return self.end_without_retry(&node, error);
+                }
+            };
             // The call still counts as running, so no other one has the lock.
             let mut state = M::INFO.exclusive.then(|| state.write());
             self.commit(&node, (attempt, None), state.as_mut().and_then(|state| state.as_mut()), Body::Now(given));

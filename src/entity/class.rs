@@ -33,6 +33,7 @@ use super::{
     call, direct,
     ledger::core::Lane,
     member::Member,
+    policy::CallPolicy,
     upcast::Upcast,
     wire::{from_stored, stored_record, to_stored, Delivery, Input},
     Sender, Stored,
@@ -296,6 +297,10 @@ impl EntityType {
         })
     }
 
+    pub(super) fn policy(&self, method: &str) -> CallPolicy {
+        self.method(method).map(|method| (method.policy)()).unwrap_or_default()
+    }
+
     /// `None` if the method takes no direct calls.
     pub(super) fn direct_method(&self, name: &[u8]) -> Option<DirectMethod> {
         self.method(std::str::from_utf8(name).ok()?)?.direct
@@ -414,6 +419,7 @@ pub(crate) struct EntityMethod {
     /// Runs the method with stored arguments, and discards the result.
     replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
     is_event: bool,
+    policy: fn() -> CallPolicy,
 }
 
 /// The functions that accept a [direct call](super::direct) of a method.
@@ -437,7 +443,7 @@ impl EntityMethod {
         } else {
             Some(DirectMethod { name: own_name(M::INFO), deliver: call::deliver_direct::<M>, park: direct::park::<M> })
         };
-        Self { deliver: call::deliver::<M>, direct, info: M::INFO, replay, is_event: M::IS_EVENT }
+        Self { deliver: call::deliver::<M>, direct, info: M::INFO, replay, is_event: M::IS_EVENT, policy: M::policy }
     }
 }
 
@@ -483,6 +489,9 @@ pub(super) fn check() -> Result<(), Error> {
         }
         if class.is_durable() && class.version() == 0 {
             return invalid("version", "the first version is 1");
+        }
+        if !class.is_durable() && methods.by_name.keys().any(|method| class.policy(method) != CallPolicy::default()) {
+            return invalid("durable", "`max_attempts`, `backoff` and `time_limit` need `#[remote(durable)]`");
         }
         if options.max_pending_calls == 0 {
             return invalid("max_pending_calls", "the limit must be at least 1");

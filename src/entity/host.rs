@@ -38,6 +38,7 @@ use super::{
     class::{self, EntityType},
     client::Client,
     clock::{Clock, Watched},
+    identity::CallId,
     journal::Journal,
     ledger::core::{Failure, Receipt, Seen},
     passivation::core::{Cause, PassivationCore},
@@ -367,7 +368,7 @@ impl Host {
                 delivery.end(Outcome::Done(gone.iter().map(Opaque::of).collect()));
                 Ok(())
             }
-            Action::Call { method, input, version, trace } => {
+            Action::Call { method, input, version, trace, key } => {
                 let unknown = || {
                     TaskErrorKind::codec(
                         &format!("{}.{method}", message.to),
@@ -375,6 +376,10 @@ impl Host {
                     )
                 };
                 let class = class::named(message.to.class_name()).ok_or_else(unknown)?;
+                let of_receipt = || Some(CallId::of_receipt(&message.to, &method, &input, delivery.receipt.as_ref()?));
+                if let Some(id) = key.map(|key| CallId::of_key(&message.to, &method, key)).or_else(of_receipt) {
+                    delivery.id.get_or_init(|| id);
+                }
                 let (deliver, input) = class.delivery_of(&message.to, &method, input, version)?;
                 self.with_activation(thread, class, &message.to, |activation| {
                     crate::task::trace::within(trace.as_deref(), || {
@@ -392,6 +397,18 @@ impl Host {
                 {
                     waiter.dependency_ready();
                 }
+                Ok(())
+            }
+            Action::Resolve { number, retries } => {
+                let tenure =
+                    self.tenure(message.to.partition()).map_err(|error| message.to.not_run("a message", error))?;
+                let ((is_found, ticket), delivery) = (tenure.resolve(self, number, retries), delivery.clone());
+                let answer = Opaque::of(&is_found)?;
+                self.when_stored(&thread.node, Some((tenure, ticket)), move |_, stored| {
+                    delivery.end(Outcome::Done(
+                        stored.map(|()| vec![answer]).map_err(|why| message.to.unavailable("a message", why)),
+                    ));
+                });
                 Ok(())
             }
             Action::Post(_) | Action::Remind { .. } | Action::CancelReminder { .. } => {

@@ -319,7 +319,8 @@ impl Member {
         // The class may be durable in this build only.
         if gate.parked.is_some() || class.is_durable() {
             let (received, delivery) = (method.park)(&thread.node, self, to.clone(), origin, call.run);
-            let message = Message::of_call(to, method.name, opaque_args(call.args().into()), received.task.head());
+            let message =
+                Message::of_call(to, method.name, opaque_args(call.args().into()), received.task.head(), None);
             self.admit(gate, Arrival { generation, message, delivery });
             return Ok(received);
         }

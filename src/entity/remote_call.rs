@@ -88,13 +88,15 @@ pub(super) struct Target {
     pub(super) partition: u16,
     id: ActorId,
     is_durable: bool,
+    key: Option<u128>,
 }
 
 impl Target {
     fn of(entity: &EntityRef, client: &Arc<Client>) -> Arc<Self> {
         let new = || {
             let (client, address, is_durable) = (client.clone(), entity.address.clone(), entity.class.is_durable());
-            Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable })
+            let key = entity.idempotency_key.as_deref().copied();
+            Arc::new(Self { client, partition: address.partition(), id: address.id(), address, is_durable, key })
         };
         let kept = entity.target.get_or_init(new);
         if Arc::ptr_eq(&kept.client, client) {
@@ -119,7 +121,7 @@ pub(super) struct EncodedCall {
 impl EncodedCall {
     pub(super) fn into_request(self, node: Arc<Engine>) -> (Message, Arc<Delivery>) {
         let Self { task, to, method, args, urgency } = self;
-        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head());
+        let message = Message::of_call(to.address.clone(), method, opaque_args(args.into()), task.head(), to.key);
         let waiter = Arc::downgrade(&task);
         let on_outcome = move |outcome| {
             let results = match outcome {

@@ -10,6 +10,10 @@
 //! | `2 2` address name number | the same, for the tick of a reminder |
 //! | `2 3` address name | due time, period, message: a reminder |
 //! | `3`, in partition 0 | the version of these formats in decimal digits; missing in version 1 |
+//! | `4` number | the failures of an entry of the outbox |
+//! | `5` day id | the answer of an idempotent call |
+//!
+//! A build that lacks the last two kinds does not read them.
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 
@@ -31,17 +35,20 @@ pub(crate) const STATE: &[u8] = &[1];
 pub(crate) const RECEIPT: &[u8] = &[2, 1];
 pub(crate) const OUTBOX: &[u8] = &[2, 2];
 pub(crate) const REMINDER: &[u8] = &[2, 3];
+pub(crate) const FORMAT_MARK: &[u8] = &[3];
+pub(crate) const FAILURES: &[u8] = &[4];
+pub(crate) const ANSWER: &[u8] = &[5];
 
 /// Refuses a store with rows of a newer format. It only reads.
 pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
-    each_row(storage, 0, vec![3]..successor(&[3]), |(_, mark)| {
+    each_row(storage, 0, FORMAT_MARK.to_vec()..successor(FORMAT_MARK), |(_, mark)| {
         FORMAT.check_mark(&mark).map_err(|error| StorageError::new(url, error))
     })
 }
 
-/// The keys of receipts, outbox and reminders.
+/// The keys of receipts, outbox, reminders and failures, with [`FORMAT_MARK`] among them.
 pub(crate) fn ledger() -> Range<Vec<u8>> {
-    vec![2]..vec![3]
+    vec![2]..vec![5]
 }
 
 /// The key of a row that belongs to `owner` and has a number.

@@ -113,7 +113,7 @@ fn sender_tenure(node: &Arc<Engine>, message: &Message) -> Option<(Arc<Host>, Ar
     let sender = running_entity(node).filter(|sender| match message.action {
         Action::Post(_) => sender.is_durable(),
         Action::Remind { .. } | Action::CancelReminder { .. } => *sender == message.to || sender.is_durable(),
-        Action::Call { .. } | Action::Passivate => false,
+        Action::Call { .. } | Action::Passivate | Action::Resolve { .. } => false,
     })?;
     let host = local_host(node).filter(|host| !host.is_closed())?;
     let tenure = host.partitions[usize::from(sender.partition())].tenure()?;

@@ -20,6 +20,7 @@ use super::{
     class,
     host::Host,
     ledger::core::{Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    policy::CallPolicy,
     rows::{self, Change},
     wire::{from_stored, stored_record, Action, Message, Outcome},
 };
@@ -61,6 +62,13 @@ fn addressee(message: &[u8]) -> Addressee {
         _ => Lane::Ledger,
     };
     Addressee { entity: to.id().0, lane }
+}
+
+fn policy(message: &[u8]) -> CallPolicy {
+    let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else {
+        return CallPolicy::default();
+    };
+    class::named(to.class_name()).map(|class| class.policy(&method)).unwrap_or_default()
 }
 
 /// The effects of one call, which are written together.
@@ -243,6 +251,14 @@ impl Tenure {
         Ok(ticket)
     }
 
+    /// See [`LedgerCore::resolve`]. Also returns the ticket of the change.
+    pub(super) fn resolve(self: &Arc<Self>, host: &Host, number: u64, retries: bool) -> (bool, u64) {
+        let mut is_found = false;
+        let ticket = self.change(host, |ledger, changes| is_found = ledger.resolve(number, retries, changes));
+        host.clock.wake_at(0);
+        (is_found, ticket)
+    }
+
     /// Sends the messages before `outbox_end` that were not sent.
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
@@ -311,7 +327,7 @@ impl Tenure {
             }
             return;
         }
-        let (now, mut ledger) = (now_ms(), self.ledger.lock());
+
         let failure = match &outcome {
             Outcome::Failed(error) if error.is_exception() => Failure::OfMessage,
             Outcome::Failed(error) => match error.kind() {
@@ -322,15 +338,20 @@ impl Tenure {
             },
             _ => Failure::Unavailable,
         };
-        let ((is_repeated, released), next) = (ledger.on_failed(number, failure, now), ledger.next_due(now));
-        let next = if released.is_empty() { next } else { now };
-        self.queue(ledger, |_| released);
+        let (now, mut is_repeated, mut next) = (now_ms(), false, 0);
+        self.change(host, |ledger, changes| {
+            let released;
+            (is_repeated, released) = match (&outcome, failure) {
+                (Outcome::Failed(error), Failure::OfMessage) => {
+                    ledger.on_own_failure(number, policy(message), &error.to_string(), now, changes)
+                }
+                _ => ledger.on_failed(number, failure, now),
+            };
+            next = if released.is_empty() { ledger.next_due(now) } else { now };
+            self.unsent.lock().extend(released);
+        });
         host.clock.wake_at(next);
-        let then = if is_repeated {
-            "it is sent again"
-        } else {
-            "it stays in the storage, and is sent again after the next start or move"
-        };
+        let then = if is_repeated { "it is sent again" } else { "it is set aside, see `actinic store messages`" };
         match outcome {
             _ if host.is_closed() || host.engine().is_none_or(|node| node.actors.port.is_ending()) => {}
             // The failure of the earlier message is reported.

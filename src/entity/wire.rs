@@ -18,6 +18,7 @@ use serde::{de::DeserializeOwned, Deserialize, Serialize};
 use super::{
     address::Address,
     class::{self, EntityType},
+    identity::CallId,
     ledger::core::{Receipt, UnixMs},
 };
 use crate::object_ref::opaque::Opaque;
@@ -55,6 +56,9 @@ pub(crate) enum Action {
         version: u32,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         trace: Option<Box<TraceContext>>,
+        /// The hash of the caller's idempotency key.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<u128>,
     },
     /// Add this encoded [`Message`] to the outbox of the entity's partition.
     Post(Bytes),
@@ -75,6 +79,11 @@ pub(crate) enum Action {
         name: String,
     },
     Passivate,
+    /// Retry or drop a message that the partition has set aside.
+    Resolve {
+        number: u64,
+        retries: bool,
+    },
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -85,10 +94,10 @@ pub(crate) struct Message {
 
 impl Message {
     /// The call of a caller that waits.
-    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead) -> Self {
+    pub(super) fn of_call(to: Address, method: &str, args: Opaque, call: &TaskHead, key: Option<u128>) -> Self {
         let version = class::named(to.class_name()).map_or(0, EntityType::version);
         let trace = call.trace_context().cloned().map(Box::new);
-        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version, trace } }
+        Self { to, action: Action::Call { method: method.to_owned(), input: Input::Live(args), version, trace, key } }
     }
 }
 
@@ -147,6 +156,7 @@ pub(crate) struct Delivery {
     pub(crate) receipt: Option<Receipt>,
     pub(crate) urgency: Urgency,
     on_outcome: Mutex<Option<OnOutcome>>,
+    pub(super) id: OnceLock<CallId>,
     /// The call that runs the message.
     pub(crate) task: OnceLock<Weak<dyn Task>>,
     /// The call that ends with the outcome.
@@ -163,6 +173,7 @@ impl Delivery {
             receipt,
             urgency,
             on_outcome: Mutex::new(Some(on_outcome)),
+            id: OnceLock::new(),
             task: OnceLock::new(),
             waiter: OnceLock::new(),
         })

@@ -20,7 +20,7 @@ use crate::{
     actor::Place,
     entity::{class::EntityClass, entity_of},
     task::arg::Arg,
-    Handle, Runtime,
+    Entity, Handle, Runtime,
 };
 
 /// How long a thread of the server keeps the handle of a named actor, and with it the actor.
@@ -48,6 +48,12 @@ pub struct Named<H>(pub H);
 /// response has status 404.
 pub struct Of<H>(pub H);
 
+/// As [`Of`], for a durable entity. If the request has the header `Idempotency-Key`, the handle is
+/// [idempotent](crate::Entity::idempotent) with its value. So a client that repeats the request gets the first answer.
+///
+/// All clients of an entity share its keys, so they should be random. An empty key, or one of over 255 bytes, gives status 400.
+pub struct Idempotent<H>(pub H);
+
 macro_rules! deref_to_handle {
     ($($extractor:ident),+) => {
         $(impl<H> Deref for $extractor<H> {
@@ -60,7 +66,7 @@ macro_rules! deref_to_handle {
     };
 }
 
-deref_to_handle!(Actor, Named, Of);
+deref_to_handle!(Actor, Named, Of, Idempotent);
 
 impl<H: Clone + 'static> FromRequest for Actor<H> {
     type Error = actix_web::Error;
@@ -88,6 +94,20 @@ impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Of<H> {
             let handle = entity_of::<H::Actor>(Arg::Value(key.into_inner()));
             handle.raw().place().map_err(|_| actix_web::error::ErrorNotFound("not found"))?;
             Ok(Self(handle))
+        }))
+    }
+}
+
+impl<H: Handle<Actor: EntityClass<Handle = H>>> FromRequest for Idempotent<H> {
+    type Error = actix_web::Error;
+    type Future = Ready<Result<Self, Self::Error>>;
+
+    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
+        let entity = Of::<H>::from_request(request, payload).into_inner();
+        future::ready(entity.and_then(|Of(entity)| match request.headers().get("idempotency-key") {
+            None => Ok(Self(entity)),
+            Some(key) if (1..=255).contains(&key.len()) => Ok(Self(entity.idempotent(key))),
+            Some(_) => Err(actix_web::error::ErrorBadRequest("an Idempotency-Key has 1 to 255 bytes")),
         }))
     }
 }

@@ -1,6 +1,6 @@
 //! `Attempt`: one call of an activation, as a transaction.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, cell::LazyCell, sync::Arc};
 
 use actinic_actors::{error::TaskError, runtime::engine::Engine};
 use actinic_gcs::TaskId;
@@ -8,9 +8,10 @@ use bytes::Bytes;
 
 use super::{Activation, Effects, ACKS_MAX, EVENT_BYTES_MIN};
 use crate::entity::{
+    identity::CallId,
     ledger::core::{Failure, Receipt, Seen},
     rows::{self, Change, STATE},
-    tenure::{Tenure, Transaction, EARLY},
+    tenure::{now_ms, Tenure, Transaction, EARLY},
 };
 
 /// Why a call does not run.
@@ -96,6 +97,31 @@ impl Attempt {
         self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
     }
 
+    /// Gives the call its id. An idempotent call that has taken effect before ends here. May block.
+    pub(in crate::entity) fn identify(self, id: Option<CallId>, method: &str) -> Result<Self, Skipped> {
+        let Some((mut id, tenure)) = id.zip(self.tenure.as_ref()) else { return Ok(self) };
+        id.is_idempotent &= self.changes_state;
+        let Activation { host, address, saved, .. } = &*self.activation;
+        if id.is_idempotent {
+            let ticket = saved.lock().ticket;
+            host.journal.wait_for(ticket);
+            let read = host.patiently(|| id.read_answer(tenure, now_ms()));
+            if let Some(answer) = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))? {
+                let (answer, tenure) = (Bytes::from(answer), tenure.clone());
+                // Later messages wait for the receipt of this one.
+                let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
+                return Err(Skipped::Repeated(answer, tenure, written.map_or(ticket, |(_, ticket)| ticket)));
+            }
+        }
+        self.activation.with_effects(self.call, |effects| effects.id = Some(id));
+        Ok(self)
+    }
+
+    /// Undoes a call that has caused its own failure.
+    pub(in crate::entity) fn undo(mut self) {
+        self.has_returned = true;
+    }
+
     fn take_effects(&self) -> Effects {
         let effects = &mut self.activation.saved.lock().effects;
         effects.iter().position(|(of, _)| *of == self.call).map(|at| effects.swap_remove(at).1).unwrap_or_default()
@@ -114,8 +140,10 @@ impl Attempt {
             self.is_committed = true;
             return Ok(None);
         };
-        let Effects { messages, mut changes, acks, deletes_state, failure } = self.take_effects();
+        let Effects { messages, mut changes, acks, deletes_state, failure, id } = self.take_effects();
         failure.map_or(Ok(()), Err)?;
+        let answer = LazyCell::new(answer);
+        changes.extend(id.filter(|id| id.is_idempotent).into_iter().flat_map(|id| id.write_answer(&answer, now_ms())));
         if let Some(state) = state.filter(|_| self.changes_state) {
             self.save(state, event, deletes_state, &mut changes)?;
         }
@@ -123,7 +151,7 @@ impl Attempt {
         // A repeated read does no harm.
         let receipt = self.receipt.clone().filter(|receipt| !is_read || receipt.is_of_outbox());
         let receipt = receipt.map(|receipt| {
-            let answer = if receipt.is_of_outbox() { Bytes::new() } else { answer() };
+            let answer = if receipt.is_of_outbox() { Bytes::new() } else { Bytes::clone(&answer) };
             (receipt, answer)
         });
         let mut ticket = 0;

@@ -18,6 +18,7 @@
 //!   The receiver refuses those that are already under way: see [`order`].
 //! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
+mod failures;
 mod floor;
 mod order;
 
@@ -26,12 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::order::Order;
 pub(crate) use self::{
+    failures::FailureRecord,
     floor::Floor,
     order::{Addressee, Lane},
 };
-use crate::entity::rows::{self, Change, OUTBOX, PARTITIONS, RECEIPT, REMINDER};
+use self::{failures::Failures, order::Order};
+use crate::entity::rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, PARTITIONS, RECEIPT, REMINDER};
 
 /// Milliseconds since 1970.
 pub(crate) type UnixMs = u64;
@@ -40,7 +42,7 @@ pub(crate) type UnixMs = u64;
 const NUMBER_BITS: u32 = 40;
 /// The first and the longest wait before a message is sent again.
 const RETRY_MS: (u64, u64) = (50, 60_000);
-/// After this many failures that it has caused itself, about ten minutes, a message waits until its partition is opened again.
+/// The number of attempts after which the pauses for an unavailable entity grow no more.
 const ATTEMPTS_MAX: u32 = 20;
 /// A drain waits for so many retries of a message to an unavailable entity. Their pauses take 1.6 s.
 const DRAIN_RETRIES_MAX: u32 = 5;
@@ -112,6 +114,13 @@ struct Message {
     attempts: u32,
     /// Whether it has failed, or waits behind one that has.
     is_delayed: bool,
+    failures: Option<Box<Failures>>,
+}
+
+impl Message {
+    fn is_set_aside(&self) -> bool {
+        self.failures.as_ref().is_some_and(|failures| failures.is_set_aside)
+    }
 }
 
 /// Why a message has no receipt.
@@ -195,7 +204,9 @@ impl LedgerCore {
             let [reminder, message] = [reminder, message].map(Bytes::copy_from_slice);
             self.outbox
                 .insert(u64::from_be_bytes(*number), self.message(u16::from_be_bytes(*partition), reminder, message));
-        } else {
+        } else if key.starts_with(FAILURES) {
+            self.load_failures(rows::number_of(key)?, value)?;
+        } else if key != FORMAT_MARK {
             let (due, value) = value.split_first_chunk()?;
             let (period, message) = value.split_first_chunk()?;
             let (due, period_ms) = (u64::from_be_bytes(*due), u64::from_be_bytes(*period));
@@ -266,7 +277,15 @@ impl LedgerCore {
     }
 
     fn message(&self, partition: u16, reminder: Bytes, message: Bytes) -> Message {
-        Message { partition, receiver: (self.receiver_of)(&message), message, reminder, attempts: 0, is_delayed: false }
+        Message {
+            partition,
+            receiver: (self.receiver_of)(&message),
+            message,
+            reminder,
+            attempts: 0,
+            is_delayed: false,
+            failures: None,
+        }
     }
 
     /// The number of the next message, for [`LedgerCore::release`].
@@ -329,8 +348,8 @@ impl LedgerCore {
 
     fn send_unless_held(&mut self, number: u64) -> Option<Outgoing> {
         let Outbox { held, messages, .. } = &mut self.outbox;
-        let receiver = messages.get(&number).map(|message| message.receiver.entity);
-        let behind = receiver.and_then(|receiver| held.get_mut(&receiver)).filter(|(first, _)| *first < number);
+        let receiver = messages.get(&number).filter(|message| !message.is_set_aside())?.receiver.entity;
+        let behind = held.get_mut(&receiver).filter(|(first, _)| *first < number);
         let Some((_, waiting)) = behind else { return self.outgoing(number) };
         waiting.insert(number);
         self.outbox.set_delayed(number, true);
@@ -357,6 +376,7 @@ impl LedgerCore {
             self.outbox.order.remove(message.receiver, number);
             self.outbox.delayed -= usize::from(message.is_delayed);
             changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
+            changes.extend(message.failures.map(|_| Change::delete(failures::key_of(number))));
             self.outbox.ticks.remove(&(message.reminder, number));
         }
         released.into_iter().filter_map(|number| self.outgoing(number)).collect()
@@ -390,16 +410,20 @@ impl LedgerCore {
             waiting.extend((*first != number).then(|| std::mem::replace(first, number)));
         }
         message.attempts = ATTEMPTS_MAX.min(message.attempts + 1);
-        let is_repeated = message.attempts < ATTEMPTS_MAX || failure != Failure::OfMessage;
         let pause_ms = match failure {
             // With equal pauses, a message that panics would interrupt each attempt.
-            Failure::Interrupted => RETRY_MS.0 * u64::from(message.attempts),
-            _ => (RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1),
+            Failure::Interrupted => Some(RETRY_MS.0 * u64::from(message.attempts)),
+            Failure::Unavailable => Some((RETRY_MS.0 << (message.attempts - 1)).min(RETRY_MS.1)),
+            Failure::OfMessage => {
+                let failures = message.failures.get_or_insert_default();
+                failures.count = failures.count.saturating_add(1);
+                let pause = failures.policy.pause_after(failures.count);
+                failures.is_set_aside = pause.is_none();
+                pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
+            }
         };
-        if is_repeated {
-            self.outbox.retries.insert((now + pause_ms, number));
-        }
-        (is_repeated, released.into_iter().filter_map(|number| self.outgoing(number)).collect())
+        self.outbox.retries.extend(pause_ms.map(|pause_ms| (now.saturating_add(pause_ms), number)));
+        (pause_ms.is_some(), released.into_iter().filter_map(|number| self.outgoing(number)).collect())
     }
 
     // --- reminders -------------------------------------------------------------------------------------------------
@@ -482,7 +506,7 @@ impl LedgerCore {
             let Some(name) = first.map(|(_, name)| name.clone()) else { break };
             let Some(Reminder { due, period_ms, message, mut last_tick }) = self.remove_reminder(&name) else { break };
             // A tick is skipped while the last one is not delivered.
-            if !self.outbox.messages.contains_key(&last_tick) {
+            if self.outbox.messages.get(&last_tick).is_none_or(Message::is_set_aside) {
                 last_tick = self.outbox.next;
                 self.outbox.post(self.message(self.partition, name.clone(), message.clone()), changes);
             }

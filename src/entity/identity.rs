@@ -1,0 +1,103 @@
+//! The identity of a durable call, and the stored answers of idempotent ones.
+//!
+//! An answer is stored under its day. So one range deletes the old ones, and none is held in memory.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::LazyLock,
+};
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    activation::Activation,
+    address::Address,
+    ledger::core::{Receipt, UnixMs},
+    rows::{Change, ANSWER},
+    tenure::Tenure,
+    wire::Input,
+};
+use crate::storage::{successor, StorageError};
+
+const DAY_MS: u64 = 86_400_000;
+
+#[derive(Clone, Copy)]
+pub(crate) struct CallId {
+    pub(super) hash: u128,
+    /// Whether its caller has given a key, so that its answer is stored.
+    pub(super) is_idempotent: bool,
+}
+
+pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
+    let mut hasher = Xxh3::new();
+    for part in parts {
+        hasher.update(&(part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    hasher.digest128()
+}
+
+impl CallId {
+    pub(super) fn of_key(to: &Address, method: &str, key: u128) -> Self {
+        Self { hash: hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]), is_idempotent: true }
+    }
+
+    /// The numbers of messages repeat in a restored storage, so their content counts, too.
+    pub(super) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
+        let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
+        let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());
+        Self { hash: hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]), is_idempotent: false }
+    }
+
+    fn row(self, day: u64) -> Vec<u8> {
+        [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
+    }
+
+    /// The answer of today or yesterday.
+    pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<u8>>, StorageError> {
+        /// The clock of the former host may be ahead by this.
+        const SKEW_MS: u64 = 60_000;
+        for day in (now.saturating_sub(DAY_MS) / DAY_MS..=(now + SKEW_MS) / DAY_MS).rev() {
+            let key = self.row(day);
+            if let Some((_, answer)) =
+                tenure.storage()?.scan(tenure.partition, &key[..]..&successor(&key)[..], 1)?.rows.pop()
+            {
+                return Ok(Some(answer));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stores an answer, and deletes those before yesterday.
+    pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> [Change; 2] {
+        let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
+        [Change::Delete(ANSWER.to_vec()..kept_from), Change::Put(self.row(now / DAY_MS), answer.to_vec())]
+    }
+}
+
+/// Within a method of a durable entity: 32 hexadecimal digits that name this call. Give them to an outside service as the
+/// idempotency key. `None` anywhere else, also in the replay of an event.
+///
+/// Each attempt of a message has the same id, also after a crash. So has each call with one [key](super::Entity::idempotent).
+#[must_use]
+pub fn call_id() -> Option<String> {
+    static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
+    let (activation, call) = Activation::current()?;
+    let (id, engine) = (activation.with_effects(call, |effects| effects.id)?, activation.host.engine()?);
+    let local = || hash(&[&PROCESS.to_be_bytes(), &engine.tag.to_be_bytes(), &call.0.to_be_bytes()]);
+    let id = id.map_or_else(local, |id| hash(&[engine.config.kv_namespace.as_bytes(), &id.hash.to_be_bytes()]));
+    Some(format!("{id:032x}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entity::rows::batch_of;
+
+    #[test]
+    fn an_answer_stays_until_the_end_of_the_next_day() {
+        let write = |(hash, now)| CallId { hash, is_idempotent: true }.write_answer(&[hash as u8], now);
+        let changes = [(1, 8 * DAY_MS - 1), (2, 8 * DAY_MS), (3, 10 * DAY_MS - 1)].map(write).concat();
+        assert_eq!(batch_of(0, 1, changes).puts.iter().map(|(_, answer)| answer[0]).collect::<Vec<_>>(), [2, 3]);
+    }
+}

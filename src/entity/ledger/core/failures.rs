@@ -1,0 +1,85 @@
+//! The failures that a message has caused itself. After the last attempt it is *set aside*.
+//!
+//! Such a message stays in the outbox with its number, so a later retry still takes effect at most once.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Failure, LedgerCore, Outgoing, UnixMs};
+use crate::entity::{
+    policy::CallPolicy,
+    rows::{self, Change, FAILURES},
+};
+
+const ERROR_CHARS_MAX: usize = 1_024;
+
+/// The row of a message that has failed.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct FailureRecord {
+    pub(crate) count: u32,
+    pub(crate) is_set_aside: bool,
+    /// Whether the method has `max_attempts`. Otherwise the next epoch starts anew, since it may run mended code.
+    is_lasting: bool,
+    pub(crate) error: String,
+}
+
+#[derive(Default)]
+pub(super) struct Failures {
+    pub(super) count: u32,
+    pub(super) is_set_aside: bool,
+    pub(super) policy: CallPolicy,
+}
+
+pub(super) fn key_of(number: u64) -> Vec<u8> {
+    rows::numbered(FAILURES, &[], number)
+}
+
+impl LedgerCore {
+    pub(super) fn load_failures(&mut self, number: u64, value: &[u8]) -> Option<()> {
+        let record: FailureRecord = rmp_serde::from_slice(value).ok()?;
+        // An earlier release may have delivered the message.
+        let Some(message) = self.outbox.messages.get_mut(&number) else { return Some(()) };
+        let failures = message.failures.get_or_insert_default();
+        if record.is_lasting {
+            (failures.count, failures.is_set_aside) = (record.count, record.is_set_aside);
+            self.outbox.order.remove(message.receiver, number);
+            self.outbox.set_delayed(number, record.is_set_aside);
+        }
+        Some(())
+    }
+
+    /// As [`LedgerCore::on_failed`] with [`Failure::OfMessage`]. It also stores the failure.
+    pub(crate) fn on_own_failure(
+        &mut self,
+        number: u64,
+        policy: CallPolicy,
+        error: &str,
+        now: UnixMs,
+        changes: &mut Vec<Change>,
+    ) -> (bool, Vec<Outgoing>) {
+        let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
+        let failures = message.failures.get_or_insert_default();
+        failures.policy = policy;
+        let count = failures.count.saturating_add(1);
+        let (is_repeated, released) = self.on_failed(number, Failure::OfMessage, now);
+        let error = error.chars().take(ERROR_CHARS_MAX).collect();
+        let record =
+            FailureRecord { count, is_set_aside: !is_repeated, is_lasting: policy.max_attempts.is_some(), error };
+        changes.extend(rmp_serde::to_vec_named(&record).map(|value| Change::Put(key_of(number), value)));
+        (is_repeated, released)
+    }
+
+    /// Gives a message that was set aside all its attempts again, or drops it. Returns `false` if there is no such message.
+    pub(crate) fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
+        let Some(message) = self.outbox.messages.get_mut(&number).filter(|message| message.is_set_aside()) else {
+            return false;
+        };
+        if retries {
+            (message.failures, message.attempts) = (None, 0);
+            changes.push(Change::delete(key_of(number)));
+            self.outbox.retries.insert((0, number));
+        } else {
+            self.on_delivered(number, changes);
+        }
+        true
+    }
+}

@@ -1,0 +1,36 @@
+//! `CallPolicy`: what follows if a method of a durable entity fails or hangs.
+
+use std::time::Duration;
+
+/// The options `max_attempts`, `backoff` and `time_limit` of a method.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct CallPolicy {
+    pub(crate) max_attempts: Option<u32>,
+    backoff: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
+}
+
+impl CallPolicy {
+    /// A message that returns `Err` is undone and sent again. It is set aside after this many failures.
+    pub fn max_attempts(self, attempts: u32) -> Self {
+        Self { max_attempts: Some(attempts), ..self }
+    }
+
+    /// The pause after the first failure. It doubles ten times at most.
+    pub fn backoff(self, first: Duration) -> Self {
+        Self { backoff: Some(first), ..self }
+    }
+
+    /// A call that runs longer is undone, and fails with `LimitExceeded`.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..self }
+    }
+
+    /// The pause after this many failures. `None` if no attempt is left. The defaults give up after about eight minutes.
+    pub(crate) fn pause_after(self, failures: u32) -> Option<Duration> {
+        let first = self.backoff.unwrap_or(Duration::from_millis(50));
+        (failures < self.max_attempts.unwrap_or(20))
+            .then(|| first.saturating_mul(1 << failures.saturating_sub(1).min(10)))
+    }
+}
