@@ -82,6 +82,7 @@ mod probe;
 mod remote_call;
 pub(crate) mod rows;
 mod short_bytes;
+mod store;
 pub(crate) mod system;
 mod tenure;
 mod upcast;
@@ -95,7 +96,6 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
-pub use self::identity::call_id;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, stored, Input},
@@ -107,6 +107,10 @@ use self::{
     class::EntityClass,
     tenure::unix_ms,
     wire::{Action, Message},
+};
+pub use self::{
+    identity::call_id,
+    store::{drop_message, retry_message, Store, StoredCall, StoredEntity, StoredMessage, StoredReminder},
 };
 use crate::{
     actor::method::Method,

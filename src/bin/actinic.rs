@@ -38,6 +38,8 @@ mod output;
 mod start;
 #[path = "actinic/status.rs"]
 mod status;
+#[path = "actinic/store.rs"]
+mod store;
 
 use self::{
     inspect::{Filters, KindName, Subject, Summarised, View},
@@ -107,6 +109,9 @@ enum What {
         after_help = "Example: actinic restore monday.backup --gcs-folder new && actinic start --head --gcs-folder new"
     )]
     Restore(backup::Restore),
+    /// Prints the stored entities, messages and reminders of a service as lines of JSON, or copies them to another storage.
+    #[command(after_help = "Example: actinic store --storage folder:data get Cart ada")]
+    Store(store::StoreCommand),
     /// Shows the cluster that runs on this machine. Exits with 1 if no node runs or answers.
     Status {
         #[command(flatten)]
@@ -268,6 +273,7 @@ type Outcome = Fallible<()>;
 fn dispatch(what: What) -> Outcome {
     match what {
         What::Start(start) => start::begin(*start),
+        What::Store(command) => store::run(&command),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
         What::Stop { which, node: Some(node), .. } => kill("node", &node, &which),

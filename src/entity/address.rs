@@ -53,13 +53,13 @@ pub(crate) struct Address(ShortBytes);
 impl Address {
     /// Runs user code.
     pub(crate) fn of_key(class: &EntityType, key: &impl Serialize) -> Result<Self, TaskError> {
-        Self::new(class, |bytes| to_stored_key(key, bytes))
+        Self::new(class.name, |bytes| to_stored_key(key, bytes))
     }
 
     /// `append_key` appends the encoded key.
     #[inline]
-    fn new(
-        class: &EntityType,
+    pub(super) fn new(
+        class: &str,
         append_key: impl FnOnce(&mut Vec<u8>) -> Result<(), TaskError>,
     ) -> Result<Self, TaskError> {
         thread_local! {
@@ -68,14 +68,14 @@ impl Address {
         // Taken, since the encoding of a key can create another address.
         let mut bytes = BUFFER.try_with(Cell::take).unwrap_or_default();
         bytes.clear();
-        bytes.push(class.name.len() as u8);
-        bytes.extend_from_slice(class.name.as_bytes());
+        bytes.push(class.len() as u8);
+        bytes.extend_from_slice(class.as_bytes());
         bytes.extend_from_slice(&[0; 2]);
         let start = bytes.len();
         append_key(&mut bytes)?;
         let key_len = bytes.len() - start;
         if key_len > KEY_BYTES_MAX {
-            let what = format!("the encoded key of a {} has {key_len} bytes", class.name);
+            let what = format!("the encoded key of a {class} has {key_len} bytes");
             return Err(TaskErrorKind::LimitExceeded { what, limit: KEY_BYTES_MAX }.into());
         }
         bytes[start - 2..start].copy_from_slice(&(key_len as u16).to_be_bytes());
@@ -88,6 +88,21 @@ impl Address {
     #[inline]
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.into())
+    }
+
+    /// The address at the start of `bytes`, and the rest.
+    pub(super) fn split(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let class_end = 1 + usize::from(*bytes.first()?);
+        let key_len = u16::from_be_bytes(*bytes.get(class_end..)?.first_chunk()?);
+        let (own, rest) = bytes.split_at_checked(class_end + 2 + usize::from(key_len))?;
+        Some((Self::from_bytes(own), rest))
+    }
+
+    /// An address that leads a request to the ledger of a partition.
+    pub(super) fn within(partition: u16) -> Option<Self> {
+        let mut all =
+            (0..u16::MAX).filter_map(|key| Self::new("actinic.Ledger", |bytes| to_stored_key(&key, bytes)).ok());
+        all.find(|address| address.partition() == partition)
     }
 
     fn class_end(&self) -> usize {
@@ -271,7 +286,7 @@ impl EntityRef {
             bytes.extend_from_slice(key);
             Ok(())
         };
-        Ok(Self::new(class, Address::new(class, append_key)?).typed())
+        Ok(Self::new(class, Address::new(class.name, append_key)?).typed())
     }
 
     /// The entity of which `cell` is an activation.

@@ -8,7 +8,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::{EncodedArg, ReceivedTask},
-    error::{TaskError, TaskErrorKind},
+    error::{sentence, TaskError, TaskErrorKind},
     panics,
     runtime::{
         actor::{dropping_here, inflight::Inflight, ActorCell, AnyActor, Call, MethodInfo, Ran, StateLock},
@@ -547,7 +547,8 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         let committed = match body {
             Body::Now(Err(error)) if M::policy().max_attempts.is_some() && self.kind.is_of_outbox() => {
                 attempt.undo();
-                Err(self.failed(node, error))
+                // As a text, so that the error of an inner call counts as a failure of this message.
+                Err(self.failed(node, sentence(&*error).into()))
             }
             Body::Now(given) => {
                 let ended = self.ended(node, given);

@@ -39,9 +39,15 @@ pub(crate) const FORMAT_MARK: &[u8] = &[3];
 pub(crate) const FAILURES: &[u8] = &[4];
 pub(crate) const ANSWER: &[u8] = &[5];
 
+/// The value of [`FORMAT_MARK`] while the store is the target of a copy.
+pub(crate) const INCOMPLETE: &[u8] = b"incomplete";
+
 /// Refuses a store with rows of a newer format. It only reads.
 pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
     each_row(storage, 0, FORMAT_MARK.to_vec()..successor(FORMAT_MARK), |(_, mark)| {
+        if mark == INCOMPLETE {
+            return Err(StorageError::new(url, "a copy to it was interrupted; run that again"));
+        }
         FORMAT.check_mark(&mark).map_err(|error| StorageError::new(url, error))
     })
 }

@@ -205,7 +205,7 @@ impl EntitySystem {
         tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
     }
 
-    fn url(&self, node: &Engine) -> StorageUrl {
+    pub(super) fn url(&self, node: &Engine) -> StorageUrl {
         self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
     }
 

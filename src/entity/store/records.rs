@@ -1,0 +1,179 @@
+//! Stored rows as JSON, without the types of the program.
+
+use serde::{
+    de::{MapAccess, SeqAccess, Visitor},
+    Deserialize, Deserializer, Serialize,
+};
+use serde_json::Value;
+
+use crate::entity::{
+    address::Address,
+    ledger::core::FailureRecord,
+    wire::{from_stored, Action, Input, Message},
+};
+
+/// The rows of a durable entity. Bytes appear as arrays of numbers, and all keys of maps as texts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct StoredEntity {
+    /// Its `entity_name`.
+    pub class: String,
+    /// Its key.
+    pub key: Value,
+    /// The version of the class that has stored `state`.
+    pub version: u32,
+    /// Its state before `events`.
+    pub state: Value,
+    /// The events that a load replays.
+    pub events: Vec<StoredCall>,
+}
+
+/// An event, or the call of a message or reminder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct StoredCall {
+    /// The name of the method.
+    pub method: String,
+    /// An array, or null if the method has no parameters.
+    pub arguments: Value,
+}
+
+/// A message that has not taken effect, or has done so a moment ago.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct StoredMessage {
+    /// For [`retry_message`](crate::entity::retry_message) and [`drop_message`](crate::entity::drop_message).
+    pub id: String,
+    /// The class of its receiver.
+    pub class: String,
+    /// The key of its receiver.
+    pub key: Value,
+    /// `None` if it sets or cancels a reminder.
+    #[serde(flatten)]
+    pub call: Option<StoredCall>,
+    /// How often its method has failed.
+    pub failures: u32,
+    /// Whether it has no attempt left.
+    pub is_set_aside: bool,
+    /// The start of the last error.
+    pub error: Option<String>,
+}
+
+/// A reminder that has not fired, or repeats.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct StoredReminder {
+    /// The class of its entity.
+    pub class: String,
+    /// The key of its entity.
+    pub key: Value,
+    /// Its name.
+    pub name: String,
+    /// When it fires next, in milliseconds since 1970.
+    pub due_ms: u64,
+    /// `None` if it fires once.
+    pub period_ms: Option<u64>,
+    /// Its call.
+    #[serde(flatten)]
+    pub call: StoredCall,
+}
+
+impl StoredEntity {
+    pub(super) fn of(key: &[u8], snapshot: &[u8], events: &[Vec<u8>]) -> Option<Self> {
+        let ((address, _), (version, state)) = (Address::split(key)?, snapshot.split_first_chunk()?);
+        let events = events.iter().map(|event| StoredCall::of_event(event)).collect::<Option<_>>()?;
+        let (class, key) = (address.class_name().to_owned(), json(address.key())?);
+        Some(Self { class, key, version: u32::from_be_bytes(*version), state: json(state)?, events })
+    }
+}
+
+impl StoredCall {
+    fn of_event(event: &[u8]) -> Option<Self> {
+        let (len, rest) = event.get(size_of::<u32>()..)?.split_first()?;
+        let (method, arguments) = rest.split_at_checked((*len).into())?;
+        Some(Self { method: String::from_utf8_lossy(method).into_owned(), arguments: json(arguments)? })
+    }
+
+    fn of_action(action: Action) -> Option<Self> {
+        let Action::Call { method, input: Input::Stored(arguments), .. } = action else { return None };
+        Some(Self { method, arguments: json(&arguments)? })
+    }
+}
+
+impl StoredMessage {
+    pub(super) fn of(id: String, value: &[u8], failures: FailureRecord) -> Option<Self> {
+        let Message { to, action } = from_stored(value.get(size_of::<u16>()..)?).ok()?;
+        let FailureRecord { count, is_set_aside, error, .. } = failures;
+        let (class, key, call) = (to.class_name().to_owned(), json(to.key())?, StoredCall::of_action(action));
+        Some(Self { id, class, key, call, failures: count, is_set_aside, error: (count > 0).then_some(error) })
+    }
+}
+
+impl StoredReminder {
+    pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
+        let ((address, name), (due, rest)) = (Address::split(key)?, value.split_first_chunk()?);
+        let (period, message) = rest.split_first_chunk()?;
+        Some(Self {
+            class: address.class_name().to_owned(),
+            key: json(address.key())?,
+            name: String::from_utf8_lossy(name).into_owned(),
+            due_ms: u64::from_be_bytes(*due),
+            period_ms: Some(u64::from_be_bytes(*period)).filter(|period| *period > 0),
+            call: StoredCall::of_action(from_stored::<Message>(message).ok()?.action)?,
+        })
+    }
+}
+
+fn json(stored: &[u8]) -> Option<Value> {
+    from_stored(stored).map(|Json(value)| value).ok()
+}
+
+/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
+struct Json(Value);
+
+impl<'de> Deserialize<'de> for Json {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor).map(Self)
+    }
+}
+
+struct JsonVisitor;
+
+macro_rules! visit_plain {
+    ($($method:ident: $of:ty),+) => {
+        $(fn $method<E>(self, value: $of) -> Result<Value, E> {
+            Ok(value.into())
+        })+
+    };
+}
+
+impl<'de> Visitor<'de> for JsonVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("any value")
+    }
+
+    visit_plain!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str, visit_bytes: &[u8]);
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<Value, D::Error> {
+        inner.deserialize_any(self)
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<Value, D::Error> {
+        inner.deserialize_any(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).map(|item| item.map(|Json(item)| item)).collect()
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let named = |(Json(key), Json(value))| (key.as_str().map_or_else(|| key.to_string(), str::to_owned), value);
+        std::iter::from_fn(|| entries.next_entry().transpose()).map(|entry| entry.map(named)).collect()
+    }
+}
