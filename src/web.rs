@@ -66,7 +66,7 @@ use futures::future::{self, Either};
 pub use self::{
     extract::{Actor, Idempotent, Named, Of},
     requests::Requests,
-    streams::{events, values, websocket},
+    streams::{events, topic_events, values, websocket},
 };
 use crate::{
     runtime::cancel_on_drop::CancelOnDrop, runtime::services::Services, AskError, Data, ObjectRef, Runtime, TaskError,

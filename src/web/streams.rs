@@ -22,7 +22,7 @@ use futures::{
 use serde::Serialize;
 
 use super::Error;
-use crate::{runtime::services::Services, Data, ObjectRefStream, TaskError};
+use crate::{runtime::services::Services, topic::DurableTopic, Data, ObjectRefStream, Runtime, TaskError};
 
 /// The longest silence towards a client. A write shows whether it has left.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -59,23 +59,58 @@ fn text<T: Serialize>(item: Result<T, impl Into<Error>>) -> Result<String, Strin
 /// Responds with server-sent events: each value as JSON, and each error as an event of the type `failure` with the body of an [`Error`].
 /// The stream is dropped when the client leaves, or the runtime ends. The latter is a `failure`, too.
 ///
+/// An event of the type `end` follows the last value, except during a drain. A browser connects again unless it closes there:
+/// `source.addEventListener("end", () => source.close())`.
+///
 /// It takes a [`Subscription`](crate::topic::Subscription), the result of [`values`], or any other stream of results.
 pub fn events<T: Serialize, E: Into<Error>>(values: impl Stream<Item = Result<T, E>> + 'static) -> HttpResponse {
-    // `None` marks the proper end.
-    let texts = until_shutdown(values.map(|item| Some(text(item))).chain(stream::iter([None])));
-    let cut_off = Err(serde_json::json!({ "error": "the server has ended before the stream" }).to_string());
-    let events = stream::unfold(Box::pin(texts.chain(stream::iter([Some(cut_off)]))), |mut values| async move {
-        let event = match tokio::time::timeout(KEEP_ALIVE, values.next()).await {
-            Err(_) => ":\n\n".to_owned(),
-            Ok(text) => text??.map_or_else(
-                |error| format!("event: failure\ndata: {error}\n\n"),
-                |value| format!("data: {value}\n\n"),
-            ),
-        };
-        Some((Bytes::from(event), values))
+    numbered_events(None, values.map(|item| (None, item)))
+}
+
+/// Responds with the messages of a durable topic as [`events`], each with an id. A new client gets the messages from now on. One that
+/// connects again continues after its `Last-Event-ID`, also at another replica. A client can so request each stored message.
+///
+/// # Errors
+/// If the topic cannot be reached.
+pub async fn topic_events<T: Data>(request: &HttpRequest, topic: &DurableTopic<T>) -> Result<HttpResponse, Error> {
+    let seen = request.headers().get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
+    let first = seen.unwrap_or(u64::MAX).min(topic.end().await?);
+    let messages = stream::unfold(topic.replay(first)?, |mut messages| async move {
+        let item = messages.next().await?;
+        Some(((Some(messages.offset()), item), messages))
     });
+    Ok(numbered_events(Some(first), messages))
+}
+
+fn id_line(id: Option<u64>) -> String {
+    id.map(|id| format!("id: {id}\n")).unwrap_or_default()
+}
+
+/// `first` is the id from which a client continues that has received no event.
+fn numbered_events<T: Serialize, E: Into<Error>>(
+    first: Option<u64>,
+    values: impl Stream<Item = (Option<u64>, Result<T, E>)> + 'static,
+) -> HttpResponse {
+    const CUT_OFF: &str = "event: failure\ndata: {\"error\":\"the server has ended before the stream\"}\n\n";
+    let events = values.map(|(id, item)| match text(item) {
+        Ok(value) => format!("{}data: {value}\n\n", id_line(id)),
+        Err(error) => format!("{}event: failure\ndata: {error}\n\n", id_line(id)),
+    });
+    // A drain ends subscriptions, and their clients must connect again.
+    let end = stream::iter(["event: end\ndata\n\n".to_owned()])
+        .filter(|_| std::future::ready(!Runtime::current().is_ok_and(|rt| rt.is_draining() || rt.has_ended())));
+    // `None` marks the proper end.
+    let events = until_shutdown(events.chain(end).map(Some).chain(stream::iter([None])));
+    let events =
+        stream::unfold(Box::pin(events.chain(stream::iter([Some(CUT_OFF.to_owned())]))), |mut events| async move {
+            let event = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
+                Err(_) => ":\n\n".to_owned(),
+                Ok(event) => event??,
+            };
+            Some((Bytes::from(event), events))
+        });
     // The first comment tells the client that its subscription stands.
-    let body = stream::once(async { Bytes::from_static(b":\n\n") }).chain(events).map(Ok::<_, Infallible>);
+    let body = stream::iter([Bytes::from(format!("{}:\n\n", id_line(first)))]).chain(events).map(Ok::<_, Infallible>);
     let mut response = HttpResponse::Ok();
     response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));
     response.insert_header(header::ContentEncoding::Identity).streaming(body)
