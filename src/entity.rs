@@ -96,6 +96,8 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
+#[cfg(feature = "workflows")]
+pub(crate) use self::tenure::now_ms;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, stored, Input},

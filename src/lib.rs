@@ -116,6 +116,8 @@ pub mod topic;
 pub mod util;
 #[cfg(feature = "web")]
 pub mod web;
+#[cfg(feature = "workflows")]
+pub mod workflow;
 
 use actinic_actors::runtime::{blocking, context, wait};
 
@@ -331,7 +333,7 @@ pub mod __private {
             try_create, ActorClass, ActorHandle, Creation, Handle,
         },
         entity::{
-            class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity},
+            class::{EntityClass, EntityKey, EntitySettings, EntityType, RegisteredEntity, UsedClass},
             entity_of,
             policy::CallPolicy,
             Sender,

@@ -16,12 +16,14 @@ mod class;
 mod function;
 mod message;
 mod signature;
+mod workflow;
 
 /// Makes a function remote, or a type an actor class.
 #[proc_macro_attribute]
 pub fn remote(attributes: TokenStream, item: TokenStream) -> TokenStream {
     let arguments = parse_macro_input!(attributes as arguments::Arguments);
     let expanded = match parse_macro_input!(item as Item) {
+        Item::Fn(function) if arguments.find("workflow").is_some() => workflow::expand(&arguments, function),
         Item::Fn(function) => function::expand(&arguments, function),
         Item::Impl(class) => actor::expand(&arguments, class),
         Item::Struct(state) => {

@@ -84,6 +84,11 @@ pub struct RegisteredEntity(pub fn() -> &'static EntityType);
 
 inventory::collect!(RegisteredEntity);
 
+/// A built-in class that counts as one of the program, so that its stored messages are sent from the start.
+pub struct UsedClass(pub fn() -> &'static EntityType);
+
+inventory::collect!(UsedClass);
+
 type AnyState = Box<dyn Any>;
 type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
 type CreateCell = fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell;
@@ -222,7 +227,7 @@ impl EntityType {
         self.settings().durability.is_some()
     }
 
-    /// Whether it is the class of a topic.
+    /// Whether it is the class of a topic or a workflow.
     pub(super) fn is_built_in(&self) -> bool {
         self.module.starts_with("actinic::")
     }
@@ -457,7 +462,8 @@ fn all() -> impl Iterator<Item = &'static EntityType> {
 
 /// The classes that the program defines.
 pub(super) fn of_program() -> impl Iterator<Item = &'static EntityType> {
-    all().filter(|class| !class.is_built_in())
+    let is_used = |class: &EntityType| inventory::iter::<UsedClass>.into_iter().any(|used| used.0().name == class.name);
+    all().filter(move |class| !class.is_built_in() || is_used(class))
 }
 
 pub(super) fn named(name: &str) -> Option<&'static EntityType> {

@@ -36,7 +36,7 @@ pub(super) fn unix_ms(time: SystemTime) -> UnixMs {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-pub(super) fn now_ms() -> UnixMs {
+pub(crate) fn now_ms() -> UnixMs {
     unix_ms(SystemTime::now())
 }
 

@@ -26,7 +26,7 @@ const API: [&[&str]; 14] = [
     &["bin", "web", "collective", "metrics"],
     &["builder"],
     &["dashboard"],
-    &["cluster", "topic"],
+    &["cluster", "topic", "workflow"],
     &["state", "entity", "message"],
     &["storage"],
     &["util", "options"],

@@ -46,6 +46,9 @@ mod durable_state {}
 #[doc = include_str!("../../../docs/guide/messages.md")]
 mod messages {}
 
+#[doc = include_str!("../../../docs/guide/outside-calls.md")]
+mod outside_calls {}
+
 #[doc = include_str!("../../../docs/guide/topics.md")]
 mod topics {}
 

@@ -1,0 +1,48 @@
+//! `#[remote(workflow)]` on a function.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote};
+use syn::{Error, ItemFn, Result, ReturnType};
+
+use crate::{arguments::Arguments, signature};
+
+pub(crate) fn expand(arguments: &Arguments, function: ItemFn) -> Result<TokenStream> {
+    let ItemFn { attrs, vis, mut sig, block } = function;
+    arguments.without_num_returns()?;
+    arguments.calls(&["workflow", "name"])?;
+    signature::check(&sig)?;
+    let output = match &sig.output {
+        ReturnType::Type(_, of) if sig.asyncness.is_some() => signature::inside_result(of),
+        _ => None,
+    };
+    let params = signature::params(&sig).unwrap_or_default();
+    let ([_, input], Some(output)) = (&params[..], output) else {
+        return Err(Error::new_spanned(
+            sig,
+            "a workflow is `async fn name(mut steps: Steps, input: I) -> Result<T, E>`",
+        ));
+    };
+    let (input, name) = (&input.of, std::mem::replace(&mut sig.ident, format_ident!("__body")));
+    let stored_name = arguments.text("name")?.unwrap_or_else(|| name.to_string());
+    let (docs, others): (Vec<_>, Vec<_>) = attrs.into_iter().partition(|attr| attr.path().is_ident("doc"));
+    Ok(quote! {
+        #(#docs)*
+        #[allow(dead_code)]
+        #vis fn #name(id_: impl ::std::convert::Into<::std::string::String>) -> ::actinic::workflow::Run<#input, #output> {
+            ::actinic::workflow::Run::__new(#stored_name, id_.into())
+        }
+
+        const _: () = {
+            #(#others)*
+            #sig #block
+
+            ::actinic::__private::inventory::submit! { ::actinic::workflow::Definition::CLASS }
+            ::actinic::__private::inventory::submit! {
+                ::actinic::workflow::Definition {
+                    name: #stored_name,
+                    start: |__steps, __input| ::actinic::workflow::Definition::call(__body, __steps, __input),
+                }
+            }
+        };
+    })
+}

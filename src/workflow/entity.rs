@@ -1,0 +1,155 @@
+//! The entity behind a run. Each pass of its function is a message to itself, so it is stored with the outcome of the last step.
+
+use std::{
+    fmt::Display,
+    future::{poll_fn, Future},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    core::History,
+    steps::{Pass, Pause, Steps, STEPS_MAX},
+    Status,
+};
+use crate::{
+    entity::{
+        call_id,
+        class::{EntityClass, UsedClass},
+        delete_state, from_stored, now_ms, stored,
+    },
+    remote, Data, Entity, Handle, TaskError, TaskErrorKind,
+};
+
+/// The name of the one reminder of a run.
+const WAKE: &str = "wake";
+
+type Started = Result<BoxFuture<'static, Result<Bytes, String>>, TaskError>;
+
+/// A workflow of this program, collected at link time.
+pub struct Definition {
+    /// Its name in the storage.
+    pub name: &'static str,
+    /// Calls its function with the stored input.
+    pub start: fn(Steps, &[u8]) -> Started,
+}
+
+inventory::collect!(Definition);
+
+impl Definition {
+    /// The class of all runs.
+    pub const CLASS: UsedClass = UsedClass(RunEntity::entity_type);
+
+    /// Calls `function`, and encodes its result.
+    ///
+    /// # Errors
+    /// If the input does not fit.
+    pub fn call<I: Data, T: Data, E: Display, F>(function: fn(Steps, I) -> F, steps: Steps, input: &[u8]) -> Started
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let future = function(steps, from_stored(input)?);
+        Ok(Box::pin(async move {
+            stored(&future.await.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+        }))
+    }
+
+    pub(super) fn named(name: &str) -> Result<&'static Self, TaskError> {
+        let mut found = inventory::iter::<Self>.into_iter().filter(|definition| definition.name == name);
+        let reason = match (found.next(), found.next()) {
+            (Some(only), None) => return Ok(only),
+            (None, _) => "this build has no such workflow; keep its stored name with `name = \"..\"`",
+            _ => "two workflows have this name; set `name = \"..\"` on one",
+        };
+        Err(TaskErrorKind::codec(name, reason.to_owned()))
+    }
+}
+
+#[remote(durable, entity_name = "actinic.Run", idle_timeout = Duration::from_secs(10))]
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct RunEntity {
+    workflow: String,
+    seed: String,
+    input: Bytes,
+    status: Status<Bytes>,
+    history: History,
+}
+
+fn myself() -> RunEntityHandle {
+    RunEntityHandle::current().expect("invariant: only the runtime calls the methods of a run")
+}
+
+#[remote]
+impl RunEntity {
+    fn new(key: (String, String)) -> Self {
+        Self { workflow: key.0, ..Self::default() }
+    }
+
+    /// The seed is stored before the first step, since another start can overtake one that has failed.
+    fn start(&mut self, input: Bytes) {
+        if self.status == Status::NotStarted {
+            (self.seed, self.input) = (call_id().unwrap_or_default(), input);
+            self.status = Status::Running { step: String::new(), error: None };
+            myself().tell().advance();
+        }
+    }
+
+    fn signal(&mut self, name: String, value: Bytes) -> Result<(), String> {
+        if self.history.signal_count() >= STEPS_MAX {
+            return Err(format!("the signal `{name}` is dropped, since the run has {STEPS_MAX} that it has not taken"));
+        }
+        if matches!(self.status, Status::NotStarted | Status::Running { .. }) {
+            self.history.on_signal(name, value);
+            myself().tell().advance();
+        }
+        Ok(())
+    }
+
+    async fn advance(&mut self) {
+        if !matches!(self.status, Status::Running { .. }) {
+            // A pass that was under way at a delete must not store an empty state.
+            if self.status == Status::NotStarted && self.history.signal_count() == 0 {
+                delete_state();
+            }
+            return;
+        }
+        let pass = Arc::new(Mutex::new(Pass { history: std::mem::take(&mut self.history), pause: None }));
+        let steps = Steps::new(pass.clone(), self.seed.clone());
+        let started = Definition::named(&self.workflow).and_then(|definition| (definition.start)(steps, &self.input));
+        // A panic keeps the message for a mended build.
+        let mut function = started.unwrap_or_else(|error| panic!("{error}"));
+        let ended = poll_fn(|cx| match function.as_mut().poll(cx) {
+            Poll::Ready(result) => Poll::Ready(Ok(result)),
+            Poll::Pending => pass.lock().pause.take().map_or(Poll::Pending, |pause| Poll::Ready(Err(pause))),
+        });
+        match ended.await {
+            Ok(result) => {
+                (self.status, self.input) = (result.map_or_else(Status::Failed, Status::Done), Bytes::new());
+                myself().cancel_reminder(WAKE);
+            }
+            Err(Pause { step, error, until }) => {
+                (self.status, self.history) =
+                    (Status::Running { step, error }, std::mem::take(&mut pass.lock().history));
+                match until.saturating_sub(now_ms()) {
+                    0 => myself().tell().advance(),
+                    delay => myself().remind(WAKE, Duration::from_millis(delay)).advance(),
+                };
+            }
+        }
+    }
+
+    fn status(&self) -> Status<Bytes> {
+        self.status.clone()
+    }
+
+    fn delete(&mut self) {
+        myself().cancel_reminder(WAKE);
+        delete_state();
+    }
+}

@@ -1,0 +1,170 @@
+//! `Steps`: one pass of a workflow's function over its history. It ends at the first step that has no stored outcome.
+
+use std::{collections::BTreeMap, fmt::Display, future::Future, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::core::{History, Next, Outcome, UnixMs};
+use crate::{
+    entity::{from_stored, identity::hash, now_ms, policy::CallPolicy, stored},
+    Data,
+};
+
+/// Each step stores and replays the whole history.
+pub(super) const STEPS_MAX: usize = 1_000;
+
+/// A step has no attempt left, a signal does not fit its type, or the run has over 1,000 steps.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("step `{step}`: {message}")]
+#[non_exhaustive]
+pub struct StepError {
+    /// The name of the step.
+    pub step: String,
+    /// The text of its last error.
+    pub message: String,
+}
+
+impl StepError {
+    fn new(step: &str, message: impl Display) -> Self {
+        Self { step: step.to_owned(), message: message.to_string() }
+    }
+}
+
+/// Where a pass has ended.
+pub(super) struct Pause {
+    pub(super) step: String,
+    pub(super) error: Option<String>,
+    pub(super) until: UnixMs,
+}
+
+pub(super) struct Pass {
+    pub(super) history: History,
+    pub(super) pause: Option<Pause>,
+}
+
+/// The first parameter of a workflow. A step is known by its name, which a loop can repeat.
+pub struct Steps {
+    pass: Arc<Mutex<Pass>>,
+    /// Differs between all runs.
+    seed: String,
+    /// How often each name was used in this pass.
+    uses: BTreeMap<String, usize>,
+    count: usize,
+    policy: CallPolicy,
+    time_limit: Duration,
+}
+
+impl Steps {
+    pub(super) fn new(pass: Arc<Mutex<Pass>>, seed: String) -> Self {
+        Self {
+            pass,
+            seed,
+            uses: BTreeMap::new(),
+            count: 0,
+            policy: CallPolicy::default(),
+            time_limit: Duration::from_secs(60),
+        }
+    }
+
+    /// The attempts of each later step, and the pause after its first failure, which doubles ten times at most.
+    /// The defaults are 20 and 50 ms, which gives about eight minutes.
+    pub fn retries(&mut self, max_attempts: u32, backoff: Duration) -> &mut Self {
+        self.policy = self.policy.max_attempts(max_attempts).backoff(backoff);
+        self
+    }
+
+    /// The time after which an attempt of a later step counts as failed. The default is a minute.
+    pub fn time_limit(&mut self, limit: Duration) -> &mut Self {
+        self.time_limit = limit;
+        self
+    }
+
+    /// Runs `attempt` until it returns `Ok`, and stores that value. For a refusal that needs no retry, return `Ok(Err(..))`.
+    ///
+    /// A crash can repeat an attempt. So `attempt` gets an idempotency key, which is the same each time. Its messages to entities are
+    /// stored together with its outcome, also if that is an `Err`.
+    ///
+    /// # Errors
+    /// See [`StepError`].
+    ///
+    /// # Panics
+    /// If the stored value does not fit `T`. After any panic, a run stays at its step, and a mended build continues it.
+    pub async fn run<T: Data, E: Display, F: Future<Output = Result<T, E>>>(
+        &mut self,
+        name: &str,
+        attempt: impl FnOnce(String) -> F,
+    ) -> Result<T, StepError> {
+        let step = self.step("run", name)?;
+        let next = self.pass.lock().history.next(&step, now_ms());
+        let until = match next {
+            Next::Return(Err(error)) => return Err(StepError::new(name, error)),
+            // An error would let the function undo a step that has succeeded.
+            Next::Return(Ok(value)) => {
+                return Ok(
+                    from_stored(&value.unwrap_or_default()).unwrap_or_else(|error| panic!("step `{name}`: {error}"))
+                )
+            }
+            Next::WaitUntil(until) => until,
+            Next::Attempt => {
+                let key = format!("{:032x}", hash(&[self.seed.as_bytes(), step.as_bytes()]));
+                let (outcome, policy) = match tokio::time::timeout(self.time_limit, attempt(key)).await {
+                    // It has had its effect, so a value that cannot be stored causes no retry.
+                    Ok(Ok(value)) => {
+                        (stored(&value).map(Some).map_err(|error| error.to_string()), self.policy.max_attempts(1))
+                    }
+                    Ok(Err(error)) => (Err(error.to_string()), self.policy),
+                    Err(_) => (Err(format!("it has not ended within {:?}", self.time_limit)), self.policy),
+                };
+                self.pass.lock().history.on_attempt(&step, outcome, policy, now_ms())
+            }
+        };
+        self.pause(name, &step, until).await
+    }
+
+    /// Continues after `duration`, also if the service restarts meanwhile.
+    ///
+    /// # Errors
+    /// If the run has too many steps.
+    pub async fn sleep(&mut self, name: &str, duration: Duration) -> Result<(), StepError> {
+        let step = self.step("sleep", name)?;
+        decoded::<()>(name, self.wait(name, &step, None, duration).await).map(drop)
+    }
+
+    /// The next value of [`Run::signal`](super::Run::signal) with this name, or `None` after `timeout`.
+    ///
+    /// # Errors
+    /// If the value does not fit `T`, or the run has too many steps.
+    pub async fn signal<T: Data>(&mut self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
+        let step = self.step("signal", name)?;
+        decoded(name, self.wait(name, &step, Some(name), timeout).await)
+    }
+
+    /// The key of the next step in the history.
+    fn step(&mut self, kind: &str, name: &str) -> Result<String, StepError> {
+        let uses = self.uses.entry(format!("{kind} {name}")).or_default();
+        (*uses, self.count) = (*uses + 1, self.count + 1);
+        let too_many = || StepError::new(name, format!("a run has at most {STEPS_MAX} steps; continue in a new one"));
+        (self.count <= STEPS_MAX).then(|| format!("{kind} {name} {uses}")).ok_or_else(too_many)
+    }
+
+    async fn wait(&self, name: &str, step: &str, signal: Option<&str>, timeout: Duration) -> Outcome {
+        let waited = self.pass.lock().history.wait(step, signal, timeout, now_ms());
+        match waited {
+            Ok(outcome) => outcome,
+            Err(until) => self.pause(name, step, until).await,
+        }
+    }
+
+    /// Ends the pass: the entity drops the function at this `await`.
+    fn pause<T>(&self, name: &str, step: &str, until: UnixMs) -> std::future::Pending<T> {
+        let mut pass = self.pass.lock();
+        pass.pause = Some(Pause { step: name.to_owned(), error: pass.history.error_of(step), until });
+        std::future::pending()
+    }
+}
+
+fn decoded<T: Data>(name: &str, outcome: Outcome) -> Result<Option<T>, StepError> {
+    let value: Option<Bytes> = outcome.map_err(|error| StepError::new(name, error))?;
+    value.map(|value| from_stored(&value)).transpose().map_err(|error| StepError::new(name, error))
+}
