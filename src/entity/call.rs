@@ -502,7 +502,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             (Ok(()), Ended::Encoded(answer)) if cell.kind.received.is_none() => {
                 let forms =
                     answer.map(|results| results.into_iter().map(|result| WireForm::Inline(result.0)).collect());
-                cell.end(node, forms.and_then(|forms| cell.out.fill_encoded(forms)));
+                cell.finish_encoded(node, forms);
             }
             (Ok(()), Ended::Encoded(answer)) => {
                 let result = answer.as_ref().map(drop).map_err(Clone::clone);

@@ -433,6 +433,11 @@ impl<K: Invoke> TaskCell<K> {
         self.close(node);
     }
 
+    /// Ends a call that has run in this process with its encoded results.
+    pub(crate) fn finish_encoded(self: &Arc<Self>, node: &Arc<Engine>, results: Result<Vec<WireForm>, TaskError>) {
+        self.end(node, results.and_then(|results| self.out.fill_encoded(results)));
+    }
+
     /// Whether the call runs again after `error`.
     ///
     /// # Errors
