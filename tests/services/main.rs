@@ -34,6 +34,7 @@ mod model;
 #[allow(dead_code, unused_imports)]
 #[path = "../cluster/hosts/network.rs"]
 mod network;
+mod outside_calls;
 mod passivations;
 #[cfg(feature = "postgres")]
 #[path = "../support/postgres.rs"]
@@ -44,6 +45,7 @@ mod reminders;
 mod shapes;
 #[path = "../support/skips.rs"]
 mod skips;
+mod stored_state;
 mod stores;
 mod topics;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]
@@ -54,6 +56,8 @@ mod upgrades;
 mod values;
 #[cfg(feature = "web")]
 mod web;
+#[cfg(feature = "workflows")]
+mod workflows;
 
 use processes::wait_until;
 

@@ -9,8 +9,8 @@ use std::{
 
 use actinic::{
     prelude::*,
-    topic::Topic,
-    web::{self, Actor, Named, Of, Requests},
+    topic::{DurableTopic, Topic},
+    web::{self, Actor, Idempotent, Named, Of, Requests},
 };
 use actix_web::{
     body::BoxBody,
@@ -123,6 +123,13 @@ fn routes(config: &mut actix_web::web::ServiceConfig) {
         )
         .route("/accounts/{id}", get().to(|account: Of<AccountHandle>| web::json(account.deposit(1))))
         .route("/endless", get().to(|notes: Data<NotesHandle>| web::json(endless.remote(NotesHandle::clone(&notes)))))
+        .route("/once/{id}", get().to(|account: Idempotent<AccountHandle>| web::json(account.deposit(1))))
+        .route(
+            "/news",
+            get().to(|request: HttpRequest| async move {
+                web::topic_events(&request, &DurableTopic::<u32>::new("news")).await
+            }),
+        )
         .route("/retries", get().to(retries))
         .route("/joins", get().to(joins))
         .route("/stalls", get().to(stalls))
@@ -195,6 +202,26 @@ both! {
         assert_eq!(service.get("/desks/front/2"), (200, "1".to_owned()));
         assert_eq!(service.get("/desks/front/0"), (422, r#"{"error":"too small"}"#.to_owned()));
         assert_eq!(service.get("/desks/front/13"), (500, r#"{"error":"internal error"}"#.to_owned()));
+    }
+
+    fn a_repeated_idempotency_key_gets_the_first_answer(rt: Runtime) {
+        let service = Service::start(&rt);
+        let send = |key| service.send("/once/7", &format!("Idempotency-Key: {key}\r\n"));
+        assert_eq!(["a"; 4].map(send).map(|sent| response(sent).2), ["1001"; 4]);
+        assert_eq!([response(send("b")).2, service.get("/once/7").1, response(send("a")).2], ["1002", "1003", "1001"]);
+        assert_eq!(response(send("")).0, 400);
+    }
+
+    fn a_client_of_a_topic_continues_after_its_last_event(rt: Runtime) {
+        let (service, topic) = (Service::start(&rt), DurableTopic::<u32>::new("news"));
+        let read = |headers, count| {
+            let lines = BufReader::new(service.send("/news", headers)).lines().map(Result::unwrap);
+            lines.filter(|line| line.starts_with("id: ") || line.starts_with("data: ")).take(count).collect::<Vec<_>>()
+        };
+        rt.get(topic.publish(10)).unwrap();
+        assert_eq!(read("", 1), ["id: 1"]);
+        rt.get([20, 30].map(|number| topic.publish(number))).unwrap();
+        assert_eq!(read("Last-Event-ID: 1\r\n", 5), ["id: 1", "id: 2", "data: 20", "id: 3", "data: 30"]);
     }
 
     fn a_name_in_a_path_is_decoded_once(rt: Runtime) {
@@ -281,6 +308,7 @@ both! {
     fn streams_reach_the_client_as_events_and_over_a_websocket(rt: Runtime) {
         let service = Service::start(&rt);
         let events = service.get("/count").1;
+        assert!(events.contains("event: end\n"), "{events}");
         assert_eq!(events.lines().filter_map(|line| line.strip_prefix("data: ")).collect::<Vec<_>>(), ["1", "2", "3"]);
         let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
         let mut socket = BufReader::new(service.send("/chat", upgrade));

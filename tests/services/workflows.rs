@@ -1,0 +1,113 @@
+//! Durable steps, with a file as the outside world.
+
+use std::path::{Path, PathBuf};
+
+use actinic::{
+    entity::Store,
+    prelude::*,
+    workflow::{Status, StepError, Steps},
+};
+use futures::executor::block_on;
+
+use crate::{append, both, in_folder, lines, wait_until};
+
+/// Notes a request, and refuses it so many times.
+async fn post(log: &Path, what: &str, key: String, refusals: usize) -> Result<String, String> {
+    append(log, &format!("{what} {key}"));
+    let attempts = lines(log).iter().filter(|line| line.ends_with(&key)).count();
+    (attempts > refusals).then(|| what.to_owned()).ok_or("busy".to_owned())
+}
+
+#[remote(workflow)]
+async fn order(mut steps: Steps, (log, patience, refusals): (PathBuf, Duration, usize)) -> Result<String, StepError> {
+    steps.retries(3, Duration::from_millis(1)).run("charge", |key| post(&log, "charge", key, refusals)).await?;
+    match steps.signal::<String>("address", patience).await? {
+        Some(address) => steps.run("ship", |key| post(&log, &address, key, 0)).await,
+        None => steps.run("refund", |key| post(&log, "refund", key, 0)).await,
+    }
+}
+
+/// Each of its payments kills its process once, after the request.
+#[remote(workflow)]
+async fn instalments(mut steps: Steps, log: PathBuf) -> Result<(), StepError> {
+    for _ in 0..2 {
+        let pay = |key| async {
+            post(&log, "pay", key, 1).await.inspect_err(|_| crate::processes::signal("-KILL", std::process::id()))
+        };
+        steps.run("pay", pay).await?;
+        steps.sleep("month", Duration::from_millis(10)).await?;
+    }
+    Ok(())
+}
+
+#[remote(workflow)]
+async fn endless(mut steps: Steps, hangs: bool) -> Result<(), StepError> {
+    steps.retries(2, Duration::ZERO).time_limit(Duration::from_millis(10));
+    loop {
+        match hangs {
+            true => steps.run("hang", |_| std::future::pending::<Result<(), String>>()).await?,
+            false => steps.sleep("turn", Duration::ZERO).await?,
+        }
+    }
+}
+
+/// For each key in a row: the request, and how often it was made.
+fn requests(log: &Path) -> Vec<String> {
+    lines(log)
+        .chunk_by(String::eq)
+        .map(|same| format!("{} {}", same[0].split(' ').next().unwrap(), same.len()))
+        .collect()
+}
+
+both! {
+    fn a_run_ships_refunds_or_fails(rt: Runtime) {
+        let folder = tempfile::tempdir().unwrap();
+        let log = |id: &str| folder.path().join(id);
+        rt.get(order("ships").signal("address", "harbour".to_owned())).unwrap();
+        for (id, patience, refusals) in [("ships", Duration::MAX, 2), ("refunds", Duration::from_millis(20), 0), ("fails", Duration::MAX, 3)] {
+            rt.get([(); 2].map(|()| order(id).start((log(id), patience, refusals)))).unwrap();
+        }
+        assert_eq!(["ships", "refunds"].map(|id| block_on(order(id).result()).unwrap()), ["harbour", "refund"]);
+        assert!(block_on(order("fails").result()).unwrap_err().to_string().contains("step `charge`: busy"));
+        assert_eq!(["ships", "refunds", "fails"].map(|id| requests(&log(id)).join(", ")), ["charge 3, harbour 1", "charge 1, refund 1", "charge 3"]);
+        let store = Store::of(&rt).unwrap();
+        rt.get(["ships", "refunds", "fails"].map(|id| order(id).delete())).unwrap();
+        wait_until("nothing is left", || store.entities(None).count() + store.reminders().count() == 0);
+        order("fails").start((log("fails"), Duration::ZERO, 0));
+        block_on(order("fails").result()).unwrap();
+        assert_eq!(requests(&log("fails")), ["charge 3", "charge 1", "refund 1"]);
+    }
+}
+
+#[test]
+fn a_run_waits_through_a_drain_and_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let (rt, log) = (in_folder(folder.path()), folder.path().join("log"));
+    order("a").start((log.clone(), Duration::MAX, 0));
+    wait_until("it waits", || {
+        block_on(order("a").status()) == Ok(Status::Running { step: "address".to_owned(), error: None })
+    });
+    assert!(rt.drain(crate::processes::PATIENCE));
+    let _rt = in_folder(folder.path());
+    order("a").signal("address", "harbour".to_owned());
+    assert_eq!(block_on(order("a").result()).unwrap(), "harbour");
+    assert_eq!(requests(&log), ["charge 1", "harbour 1"]);
+}
+
+#[test]
+fn a_step_keeps_its_key_when_its_process_is_killed() {
+    let (cluster, log) = (actinic::cluster::Cluster::local(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let _rt = crate::on_cluster(&cluster);
+    instalments("a").start(log.path().to_owned());
+    block_on(instalments("a").result()).unwrap();
+    assert_eq!(requests(log.path()), ["pay 2"; 2]);
+}
+
+#[test]
+fn steps_are_limited_in_time_and_number() {
+    let _rt = crate::embedded();
+    for (hangs, expected) in [(true, "not ended within 10ms"), (false, "at most 1000 steps")] {
+        endless(expected).start(hangs);
+        assert!(block_on(endless(expected).result()).unwrap_err().to_string().contains(expected));
+    }
+}
