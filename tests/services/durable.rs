@@ -216,7 +216,8 @@ both! {
 
     fn a_replayed_event_sends_no_message_again(rt: Runtime) {
         for _ in 0..5 {
-            rt.get((Account::of(1).transfer(2, 10), Account::of(1).stop())).unwrap();
+            rt.get(Account::of(1).transfer(2, 10)).unwrap();
+            rt.get(Account::of(1).transfer_and_panic(2)).unwrap_err();
         }
         rt.get(Account::of(1).transfer(2, 1)).unwrap();
         wait_until("the last one arrives", || balance(2) % 10 == 1);

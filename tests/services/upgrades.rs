@@ -243,13 +243,13 @@ fn a_changed_kind_of_class_or_method_loses_nothing() {
     let rt = on_cluster(&cluster);
     (1..=3).for_each(|sum| assert_eq!(WithEvents::of(0).add().get(), Ok(sum)));
     let newer = NewerBuild::start(&cluster, "1");
-    assert!(WithEvents::of(0).add().get().unwrap_err().to_string().contains("cannot apply a stored event"));
+    assert_eq!(WithEvents::of(0).add().get(), Ok(4));
     for sum in 1..=5 {
         let calls = (0..500).map(|key| (Volatile::of(key).add(), Account::of(key).deposit(1)).0);
         assert_eq!(rt.get(calls.collect::<Vec<_>>()).unwrap(), [sum; 500]);
     }
     newer.drain();
-    assert_eq!(WithEvents::of(0).add().get(), Ok(4));
+    assert_eq!(WithEvents::of(0).add().get(), Ok(5));
 }
 
 /// Without its file it cannot be decoded, like an argument from another build.
