@@ -81,6 +81,7 @@ pub(crate) mod policy;
 mod probe;
 mod remote_call;
 pub(crate) mod rows;
+mod schema;
 mod short_bytes;
 mod store;
 pub(crate) mod system;

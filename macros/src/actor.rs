@@ -28,6 +28,8 @@ struct RemoteMethod {
     max_task_retries: Option<syn::Expr>,
     /// The calls that set its `CallPolicy`.
     policy: TokenStream,
+    /// The body of an event without white space, which differs between compilers.
+    event_code: String,
 }
 
 struct Constructor {
@@ -284,6 +286,10 @@ fn method(function: &ImplItemFn, class: &Type, group: Option<String>, arguments:
         has_reply: reply.is_some(),
         max_task_retries: arguments.value("max_task_retries").cloned(),
         policy: arguments.calls_of(arguments::OF_DURABLE_METHODS),
+        event_code: arguments
+            .find("event")
+            .map(|_| function.block.to_token_stream().to_string().split_whitespace().collect())
+            .unwrap_or_default(),
     })
 }
 
@@ -638,7 +644,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
         let message = "a method of an entity cannot stream: return a Vec, or publish to a Topic";
         quote_spanned!(name.span()=> #(#conditions)* const _: () = ::std::assert!(!<#handle>::__IS_ENTITY, #message);)
     });
-    let retries = retries(&handle, method);
+    let (retries, source) = (retries(&handle, method), source(method));
     let clause = returned.data_clause(params);
     let (entry, refs) = (entry_name(of, method), returned.refs());
     let checked = quote_spanned!(name.span()=> ::actinic::__private::RemoteMethod::of::<#marker>());
@@ -669,6 +675,7 @@ fn marker(of: &Class, method: &RemoteMethod) -> TokenStream {
 
             const IS_OF_ENTITY: bool = <#handle>::__IS_ENTITY;
             const IS_EVENT: bool = #is_event;
+            const SOURCE: (&'static str, u64) = #source;
             const IS_INLINE: bool = #is_inline;
             const HAS_REPLY: bool = #has_reply;
             const IS_FALLIBLE: bool = #is_fallible;
@@ -715,4 +722,13 @@ fn retries(handle: &TokenStream, method: &RemoteMethod) -> TokenStream {
         }
     });
     quote!(#retries #policy)
+}
+
+/// The value of `Method::SOURCE`. The hash is FNV-1a.
+fn source(method: &RemoteMethod) -> TokenStream {
+    let names: Vec<String> =
+        method.params.iter().map(|param| param.name.to_string().trim_start_matches('_').to_owned()).collect();
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let (names, hash) = (names.join(" "), method.event_code.bytes().fold(0xcbf2_9ce4_8422_2325, step));
+    quote!((#names, #hash))
 }

@@ -52,6 +52,8 @@ pub trait Method: Send + Sync + 'static {
     const IS_OF_ENTITY: bool = false;
     /// Whether its calls are the events of a durable entity (option `event`).
     const IS_EVENT: bool = false;
+    /// The names of its parameters with spaces between them, and a hash of its body if it is an event.
+    const SOURCE: (&'static str, u64) = ("", 0);
     /// Whether it runs on the caller's thread if the actor is idle (option `inline`).
     const IS_INLINE: bool = false;
     /// Whether it answers by a [`Reply`](crate::Reply).

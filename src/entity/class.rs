@@ -34,6 +34,10 @@ use super::{
     ledger::core::Lane,
     member::Member,
     policy::CallPolicy,
+    schema::{
+        core::{ClassSchema, MethodSchema},
+        fields_of,
+    },
     upcast::Upcast,
     wire::{from_stored, stored_record, to_stored, Delivery, Input},
     Sender, Stored,
@@ -99,6 +103,7 @@ pub(crate) struct Durability {
     pub(super) version: u32,
     pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
     load: fn(&[u8]) -> Result<AnyState, TaskError>,
+    fields: fn() -> &'static [&'static str],
     upcast: Option<UpcastState>,
     upcast_event: Option<UpcastEvent>,
 }
@@ -134,6 +139,7 @@ impl EntitySettings {
             version: 1,
             save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
             load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
+            fields: fields_of::<A>,
             upcast: None,
             upcast_event: None,
         };
@@ -235,6 +241,22 @@ impl EntityType {
     /// Zero if the class is not durable.
     pub(super) fn version(&self) -> u32 {
         self.settings().durability.as_ref().map_or(0, |durability| durability.version)
+    }
+
+    /// `None` if it is not durable. Runs user code.
+    pub(super) fn schema(&self) -> Option<ClassSchema> {
+        let fields = (self.settings().durability.as_ref()?.fields)().iter().copied().map(str::to_owned).collect();
+        let methods = (self.methods)().by_name.iter().filter_map(|(name, method)| {
+            let EntityMethod { is_event, source: (params, code), .. } = method.entity?;
+            Some((
+                (*name).to_owned(),
+                MethodSchema {
+                    params: params.split_whitespace().map(str::to_owned).collect(),
+                    event_code: is_event.then_some(code),
+                },
+            ))
+        });
+        Some(ClassSchema { version: self.version(), fields, methods: methods.collect() })
     }
 
     /// A hash of its name, its version and the names of its methods.
@@ -424,6 +446,7 @@ pub(crate) struct EntityMethod {
     /// Runs the method with stored arguments, and discards the result.
     replay: fn(&mut dyn Any, &[u8]) -> Result<(), TaskError>,
     is_event: bool,
+    source: (&'static str, u64),
     policy: fn() -> CallPolicy,
 }
 
@@ -448,7 +471,15 @@ impl EntityMethod {
         } else {
             Some(DirectMethod { name: own_name(M::INFO), deliver: call::deliver_direct::<M>, park: direct::park::<M> })
         };
-        Self { deliver: call::deliver::<M>, direct, info: M::INFO, replay, is_event: M::IS_EVENT, policy: M::policy }
+        Self {
+            deliver: call::deliver::<M>,
+            direct,
+            info: M::INFO,
+            replay,
+            is_event: M::IS_EVENT,
+            source: M::SOURCE,
+            policy: M::policy,
+        }
     }
 }
 

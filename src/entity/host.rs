@@ -43,6 +43,7 @@ use super::{
     ledger::core::{Failure, Receipt, Seen},
     passivation::core::{Cause, PassivationCore},
     rows::PARTITIONS,
+    schema,
     tenure::{warn, Tenure, Transaction, EARLY},
     wire::{Action, Delivery, Message, OnOutcome, Outcome, WATCH},
 };
@@ -548,7 +549,13 @@ impl Host {
             ));
         }
         super::rows::check_format(&*storage, &store.url)?;
+        if !self.is_on_cluster() {
+            schema::check(&storage, &store.url, false)?;
+        }
         for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
+            if *partition == 0 {
+                schema::record(&*storage, &store.url, epoch)?;
+            }
             let tenure = Tenure::load(&storage, *partition, epoch)?;
             *self.partitions[usize::from(*partition)].tenure.write() = Some(tenure);
         }

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     error::{Error, Result},
     runtime::services::Services,
-    storage::{Role, StorageUrl},
+    storage::{Role, Storage, StorageUrl},
     ObjectRef,
 };
 
@@ -94,7 +94,9 @@ impl Keeper {
 
     /// Checks that the storage can be opened, and that the running jobs of the namespace belong to the same application.
     pub(super) fn check(node: &Arc<Engine>, url: &StorageUrl) -> Result<()> {
-        super::rows::check_format(&*url.open(node, Role::Driver)?, url)?;
+        let storage: Arc<dyn Storage> = url.open(node, Role::Driver)?.into();
+        super::rows::check_format(&*storage, url)?;
+        super::schema::check(&storage, url, Self::successor(node).is_some())?;
         let classes = class_names();
         for member in directory::read(node)?.members.iter().filter(|member| !member.is_leaving) {
             let difference = if member.storage != url.to_string() {

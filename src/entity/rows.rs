@@ -12,8 +12,9 @@
 //! | `3`, in partition 0 | the version of these formats in decimal digits; missing in version 1 |
 //! | `4` number | the failures of an entry of the outbox |
 //! | `5` day id | the answer of an idempotent call |
+//! | `6`, in partition 0 | the classes of the builds that have used the store |
 //!
-//! A build that lacks the last two kinds does not read them.
+//! A build that lacks the last three kinds does not read them.
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 
@@ -38,6 +39,7 @@ pub(crate) const REMINDER: &[u8] = &[2, 3];
 pub(crate) const FORMAT_MARK: &[u8] = &[3];
 pub(crate) const FAILURES: &[u8] = &[4];
 pub(crate) const ANSWER: &[u8] = &[5];
+pub(crate) const SCHEMA: &[u8] = &[6];
 
 /// The value of [`FORMAT_MARK`] while the store is the target of a copy.
 pub(crate) const INCOMPLETE: &[u8] = b"incomplete";

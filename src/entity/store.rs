@@ -29,7 +29,7 @@ const PAGE_LEN: usize = 256;
 ///
 /// A list has no order, and is read page by page. So it can miss what changes meanwhile.
 pub struct Store {
-    storage: Arc<dyn Storage>,
+    pub(super) storage: Arc<dyn Storage>,
 }
 
 /// The keys that begin with `prefix`, the last byte of which is not 255.

@@ -8,6 +8,8 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actix_model;
 mod actors;
+#[cfg(target_os = "linux")]
+mod changed_builds;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]
 #[allow(dead_code)]
 #[path = "../support/collector.rs"]

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Store;
 use crate::{
-    entity::rows::{FORMAT_MARK, INCOMPLETE, PARTITIONS},
+    entity::rows::{FORMAT_MARK, INCOMPLETE, PARTITIONS, SCHEMA},
     error::Result,
     storage::{successor, Batch, Role, Row, Storage, StorageError, StorageUrl},
 };
@@ -50,7 +50,7 @@ impl Store {
         let mark = FORMAT_MARK.to_vec()..successor(FORMAT_MARK);
         let is_incomplete =
             copy.rows(0..1, mark.clone()).next().transpose()?.is_some_and(|(_, (_, mark))| mark == INCOMPLETE);
-        if !is_incomplete && copy.rows(0..PARTITIONS, all_keys()).next().transpose()?.is_some() {
+        if !is_incomplete && copy.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?.is_some() {
             return Err(StorageError::new(url, "it has rows in this namespace; copy to an empty one").into());
         }
         let partitions = Vec::from_iter(0..PARTITIONS);

@@ -1,0 +1,119 @@
+//! Stores a description of the durable classes, and refuses a build that would misread their rows.
+
+pub(super) mod core;
+
+use std::sync::Arc;
+
+use actinic_actors::panics;
+use serde::{
+    de::{self, value::Error, DeserializeOwned, Visitor},
+    forward_to_deserialize_any,
+};
+
+use self::core::{Affects, Classes, Conflict, Schema};
+use super::{
+    class,
+    rows::SCHEMA,
+    tenure::warn,
+    wire::{from_stored, stored_record},
+    Store, StoredCall,
+};
+use crate::storage::{successor, Batch, Storage, StorageError, StorageUrl};
+
+/// The names that a struct reads, with their aliases. Empty for other types.
+pub(super) fn fields_of<A: DeserializeOwned>() -> &'static [&'static str] {
+    let mut probe = FieldProbe(&[]);
+    let _ = panics::catch(|| A::deserialize(&mut probe).is_ok());
+    probe.0
+}
+
+struct FieldProbe(&'static [&'static str]);
+
+impl<'de> de::Deserializer<'de> for &mut FieldProbe {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _visitor: V) -> Result<V::Value, Error> {
+        Err(de::Error::custom("only the names of fields are read"))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.0 = fields;
+        self.deserialize_any(visitor)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq tuple
+        tuple_struct map enum identifier ignored_any
+    }
+}
+
+fn own_classes() -> Classes {
+    let own = class::of_program().filter(|class| !class.is_built_in());
+    own.filter_map(|class| Some((class.name.to_owned(), class.schema()?))).collect()
+}
+
+fn read(storage: &dyn Storage, url: &StorageUrl) -> Result<Schema, StorageError> {
+    let row = storage.scan(0, SCHEMA..&successor(SCHEMA), 1)?.rows.pop();
+    row.map_or(Ok(Schema::default()), |(_, schema)| from_stored(&schema).map_err(|error| StorageError::new(url, error)))
+}
+
+/// `epoch` is that of partition 0.
+pub(super) fn record(storage: &dyn Storage, url: &StorageUrl, epoch: u64) -> Result<(), StorageError> {
+    let mut schema = read(storage, url)?;
+    if schema.adopt(own_classes()) {
+        let value = stored_record(&schema).map_err(|error| StorageError::new(url, error))?;
+        storage.commit(&[Batch {
+            partition: 0,
+            epoch,
+            deletes: Vec::new(),
+            puts: vec![(SCHEMA.to_vec(), value.into())],
+        }])?;
+    }
+    Ok(())
+}
+
+/// It only reads. `is_rolling`: another job runs, and replaces its events by snapshots when its entities move.
+pub(super) fn check(storage: &Arc<dyn Storage>, url: &StorageUrl, is_rolling: bool) -> Result<(), StorageError> {
+    let (schema, classes, store) = (read(&**storage, url)?, own_classes(), Store { storage: storage.clone() });
+    for conflict in schema.conflicts(&classes) {
+        let Some(rows) = affected_rows(&store, &conflict).map_err(|error| StorageError::new(url, error))? else {
+            continue;
+        };
+        let error = StorageError::new(url, format!("it has {rows} of `{}`, but {}", conflict.class, conflict.text));
+        // A refusal must not keep a service from its rollback.
+        if !(schema.knows(&classes) || (is_rolling && rows == EVENTS)) {
+            return Err(error);
+        }
+        warn(false, || error.to_string());
+    }
+    Ok(())
+}
+
+const EVENTS: &str = "events";
+
+fn any<T>(mut records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn(&T) -> bool) -> crate::Result<bool> {
+    Ok(records.find(|record| record.as_ref().map_or(true, &is_match)).transpose()?.is_some())
+}
+
+/// The kind of stored rows that the conflict affects, if there are any.
+fn affected_rows(store: &Store, Conflict { class, affects, .. }: &Conflict) -> crate::Result<Option<&'static str>> {
+    let Affects::Calls { method, in_events, in_messages } = affects else {
+        return Ok(any(store.entities(Some(class)), |_| true)?.then_some("states"));
+    };
+    let is_match = |of: &String, call: &StoredCall| of == class && call.method == *method;
+    if *in_messages && any(store.reminders(), |reminder| is_match(&reminder.class, &reminder.call))? {
+        return Ok(Some("reminders"));
+    }
+    if *in_messages && any(store.messages(), |message| message.call.iter().any(|call| is_match(&message.class, call)))?
+    {
+        return Ok(Some("messages"));
+    }
+    let has_events = *in_events
+        && any(store.entities(Some(class)), |entity| entity.events.iter().any(|call| is_match(class, call)))?;
+    Ok(has_events.then_some(EVENTS))
+}

@@ -1,0 +1,120 @@
+//! `Schema`: the stored description of the durable classes, and the changes that need a new `version`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The number of builds to which a service can return without a refusal.
+const BUILDS_MAX: usize = 16;
+
+/// By their stored names.
+pub(crate) type Classes = BTreeMap<String, ClassSchema>;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClassSchema {
+    pub(crate) version: u32,
+    pub(crate) fields: BTreeSet<String>,
+    pub(crate) methods: BTreeMap<String, MethodSchema>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MethodSchema {
+    pub(crate) params: Vec<String>,
+    /// A hash of its body, if it is an event.
+    pub(crate) event_code: Option<u64>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Schema {
+    /// Each as in the last build that had it.
+    classes: Classes,
+    /// The hashes of the classes of the last builds, the latest first.
+    builds: Vec<u64>,
+}
+
+pub(crate) enum Affects {
+    States,
+    Calls { method: String, in_events: bool, in_messages: bool },
+}
+
+/// A change that does harm if the storage has rows that it affects.
+pub(crate) struct Conflict {
+    pub(crate) class: String,
+    pub(crate) affects: Affects,
+    /// The change, and what to do.
+    pub(crate) text: String,
+}
+
+fn hash(classes: &Classes) -> u64 {
+    xxh3_64(&rmp_serde::to_vec(classes).unwrap_or_default())
+}
+
+impl Schema {
+    pub(crate) fn knows(&self, classes: &Classes) -> bool {
+        self.builds.contains(&hash(classes))
+    }
+
+    /// A build with these classes has started. Returns whether that has changed the schema.
+    pub(crate) fn adopt(&mut self, classes: Classes) -> bool {
+        let build = hash(&classes);
+        if classes.is_empty() || self.builds.first() == Some(&build) {
+            return false;
+        }
+        self.builds.retain(|known| *known != build);
+        self.builds.insert(0, build);
+        self.builds.truncate(BUILDS_MAX);
+        self.classes.extend(classes);
+        true
+    }
+
+    pub(crate) fn conflicts(&self, classes: &Classes) -> Vec<Conflict> {
+        let mut conflicts = Vec::new();
+        for (class, stored) in &self.classes {
+            let mut add = |(affects, text)| conflicts.push(Conflict { class: class.clone(), affects, text });
+            let is_renamed = |(name, own): &(&String, &ClassSchema)| {
+                !self.classes.contains_key(*name)
+                    && own.version == stored.version
+                    && own.fields == stored.fields
+                    && !own.fields.is_empty()
+            };
+            match (classes.get(class), classes.iter().find(is_renamed)) {
+                (Some(own), _) if own.version == stored.version => stored.changes(own).for_each(add),
+                (None, Some((name, _))) => {
+                    let hint = format!("set `entity_name = {class:?}` on it, or raise its `version` to start empty");
+                    add((Affects::States, format!("this build has `{name}` in its place; {hint}")));
+                }
+                _ => {}
+            }
+        }
+        conflicts
+    }
+}
+
+impl ClassSchema {
+    fn changes<'a>(&'a self, own: &'a Self) -> impl Iterator<Item = (Affects, String)> + 'a {
+        let renamed = self.fields.difference(&own.fields).next().zip(own.fields.difference(&self.fields).next());
+        let of_fields = renamed.map(|(old, new)| {
+            (Affects::States, format!("the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"))
+        });
+        let of_methods = self.methods.iter().filter_map(|(method, stored)| {
+            let (change, in_messages) = stored.change(own.methods.get(method))?;
+            let affects =
+                Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
+            Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
+        });
+        of_fields.into_iter().chain(of_methods)
+    }
+}
+
+impl MethodSchema {
+    /// The change, and whether it affects messages as well as events.
+    fn change(&self, own: Option<&Self>) -> Option<(String, bool)> {
+        let Some(own) = own else { return Some(("is gone".to_owned(), true)) };
+        let has_moved = self.params.iter().zip(&own.params).any(|(old, new)| old != new && own.params.contains(old));
+        if has_moved || self.params.len() != own.params.len() {
+            return Some((format!("takes ({}) instead of ({})", own.params.join(", "), self.params.join(", ")), true));
+        }
+        (self.event_code != own.event_code).then(|| ("has other code".to_owned(), false))
+    }
+}
