@@ -152,9 +152,9 @@ pub trait Entity: Handle<Actor: EntityClass> {
 
     /// A handle to a durable entity through which each method on `&mut self` takes effect once for this key, as a call or a message.
     ///
-    /// For at least 24 hours, a repetition gets the first answer, whatever its arguments, and also if that is an `Err`. Only an answer of
-    /// up to 64 KiB without references or a `Reply` is kept; otherwise the repetition fails with `ActorUnavailable`. The key applies in
-    /// this process: an encoded handle has none.
+    /// For at least 24 hours, a repetition gets the first answer, or `Failed` if its arguments differ. After an `Err`, it runs again with
+    /// the same [`call_id`]. Only an answer of up to 64 KiB without references or a `Reply` is kept; otherwise the repetition fails with
+    /// `ActorUnavailable`. The key applies in this process: an encoded handle has none.
     #[must_use]
     fn idempotent(&self, key: impl AsRef<[u8]>) -> Self {
         let entity = entity_ref(self).and_then(|entity| entity.with_idempotency_key(key.as_ref()));

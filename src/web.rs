@@ -87,7 +87,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | no actor has the name | 404 | fixed |
 /// | the call did not run: a full mailbox, a dead actor, a drain | 503, with `Retry-After: 1` | fixed |
 /// | the call may have run: its actor, worker or result was lost | 502 | fixed |
-/// | a timeout | 504 | fixed |
+/// | a timeout, or a `time_limit` | 504 | fixed |
 /// | a panic, and all others | 500 | fixed |
 ///
 /// The status describes the failed call. Earlier calls of its handler keep their effects, and a client that retries repeats them.
@@ -115,6 +115,7 @@ impl Error {
         use crate::{topic::TopicError, Error as E, TaskErrorKind as K};
         let fixed = |status, text: &str| (status, text.to_owned());
         let not_run = || fixed(StatusCode::SERVICE_UNAVAILABLE, "a call was refused, and has not run; try again");
+        let late = || fixed(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect");
         let lost = || fixed(StatusCode::BAD_GATEWAY, "the request was interrupted, and may have taken effect");
         match &self.0 {
             E::Task(error) if matches!(error.kind(), K::ActorDied { reason, .. } if reason.contains(crate::entity::UNLOADABLE)) => {
@@ -123,9 +124,8 @@ impl Error {
             E::Task(error) if error.is_safe_to_retry() => not_run(),
             E::Task(error) => match error.origin().kind() {
                 K::Failed { message, .. } => (StatusCode::UNPROCESSABLE_ENTITY, message.clone()),
-                K::TimedOut { .. } => {
-                    fixed(StatusCode::GATEWAY_TIMEOUT, "the request has timed out, and may still take effect")
-                }
+                K::TimedOut { .. } => late(),
+                K::LimitExceeded { what, .. } if what.starts_with("the time limit") => late(),
                 K::ActorUnavailable { .. } | K::WorkerLost { .. } | K::ObjectLost { .. } | K::OwnerDied { .. } => {
                     lost()
                 }

@@ -407,14 +407,15 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                 None => self.params().unwrap_or_else(|| Err(self.head.cancelled_error()))?,
             };
             let event = M::IS_EVENT.then(|| stored_event(activation, own_name(M::INFO), &params)).transpose()?;
-            Ok((params, event))
+            let id = self.kind.id.map(|id| id.with_arguments(&params));
+            Ok((params, event, id))
         });
         let receipt = received.as_ref().and_then(|received| received.delivery.receipt.clone());
         let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
-            |(params, event)| {
+            |(params, event, id)| {
                 Ok((
                     Attempt::begin(node, activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?
-                        .identify(self.kind.id, M::INFO.name)?,
+                        .identify(id, M::INFO.name)?,
                     params,
                     event,
                 ))
@@ -468,7 +469,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
 
     /// Encodes the result if the call is a message or idempotent. Runs user code.
     fn ended(&self, node: &Engine, given: Given<Value<M>>) -> Ended<M> {
-        let is_kept = M::INFO.exclusive && self.kind.id.is_some_and(|id| id.is_idempotent);
+        let is_kept = M::INFO.exclusive && given.is_ok() && self.kind.id.is_some_and(|id| id.is_idempotent);
         if self.kind.received.is_none() && !is_kept {
             return Ended::Given(given);
         }
@@ -476,13 +477,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
         let encoded = panics::catch(|| match given {
             Ok(value) if has_caller => M::Out::encode(&value),
             Ok(_) => Ok(Vec::new()),
-            Err(error) => {
-                let error = self.failed(node, error);
-                if is_kept {
-                    error.encode_value();
-                }
-                Err(error)
-            }
+            Err(error) => Err(self.failed(node, error)),
         });
         Ended::Encoded(encoded.unwrap_or_else(|panic| Err(self.panicked(panic))))
     }
@@ -551,6 +546,9 @@ impl<M: Method> TaskCell<EntityCall<M>> {
                 Err(self.failed(node, sentence(&*error).into()))
             }
             Body::Now(given) => {
+                if given.is_err() {
+                    attempt.keep_no_answer();
+                }
                 let ended = self.ended(node, given);
                 let answer = || match &ended {
                     Ended::Encoded(answer) => {

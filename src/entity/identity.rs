@@ -7,15 +7,18 @@ use std::{
     sync::LazyLock,
 };
 
-use xxhash_rust::xxh3::Xxh3;
+use bytes::Bytes;
+use serde::Serialize;
+use xxhash_rust::xxh3::{xxh3_64, Xxh3};
 
 use super::{
     activation::Activation,
     address::Address,
     ledger::core::{Receipt, UnixMs},
     rows::{Change, ANSWER},
+    store::json,
     tenure::Tenure,
-    wire::Input,
+    wire::{stored_record, Input},
 };
 use crate::storage::{successor, StorageError};
 
@@ -26,6 +29,8 @@ pub(crate) struct CallId {
     pub(super) hash: u128,
     /// Whether its caller has given a key, so that its answer is stored.
     pub(super) is_idempotent: bool,
+    /// A hash of the arguments of an idempotent call. It precedes the stored answer.
+    arguments: [u8; 8],
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
@@ -39,21 +44,44 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u128 {
 
 impl CallId {
     pub(super) fn of_key(to: &Address, method: &str, key: u128) -> Self {
-        Self { hash: hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]), is_idempotent: true }
+        Self {
+            hash: hash(&[to.as_bytes(), method.as_bytes(), &key.to_be_bytes()]),
+            is_idempotent: true,
+            arguments: [0; 8],
+        }
     }
 
     /// The numbers of messages repeat in a restored storage, so their content counts, too.
     pub(super) fn of_receipt(to: &Address, method: &str, input: &Input, receipt: &Receipt) -> Self {
         let args: &[u8] = if let Input::Stored(args) = input { args } else { &[] };
         let (sender, number) = (receipt.sender.to_be_bytes(), receipt.number.to_be_bytes());
-        Self { hash: hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]), is_idempotent: false }
+        Self {
+            hash: hash(&[to.as_bytes(), method.as_bytes(), args, &sender, &number]),
+            is_idempotent: false,
+            arguments: [0; 8],
+        }
+    }
+
+    /// Runs user code.
+    pub(super) fn with_arguments(self, arguments: &impl Serialize) -> Self {
+        // As JSON, the order within a map does not count.
+        let Some(mut json) = self.is_idempotent.then(|| json(&stored_record(arguments).ok()?)).flatten() else {
+            return self;
+        };
+        json.sort_all_objects();
+        Self { arguments: xxh3_64(json.to_string().as_bytes()).to_be_bytes(), ..self }
+    }
+
+    /// `None` if the row belongs to a call with other arguments.
+    pub(super) fn answer_in(self, row: &[u8]) -> Option<Bytes> {
+        row.strip_prefix(&self.arguments).map(Bytes::copy_from_slice)
     }
 
     fn row(self, day: u64) -> Vec<u8> {
         [ANSWER, &day.to_be_bytes(), &self.hash.to_be_bytes()].concat()
     }
 
-    /// The answer of today or yesterday.
+    /// The row of today or yesterday.
     pub(super) fn read_answer(self, tenure: &Tenure, now: UnixMs) -> Result<Option<Vec<u8>>, StorageError> {
         /// The clock of the former host may be ahead by this.
         const SKEW_MS: u64 = 60_000;
@@ -71,7 +99,10 @@ impl CallId {
     /// Stores an answer, and deletes those before yesterday.
     pub(super) fn write_answer(self, answer: &[u8], now: UnixMs) -> [Change; 2] {
         let kept_from = [ANSWER, &(now / DAY_MS).saturating_sub(1).to_be_bytes()].concat();
-        [Change::Delete(ANSWER.to_vec()..kept_from), Change::Put(self.row(now / DAY_MS), answer.to_vec())]
+        [
+            Change::Delete(ANSWER.to_vec()..kept_from),
+            Change::Put(self.row(now / DAY_MS), [&self.arguments, answer].concat()),
+        ]
     }
 }
 
@@ -96,8 +127,9 @@ mod tests {
 
     #[test]
     fn an_answer_stays_until_the_end_of_the_next_day() {
-        let write = |(hash, now)| CallId { hash, is_idempotent: true }.write_answer(&[hash as u8], now);
+        let write =
+            |(hash, now)| CallId { hash, is_idempotent: true, arguments: [0; 8] }.write_answer(&[hash as u8], now);
         let changes = [(1, 8 * DAY_MS - 1), (2, 8 * DAY_MS), (3, 10 * DAY_MS - 1)].map(write).concat();
-        assert_eq!(batch_of(0, 1, changes).puts.iter().map(|(_, answer)| answer[0]).collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(batch_of(0, 1, changes).puts.iter().map(|(_, answer)| answer[8]).collect::<Vec<_>>(), [2, 3]);
     }
 }

@@ -11,7 +11,7 @@
 //! | `2 3` address name | due time, period, message: a reminder |
 //! | `3`, in partition 0 | the version of these formats in decimal digits; missing in version 1 |
 //! | `4` number | the failures of an entry of the outbox |
-//! | `5` day id | the answer of an idempotent call |
+//! | `5` day id | hash of the arguments, answer: an idempotent call |
 //! | `6`, in partition 0 | the classes of the builds that have used the store |
 //!
 //! A build that lacks the last three kinds does not read them.

@@ -8,6 +8,7 @@ use std::{ops::Range, sync::Arc};
 use actinic_actors::error::TaskError;
 use serde::Serialize;
 
+pub(super) use self::records::json;
 pub use self::records::{StoredCall, StoredEntity, StoredMessage, StoredReminder};
 use super::{
     address::Address,

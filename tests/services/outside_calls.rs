@@ -125,18 +125,19 @@ both! {
         assert_eq!((set_aside(&rt, 1)[0].failures, rt.get(payer.paid()), requests(&provider).len()), (2, Ok(0), 3));
     }
 
-    fn an_idempotent_call_gives_its_first_answer(rt: Runtime) {
+    fn an_idempotent_call_gives_its_first_success(rt: Runtime) {
         let (provider, payer) = payer();
-        for _ in 0..2 {
-            assert_eq!(rt.get(payer.idempotent("a").pay(0)).unwrap_err().downcast_ref(), Some(&Refusal(503)));
-            recover(&provider);
-        }
+        assert_eq!(rt.get(payer.idempotent("a").pay(0)).unwrap_err().downcast_ref(), Some(&Refusal(503)));
+        recover(&provider);
+        assert_eq!(rt.get(payer.idempotent("a").pay(0)), Ok(0));
+        assert_eq!(requests(&provider)[0], requests(&provider)[1]);
+        assert!(rt.get(payer.idempotent("a").pay(9)).unwrap_err().to_string().contains("other arguments"));
         assert_eq!(rt.get(["b", "b", "c", "b"].map(|key| payer.idempotent(key).pay(1))).unwrap(), [1, 1, 2, 1]);
         rt.get(payer.stop()).unwrap();
         rt.get(["c", "d", "d", "e"].map(|key| payer.idempotent(key).tell().pay(1))).unwrap();
         set_aside(&rt, 0);
         assert_eq!(rt.get((payer.idempotent("d").pay(1), payer.idempotent("d").paid())), Ok((3, 4)));
-        assert_eq!(requests(&provider).len(), 5);
+        assert_eq!(requests(&provider).len(), 6);
     }
 }
 
@@ -144,7 +145,9 @@ both! {
 fn ids_answers_and_failures_survive_a_restart() {
     let (folder, (provider, payer)) = (tempfile::tempdir().unwrap(), payer());
     let rt = in_folder(folder.path());
-    rt.get(payer.idempotent("a").pay(0)).unwrap_err();
+    recover(&provider);
+    rt.get(payer.idempotent("a").pay(0)).unwrap();
+    std::fs::remove_file(provider.path().join("up")).unwrap();
     rt.get(payer.tell().pay(5)).unwrap();
     set_aside(&rt, 1);
     rt.get(payer.tell().pay_slowly(70)).unwrap();
@@ -153,7 +156,7 @@ fn ids_answers_and_failures_survive_a_restart() {
     recover(&provider);
     let rt = in_folder(folder.path());
     assert_eq!((set_aside(&rt, 1)[0].failures, rt.get(payer.paid())), (3, Ok(70)));
-    rt.get(payer.idempotent("a").pay(0)).unwrap_err();
+    assert_eq!(rt.get(payer.idempotent("a").pay(0)), Ok(0));
     let ids = requests(&provider);
     assert!(ids.len() == 6 && ids[4] == ids[5], "{ids:?}");
 }

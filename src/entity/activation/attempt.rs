@@ -106,15 +106,28 @@ impl Attempt {
             let ticket = saved.lock().ticket;
             host.journal.wait_for(ticket);
             let read = host.patiently(|| id.read_answer(tenure, now_ms()));
-            if let Some(answer) = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))? {
-                let (answer, tenure) = (Bytes::from(answer), tenure.clone());
+            if let Some(row) = read.map_err(|error| Skipped::Failed(address.not_run(method, error)))? {
+                let reused = || {
+                    TaskError::failed(method, &host.name(), "this idempotency key was used with other arguments".into())
+                };
+                let (answer, tenure) = (id.answer_in(&row).ok_or_else(reused), tenure.clone());
                 // Later messages wait for the receipt of this one.
-                let written = self.commit(None, None, || answer.clone()).map_err(Skipped::Failed)?;
-                return Err(Skipped::Repeated(answer, tenure, written.map_or(ticket, |(_, ticket)| ticket)));
+                let written =
+                    self.commit(None, None, || answer.clone().unwrap_or_default()).map_err(Skipped::Failed)?;
+                return Err(Skipped::Repeated(
+                    answer.map_err(Skipped::Failed)?,
+                    tenure,
+                    written.map_or(ticket, |(_, ticket)| ticket),
+                ));
             }
         }
         self.activation.with_effects(self.call, |effects| effects.id = Some(id));
         Ok(self)
+    }
+
+    /// A repetition of this idempotent call runs again. An outside effect of an earlier attempt may still have to be stored.
+    pub(in crate::entity) fn keep_no_answer(&self) {
+        self.activation.with_effects(self.call, |effects| effects.id = None);
     }
 
     /// Undoes a call that has caused its own failure.

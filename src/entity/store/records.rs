@@ -124,7 +124,7 @@ impl StoredReminder {
     }
 }
 
-fn json(stored: &[u8]) -> Option<Value> {
+pub(in crate::entity) fn json(stored: &[u8]) -> Option<Value> {
     from_stored(stored).map(|Json(value)| value).ok()
 }
 
