@@ -97,14 +97,16 @@ use actinic_actors::{
 };
 use serde::de::DeserializeOwned;
 
+#[cfg(feature = "web")]
+pub(crate) use self::activation::UNLOADABLE;
 #[cfg(feature = "workflows")]
 pub(crate) use self::tenure::now_ms;
+#[cfg(any(feature = "web", feature = "workflows"))]
+pub(crate) use self::tenure::warn;
 pub(crate) use self::{
     activation::Activation,
     wire::{from_stored, stored, Input},
 };
-#[cfg(feature = "web")]
-pub(crate) use self::{activation::UNLOADABLE, tenure::warn};
 use self::{
     address::{Address, EntityRef},
     class::EntityClass,

@@ -76,6 +76,11 @@ impl<I: Data, T: Data> Run<I, T> {
         stored(&value).map_or_else(fail_message, |value| self.entity.tell().signal(name, value))
     }
 
+    /// Continues a run that has failed. If its last step had no attempt left, that gets them all again, with the same key.
+    pub fn retry(&self) -> ObjectRef<()> {
+        self.entity.retry()
+    }
+
     /// Ends the run after its current step, and deletes its state. Its id can then be used again.
     pub fn delete(&self) -> ObjectRef<()> {
         self.entity.tell().delete()

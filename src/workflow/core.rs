@@ -1,8 +1,8 @@
 //! `History`: the stored steps of a run, and what follows from them. The names of its fields are a stored format.
 //!
 //! Invariants:
-//! - A step is found by its name and the number of earlier steps with that name. So a new build can add and remove other steps.
-//! - The outcome of a step never changes.
+//! - A step is found by its name and the number of earlier steps with that name.
+//! - The outcome of a step does not change once a later step was attempted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,6 +35,8 @@ pub(super) struct History {
     steps: BTreeMap<String, Step>,
     /// The signals that no wait has taken, in the order of their arrival.
     signals: Vec<(String, Bytes)>,
+    /// The step of the latest attempt, if that has failed.
+    failed: Option<String>,
 }
 
 fn after(now: UnixMs, delay: Duration) -> UnixMs {
@@ -44,6 +46,20 @@ fn after(now: UnixMs, delay: Duration) -> UnixMs {
 impl History {
     pub(super) fn on_signal(&mut self, name: String, value: Bytes) {
         self.signals.push((name, value));
+    }
+
+    /// Removes the signals with this name that a wait cannot read. Returns their number.
+    pub(super) fn drop_signals(&mut self, name: &str, fits: impl Fn(&[u8]) -> bool) -> usize {
+        self.signals.extract_if(.., |(of, value)| of == name && !fits(value)).count()
+    }
+
+    /// Gives the last step all its attempts again, if it has failed.
+    pub(super) fn reopen(&mut self) {
+        self.failed.take().and_then(|step| self.steps.remove(&step));
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = &String> {
+        self.steps.keys()
     }
 
     pub(super) fn signal_count(&self) -> usize {
@@ -67,6 +83,7 @@ impl History {
     pub(super) fn on_attempt(&mut self, step: &str, outcome: Outcome, policy: CallPolicy, now: UnixMs) -> UnixMs {
         let failures = if let Some(Step::Waits { failures, .. }) = self.steps.get(step) { failures + 1 } else { 1 };
         let until = policy.pause_after(failures).filter(|_| outcome.is_err()).map(|pause| after(now, pause));
+        self.failed = outcome.is_err().then(|| step.to_owned());
         let record = match until {
             Some(until) => Step::Waits { until, failures, error: outcome.err() },
             None => Step::Ended(outcome),

@@ -22,7 +22,7 @@ use crate::{
     entity::{
         call_id,
         class::{EntityClass, UsedClass},
-        delete_state, from_stored, now_ms, stored,
+        delete_state, from_stored, now_ms, stored, warn,
     },
     remote, Data, Entity, Handle, TaskError, TaskErrorKind,
 };
@@ -104,7 +104,7 @@ impl RunEntity {
         if self.history.signal_count() >= STEPS_MAX {
             return Err(format!("the signal `{name}` is dropped, since the run has {STEPS_MAX} that it has not taken"));
         }
-        if matches!(self.status, Status::NotStarted | Status::Running { .. }) {
+        if !matches!(self.status, Status::Done(_)) {
             self.history.on_signal(name, value);
             myself().tell().advance();
         }
@@ -129,8 +129,13 @@ impl RunEntity {
             Poll::Pending => pass.lock().pause.take().map_or(Poll::Pending, |pause| Poll::Ready(Err(pause))),
         });
         match ended.await {
-            Ok(result) => {
-                (self.status, self.input) = (result.map_or_else(Status::Failed, Status::Done), Bytes::new());
+            Ok(Err(error)) => {
+                warn(false, || format!("the run {:?} has failed: {error}", myself().key().unwrap_or_default()));
+                (self.status, self.history) = (Status::Failed(error), std::mem::take(&mut pass.lock().history));
+                myself().cancel_reminder(WAKE);
+            }
+            Ok(Ok(value)) => {
+                (self.status, self.input) = (Status::Done(value), Bytes::new());
                 myself().cancel_reminder(WAKE);
             }
             Err(Pause { step, error, until }) => {
@@ -142,6 +147,14 @@ impl RunEntity {
                 };
             }
         }
+    }
+
+    fn retry(&mut self) {
+        if matches!(self.status, Status::Failed(_)) {
+            self.history.reopen();
+            self.status = Status::Running { step: String::new(), error: None };
+        }
+        myself().tell().advance();
     }
 
     fn status(&self) -> Status<Bytes> {

@@ -1,13 +1,19 @@
 //! `Steps`: one pass of a workflow's function over its history. It ends at the first step that has no stored outcome.
 
-use std::{collections::BTreeMap, fmt::Display, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::core::{History, Next, Outcome, UnixMs};
 use crate::{
-    entity::{from_stored, identity::hash, now_ms, policy::CallPolicy, stored},
+    entity::{from_stored, identity::hash, now_ms, policy::CallPolicy, stored, warn},
     Data,
 };
 
@@ -50,7 +56,8 @@ pub struct Steps {
     seed: String,
     /// How often each name was used in this pass.
     uses: BTreeMap<String, usize>,
-    count: usize,
+    /// The keys of the steps of this pass.
+    passed: BTreeSet<String>,
     policy: CallPolicy,
     time_limit: Duration,
 }
@@ -61,7 +68,7 @@ impl Steps {
             pass,
             seed,
             uses: BTreeMap::new(),
-            count: 0,
+            passed: BTreeSet::new(),
             policy: CallPolicy::default(),
             time_limit: Duration::from_secs(60),
         }
@@ -89,7 +96,8 @@ impl Steps {
     /// See [`StepError`].
     ///
     /// # Panics
-    /// If the stored value does not fit `T`. After any panic, a run stays at its step, and a mended build continues it.
+    /// If the stored value does not fit `T`, or the function has skipped a step that has run.
+    /// After any panic, a run stays at its step, and a mended build continues it.
     pub async fn run<T: Data, E: Display, F: Future<Output = Result<T, E>>>(
         &mut self,
         name: &str,
@@ -107,6 +115,15 @@ impl Steps {
             }
             Next::WaitUntil(until) => until,
             Next::Attempt => {
+                if let Some(skipped) = self
+                    .pass
+                    .lock()
+                    .history
+                    .steps()
+                    .find(|step| step.starts_with("run ") && !self.passed.contains(*step))
+                {
+                    panic!("this build reaches `{name}` without the stored step `{skipped}`; keep the old steps where `Steps::has_run` is true");
+                }
                 let key = format!("{:032x}", hash(&[self.seed.as_bytes(), step.as_bytes()]));
                 let (outcome, policy) = match tokio::time::timeout(self.time_limit, attempt(key)).await {
                     // It has had its effect, so a value that cannot be stored causes no retry.
@@ -122,6 +139,13 @@ impl Steps {
         self.pause(name, &step, until).await
     }
 
+    /// Whether this run has attempted a step with this name, in any build. A changed function chooses its old steps by that.
+    #[must_use]
+    pub fn has_run(&self, name: &str) -> bool {
+        let first = format!("run {name} 1");
+        self.pass.lock().history.steps().any(|step| *step == first)
+    }
+
     /// Continues after `duration`, also if the service restarts meanwhile.
     ///
     /// # Errors
@@ -132,20 +156,27 @@ impl Steps {
     }
 
     /// The next value of [`Run::signal`](super::Run::signal) with this name, or `None` after `timeout`.
+    /// A value of another type is dropped with a warning.
     ///
     /// # Errors
-    /// If the value does not fit `T`, or the run has too many steps.
+    /// If `T` has changed since the run has taken the value, or the run has too many steps.
     pub async fn signal<T: Data>(&mut self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
         let step = self.step("signal", name)?;
+        let is_open = !matches!(self.pass.lock().history.next(&step, 0), Next::Return(_));
+        if is_open && self.pass.lock().history.drop_signals(name, |value| from_stored::<T>(value).is_ok()) > 0 {
+            warn(false, || format!("a signal `{name}` is dropped, since it is no {}", std::any::type_name::<T>()));
+        }
         decoded(name, self.wait(name, &step, Some(name), timeout).await)
     }
 
     /// The key of the next step in the history.
     fn step(&mut self, kind: &str, name: &str) -> Result<String, StepError> {
         let uses = self.uses.entry(format!("{kind} {name}")).or_default();
-        (*uses, self.count) = (*uses + 1, self.count + 1);
+        *uses += 1;
+        let step = format!("{kind} {name} {uses}");
+        self.passed.insert(step.clone());
         let too_many = || StepError::new(name, format!("a run has at most {STEPS_MAX} steps; continue in a new one"));
-        (self.count <= STEPS_MAX).then(|| format!("{kind} {name} {uses}")).ok_or_else(too_many)
+        (self.passed.len() <= STEPS_MAX).then_some(step).ok_or_else(too_many)
     }
 
     async fn wait(&self, name: &str, step: &str, signal: Option<&str>, timeout: Duration) -> Outcome {

@@ -63,6 +63,7 @@ both! {
     fn a_run_ships_refunds_or_fails(rt: Runtime) {
         let folder = tempfile::tempdir().unwrap();
         let log = |id: &str| folder.path().join(id);
+        rt.get(order("ships").signal("address", 5)).unwrap();
         rt.get(order("ships").signal("address", "harbour".to_owned())).unwrap();
         for (id, patience, refusals) in [("ships", Duration::MAX, 2), ("refunds", Duration::from_millis(20), 0), ("fails", Duration::MAX, 3)] {
             rt.get([(); 2].map(|()| order(id).start((log(id), patience, refusals)))).unwrap();
@@ -70,12 +71,14 @@ both! {
         assert_eq!(["ships", "refunds"].map(|id| block_on(order(id).result()).unwrap()), ["harbour", "refund"]);
         assert!(block_on(order("fails").result()).unwrap_err().to_string().contains("step `charge`: busy"));
         assert_eq!(["ships", "refunds", "fails"].map(|id| requests(&log(id)).join(", ")), ["charge 3, harbour 1", "charge 1, refund 1", "charge 3"]);
+        rt.get([order("fails").signal("address", "home".to_owned()), order("fails").retry()]).unwrap();
+        assert_eq!(block_on(order("fails").result()).unwrap(), "home");
         let store = Store::of(&rt).unwrap();
         rt.get(["ships", "refunds", "fails"].map(|id| order(id).delete())).unwrap();
         wait_until("nothing is left", || store.entities(None).count() + store.reminders().count() == 0);
         order("fails").start((log("fails"), Duration::ZERO, 0));
         block_on(order("fails").result()).unwrap();
-        assert_eq!(requests(&log("fails")), ["charge 3", "charge 1", "refund 1"]);
+        assert_eq!(requests(&log("fails")), ["charge 4", "home 1", "charge 1", "refund 1"]);
     }
 }
 
@@ -110,4 +113,30 @@ fn steps_are_limited_in_time_and_number() {
         endless(expected).start(hangs);
         assert!(block_on(endless(expected).result()).unwrap_err().to_string().contains(expected));
     }
+}
+
+#[test]
+fn a_renamed_step_does_not_run_twice() {
+    use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+    static BUILD: AtomicU8 = AtomicU8::new(1);
+
+    #[remote(workflow)]
+    async fn changing(mut steps: Steps, log: PathBuf) -> Result<Option<()>, StepError> {
+        let is_old = BUILD.load(SeqCst) == 1 || (BUILD.load(SeqCst) == 3 && steps.has_run("charge"));
+        steps.run(if is_old { "charge" } else { "pay" }, |key| post(&log, "charge", key, 0)).await?;
+        steps.signal("go", Duration::MAX).await
+    }
+
+    let (rt, log) = (crate::embedded(), tempfile::NamedTempFile::new().unwrap());
+    changing("a").start(log.path().to_owned());
+    wait_until("it charges", || !lines(log.path()).is_empty());
+    BUILD.store(2, SeqCst);
+    changing("a").signal("go", ());
+    let store = Store::of(&rt).unwrap();
+    wait_until("it stops", || {
+        store.messages().filter_map(|message| message.unwrap().error).any(|error| error.contains("run charge 1"))
+    });
+    BUILD.store(3, SeqCst);
+    assert_eq!(block_on(changing("a").result()), Ok(Some(())));
+    assert_eq!(requests(log.path()), ["charge 1"]);
 }
