@@ -98,6 +98,12 @@ fn each_sslmode_checks_what_it_names() {
         let error = start(&url(user, options)).err().unwrap();
         assert!(error.contains(expected) && !error.contains("secret"), "{options}: {error}");
     }
+    // Before OpenSSL 3.2, this gives X.509 version 1.
+    run(&server, "cd data; openssl req -new -key server.key -subj /CN=db.test | openssl x509 -req -signkey server.key -out server.crt", &[]);
+    server.crash();
+    server.run();
+    start(&url(named, "sslmode=require")).unwrap();
+    assert!(start(&url(named, &format!("sslrootcert={own}"))).is_err());
 }
 
 #[test]

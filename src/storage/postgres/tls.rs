@@ -15,7 +15,10 @@ use rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use tokio::task::JoinHandle;
-use tokio_postgres::{config::SslMode, Client, Config, NoTls};
+use tokio_postgres::{
+    config::{ChannelBinding, SslMode},
+    Client, Config, NoTls,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::database::Failure;
@@ -36,6 +39,10 @@ fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
         Ok(found) if found.is_empty() => Err(format!("{path} has no certificate in PEM format")),
         read => read.map_err(|error| format!("{path} cannot be read: {error}")),
     }
+}
+
+fn unreadable(source: &str, error: &Error) -> String {
+    format!("the certificate of {source} must fit its key and have X.509 version 3; issue it with a subjectAltName ({error})")
 }
 
 impl Connector {
@@ -59,6 +66,7 @@ impl Connector {
         config.ssl_mode(ssl_mode);
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier {
+            needs_certificate: trusted.is_some() || config.get_channel_binding() == ChannelBinding::Require,
             trusted,
             checks_name: mode == "verify-full",
             algorithms: provider.signature_verification_algorithms,
@@ -70,7 +78,9 @@ impl Connector {
             (Some(certificate), Some(key)) => {
                 let key =
                     PrivateKeyDer::from_pem_file(key).map_err(|error| format!("{key} cannot be read: {error}"))?;
-                builder.with_client_auth_cert(certificates(certificate)?, key)?
+                builder
+                    .with_client_auth_cert(certificates(certificate)?, key)
+                    .map_err(|error| unreadable(certificate, &error))?
             }
             _ => return Err("give both `sslcert` and `sslkey`".into()),
         };
@@ -85,9 +95,11 @@ impl Connect for Connector {
         Box::pin(async move {
             match self.0.connect(&config).await {
                 // A server can offer TLS, and admit this user only without it.
-                Err(error) if config.get_ssl_mode() == SslMode::Prefer => {
-                    ConfigConnectImpl { tls: NoTls }.connect(&config).await.map_err(|_| error)
-                }
+                Err(error) if config.get_ssl_mode() == SslMode::Prefer => ConfigConnectImpl { tls: NoTls }
+                    .connect(&config)
+                    .await
+                    .inspect(|_| tracing::warn!(%error, "the connection to PostgreSQL has no TLS"))
+                    .map_err(|_| error),
                 connected => connected,
             }
         })
@@ -99,7 +111,15 @@ struct Verifier {
     /// `None` accepts each server.
     trusted: Option<Vec<CertificateDer<'static>>>,
     checks_name: bool,
+    /// Whether anything relies on the certificate. If not, it can be one that the library cannot read.
+    needs_certificate: bool,
     algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    fn unchecked(&self, own: &CertificateDer<'_>) -> Option<HandshakeSignatureValid> {
+        (!self.needs_certificate && ParsedCertificate::try_from(own).is_err()).then(HandshakeSignatureValid::assertion)
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -112,7 +132,10 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
-        let (parsed, mut roots) = (ParsedCertificate::try_from(own)?, RootCertStore::empty());
+        let (parsed, mut roots) = (
+            ParsedCertificate::try_from(own).map_err(|error| Error::General(unreadable("the server", &error)))?,
+            RootCertStore::empty(),
+        );
         // A self-signed certificate is often marked as an authority, which a chain does not allow at its end.
         if !trusted.iter().any(|root| root == own) {
             roots.add_parsable_certificates(trusted.iter().cloned());
@@ -130,7 +153,7 @@ impl ServerCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, own, signed, &self.algorithms)
+        self.unchecked(own).map_or_else(|| verify_tls12_signature(message, own, signed, &self.algorithms), Ok)
     }
 
     fn verify_tls13_signature(
@@ -139,7 +162,7 @@ impl ServerCertVerifier for Verifier {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, own, signed, &self.algorithms)
+        self.unchecked(own).map_or_else(|| verify_tls13_signature(message, own, signed, &self.algorithms), Ok)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
