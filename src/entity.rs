@@ -86,6 +86,7 @@ mod short_bytes;
 mod store;
 pub(crate) mod system;
 mod tenure;
+mod trial;
 mod upcast;
 mod wire;
 

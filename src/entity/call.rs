@@ -411,10 +411,12 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             Ok((params, event, id))
         });
         let receipt = received.as_ref().and_then(|received| received.delivery.receipt.clone());
+        let is_suspect = received.as_ref().is_some_and(|received| received.delivery.urgency.is_suspect);
         let begun = prepared.unwrap_or_else(|panic| Err(self.panicked(panic))).map_err(Skipped::Failed).and_then(
             |(params, event, id)| {
                 Ok((
                     Attempt::begin(node, activation, (self.head.id, M::INFO.name), M::INFO.exclusive, receipt)?
+                        .examine(is_suspect, M::INFO.name)?
                         .identify(id, M::INFO.name)?,
                     params,
                     event,

@@ -288,7 +288,7 @@ pub(super) fn park<M: Method>(
     let _ = cell.head.mark_queued() && cell.head.claim();
     let (received, node) = (ReceivedTask { objects: M::Out::objects(&cell), task: cell.clone() }, node.clone());
     let id = Member::id_of_direct(cell.head.id);
-    let urgency = Urgency { is_essential: cell.head.is_essential(), origin };
+    let urgency = Urgency { is_essential: cell.head.is_essential(), origin, is_suspect: false };
     let delivery = member.open_request((partition, id), None, urgency, move |outcome| match outcome {
         Outcome::Rejected => cell.settle(&node, vec![Err(rejection())]),
         outcome => cell.settle(&node, outcome.into_results(&to, M::INFO.name)),

@@ -45,7 +45,8 @@ use super::{
     rows::PARTITIONS,
     schema,
     tenure::{warn, Tenure, Transaction, EARLY},
-    wire::{Action, Delivery, Message, OnOutcome, Outcome, WATCH},
+    trial::Trials,
+    wire::{Action, Delivery, Message, OnOutcome, Outcome, Urgency, WATCH},
 };
 use crate::{
     object_ref::{opaque::Opaque, ObjectRef},
@@ -154,6 +155,7 @@ pub(crate) struct Host {
     is_stored: AtomicBool,
     pub(super) journal: Journal,
     pub(super) clock: Clock,
+    pub(super) trials: Trials,
     /// On a cluster: the way to all hosts, and the lease.
     pub(super) cluster: Option<(Arc<Client>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
@@ -170,6 +172,7 @@ actinic_actors::thread_safe!(Host {
     is_stored,
     journal,
     clock,
+    trials,
     cluster,
     passivations,
     is_upgrading,
@@ -216,6 +219,7 @@ impl Host {
             is_stored: AtomicBool::new(false),
             journal: Journal::default(),
             clock: Clock::default(),
+            trials: Trials::default(),
             cluster: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
@@ -353,8 +357,8 @@ impl Host {
     // --- messages --------------------------------------------------------------------------------------------------
 
     /// Sends a message of an outbox to the owner of its partition.
-    pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, on_outcome: OnOutcome) {
-        let delivery = Delivery::new(Some(receipt), on_outcome);
+    pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, is_suspect: bool, on_outcome: OnOutcome) {
+        let delivery = Delivery::of_call(Some(receipt), Urgency { is_suspect, ..Urgency::default() }, on_outcome);
         match &self.cluster {
             Some((client, _)) => drop(client.submit(message, delivery, true)),
             None => self.accept(message, delivery),
@@ -632,6 +636,7 @@ impl Host {
     pub(super) fn close(&self, reason: &str, until: Instant) {
         self.is_closed.store(true, Ordering::Release);
         self.clock.wake_at(0);
+        self.trials.close(self);
         self.journal.close();
         for partition in &self.partitions {
             let activations = std::mem::take(&mut *partition.activations.write());

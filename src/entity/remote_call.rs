@@ -299,7 +299,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
     }
 
     fn encoded(self: &Arc<Self>, args: Encoded) -> EncodedCall {
-        let urgency = Urgency { is_essential: self.head.is_essential(), origin: self.kind.origin };
+        let urgency = Urgency { is_essential: self.head.is_essential(), origin: self.kind.origin, is_suspect: false };
         EncodedCall { task: self.clone(), to: self.kind.to.clone(), method: const { own_name(M::INFO) }, args, urgency }
     }
 

@@ -13,8 +13,9 @@
 //! | `4` number | the failures of an entry of the outbox |
 //! | `5` day id | hash of the arguments, answer: an idempotent call |
 //! | `6`, in partition 0 | the classes of the builds that have used the store |
+//! | `7` sender number | the unfinished trials of a message |
 //!
-//! A build that lacks the last three kinds does not read them.
+//! A build that lacks the kinds from `4` on does not read them.
 //!
 //! An address is the length and the name of the class, then the length and the encoded key. Numbers are big-endian.
 
@@ -40,6 +41,7 @@ pub(crate) const FORMAT_MARK: &[u8] = &[3];
 pub(crate) const FAILURES: &[u8] = &[4];
 pub(crate) const ANSWER: &[u8] = &[5];
 pub(crate) const SCHEMA: &[u8] = &[6];
+pub(crate) const TRIAL: &[u8] = &[7];
 
 /// The value of [`FORMAT_MARK`] while the store is the target of a copy.
 pub(crate) const INCOMPLETE: &[u8] = b"incomplete";

@@ -163,7 +163,7 @@ pub(super) fn request_with<T: Data>(
         // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
         let origin =
             matches!(access, Access::Cluster(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
-        let urgency = Urgency { is_essential: dropping_here().is_some(), origin };
+        let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
         if let Some((host, tenure)) = sender_tenure(&thread.node, &message) {
             host.wait_for_room();

@@ -22,6 +22,7 @@ use super::{
     ledger::core::{Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
     policy::CallPolicy,
     rows::{self, Change},
+    trial::is_verdict,
     wire::{from_stored, stored_record, Action, Message, Outcome},
 };
 use crate::storage::{each_row, Storage, StorageError};
@@ -64,7 +65,10 @@ fn addressee(message: &[u8]) -> Addressee {
     Addressee { entity: to.id().0, lane }
 }
 
-fn policy(message: &[u8]) -> CallPolicy {
+fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
+    if is_verdict(error) {
+        return CallPolicy::default().max_attempts(1);
+    }
     let Ok(Message { to, action: Action::Call { method, .. } }) = from_stored(message) else {
         return CallPolicy::default();
     };
@@ -303,10 +307,10 @@ impl Tenure {
         let messages = std::mem::take(&mut *self.unsent.lock());
         for Outgoing { receipt, message } in messages {
             let (tenure, own_host, bytes) = (self.clone(), host.clone(), message.clone());
-            let number = receipt.number;
+            let (number, is_suspect) = (receipt.number, receipt.epoch() + 2 <= self.epoch);
             let on_outcome = move |outcome| tenure.on_outcome(&own_host, number, &bytes, outcome);
             match from_stored(&message) {
-                Ok(message) => host.send(message, receipt, Box::new(on_outcome)),
+                Ok(message) => host.send(message, receipt, is_suspect, Box::new(on_outcome)),
                 Err(error) => on_outcome(Outcome::Failed(error)),
             }
         }
@@ -343,7 +347,7 @@ impl Tenure {
             let released;
             (is_repeated, released) = match (&outcome, failure) {
                 (Outcome::Failed(error), Failure::OfMessage) => {
-                    ledger.on_own_failure(number, policy(message), &error.to_string(), now, changes)
+                    ledger.on_own_failure(number, policy(message, error), &error.to_string(), now, changes)
                 }
                 _ => ledger.on_failed(number, failure, now),
             };

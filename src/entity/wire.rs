@@ -142,13 +142,16 @@ impl Outcome {
 /// Receives the outcome of one message. It must not block, and must not run user code.
 pub(crate) type OnOutcome = Box<dyn FnOnce(Outcome) + Send>;
 
-/// The properties of a call that let it pass a full mailbox or a parked partition.
+/// The properties of a call that decide how its host admits it.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Urgency {
     /// Whether a full mailbox accepts the call. For a stop: whether it passes the limit of hooks.
     pub(crate) is_essential: bool,
     /// The partition of the entity that has made the call, in a method or a hook. A move may wait for that code.
     pub(crate) origin: Option<u16>,
+    /// Whether it is a message that needs a [trial](super::trial).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_suspect: bool,
 }
 
 /// The way back to the sender of a message. If it is dropped, the outcome is [`Outcome::Lost`].
@@ -164,10 +167,6 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(receipt: Option<Receipt>, on_outcome: impl FnOnce(Outcome) + Send + 'static) -> Arc<Self> {
-        Self::of_call(receipt, Urgency::default(), Box::new(on_outcome))
-    }
-
     pub(crate) fn of_call(receipt: Option<Receipt>, urgency: Urgency, on_outcome: OnOutcome) -> Arc<Self> {
         Arc::new(Self {
             receipt,

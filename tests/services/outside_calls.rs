@@ -48,6 +48,17 @@ impl Payer {
         self.pay_slowly(cents).await;
     }
 
+    /// Waits until its test has stored all messages.
+    async fn crash(&mut self) {
+        self.pay_slowly(0).await;
+        crate::processes::signal("-KILL", std::process::id());
+    }
+
+    async fn pay_soon(&mut self, cents: u64) {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        self.paid += cents;
+    }
+
     fn paid(&self) -> u64 {
         self.paid
     }
@@ -159,4 +170,45 @@ fn ids_answers_and_failures_survive_a_restart() {
     assert_eq!(rt.get(payer.idempotent("a").pay(0)), Ok(0));
     let ids = requests(&provider);
     assert!(ids.len() == 6 && ids[4] == ids[5], "{ids:?}");
+}
+
+/// One message ends its process, while others run or wait behind it.
+fn tell_a_crash(provider: &Path) -> Vec<PayerHandle> {
+    let payers = payers_of(provider);
+    payers[0].tell().crash();
+    actinic::get(payers.iter().map(|payer| payer.tell().pay_soon(1)).collect::<Vec<_>>()).unwrap();
+    recover(provider);
+    payers
+}
+
+fn payers_of(provider: &Path) -> Vec<PayerHandle> {
+    ["", "a", "b", "c"].map(|name| Payer::of(provider.join(name))).into()
+}
+
+fn assert_only_the_crash_is_set_aside(rt: &Runtime, payers: &[PayerHandle]) {
+    assert!(set_aside(rt, 1)[0].error.as_ref().unwrap().contains("crashes of its process"));
+    assert!(payers.iter().all(|payer| payer.paid().get() == Ok(1)));
+}
+
+#[test]
+fn a_service_starts_despite_a_message_that_ends_it() {
+    const FOLDER: &str = "ACTINIC_TEST_CRASHING_SERVICE";
+    if let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) {
+        let rt = in_folder(&folder);
+        let payers = if folder.join("up").exists() { payers_of(&folder) } else { tell_a_crash(&folder) };
+        return assert_only_the_crash_is_set_aside(&rt, &payers);
+    }
+    let (folder, mut service) =
+        (tempfile::tempdir().unwrap(), std::process::Command::new(std::env::current_exe().unwrap()));
+    service
+        .args(["--exact", "outside_calls::a_service_starts_despite_a_message_that_ends_it"])
+        .env(FOLDER, folder.path());
+    assert_eq!([(); 6].map(|()| service.status().unwrap().code()), [None, None, None, None, Some(0), Some(0)]);
+}
+
+#[test]
+fn a_cluster_sets_a_message_aside_that_ends_its_host() {
+    let (cluster, provider) = (actinic::cluster::Cluster::local(1).unwrap(), tempfile::tempdir().unwrap());
+    let rt = crate::on_cluster(&cluster);
+    assert_only_the_crash_is_set_aside(&rt, &tell_a_crash(provider.path()));
 }

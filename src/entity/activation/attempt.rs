@@ -12,6 +12,7 @@ use crate::entity::{
     ledger::core::{Failure, Receipt, Seen},
     rows::{self, Change, STATE},
     tenure::{now_ms, Tenure, Transaction, EARLY},
+    trial::{is_verdict, Trial},
 };
 
 /// Why a call does not run.
@@ -34,6 +35,7 @@ pub(in crate::entity) struct Attempt {
     is_late_call: bool,
     has_returned: bool,
     is_committed: bool,
+    trial: Option<Trial>,
 }
 
 impl Attempt {
@@ -89,12 +91,25 @@ impl Attempt {
             is_late_call,
             has_returned: false,
             is_committed: false,
+            trial: None,
         })
     }
 
     /// Whether the call has outlasted the grace period of a shutdown. It must then write nothing, as after a crash.
     pub(in crate::entity) fn is_interrupted(&self, node: &Engine) -> bool {
         self.tenure.is_some() && !self.is_late_call && node.actors.port.is_grace_over()
+    }
+
+    /// Begins the trial of a suspect. May block.
+    pub(in crate::entity) fn examine(mut self, is_suspect: bool, method: &str) -> Result<Self, Skipped> {
+        let Some((tenure, receipt)) = self.tenure.as_ref().zip(self.receipt.as_ref()).filter(|_| is_suspect) else {
+            return Ok(self);
+        };
+        let trial = Trial::begin(&self.activation.host, tenure, receipt, (&self.activation.address, method));
+        // The state is untouched, so it needs no load.
+        let trial = trial.inspect_err(|error| (self.is_committed, self.has_returned) = (true, is_verdict(error)));
+        self.trial = Some(trial.map_err(Skipped::Failed)?);
+        Ok(self)
     }
 
     /// Gives the call its id. An idempotent call that has taken effect before ends here. May block.

@@ -67,6 +67,11 @@ pub(crate) struct Receipt {
 }
 
 impl Receipt {
+    /// The epoch of its outbox in which the message was stored.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.number >> NUMBER_BITS
+    }
+
     pub(crate) fn is_of_outbox(&self) -> bool {
         self.sender < PARTITIONS.into()
     }

@@ -1,0 +1,100 @@
+//! Finds a message that ends its process, as by an abort or a stack overflow.
+//!
+//! A message that has outlived two epochs of its outbox is a *suspect*. Its attempt is a *trial*: a row counts it before it starts,
+//! and is deleted at its end. So other messages cost no write. After a crash in a trial, the next one runs beside no such other one.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use actinic_actors::error::{TaskError, TaskErrorKind};
+use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
+
+use super::{
+    address::Address,
+    host::Host,
+    ledger::core::Receipt,
+    rows::{self, Change, TRIAL},
+    tenure::{Tenure, Transaction},
+};
+use crate::storage::successor;
+
+/// The number of trials that a message may leave unfinished.
+const CRASHES_MAX: u8 = 2;
+/// The longest wait for the trial of another message, which may wait for this entity.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+const VERDICT: &str = "the crashes of its process while this message ran";
+
+pub(super) fn is_verdict(error: &TaskError) -> bool {
+    matches!(error.kind(), TaskErrorKind::LimitExceeded { what, .. } if what == VERDICT)
+}
+
+/// The trials of one host.
+#[derive(Default)]
+pub(super) struct Trials {
+    /// By the keys of their rows.
+    open: Mutex<BTreeMap<Vec<u8>, Arc<Tenure>>>,
+    turn: Arc<Mutex<()>>,
+}
+
+fn write(host: &Host, tenure: &Arc<Tenure>, change: Change) -> Result<u64, TaskError> {
+    tenure.commit(host, Transaction { changes: vec![change], ..Transaction::default() })
+}
+
+impl Trials {
+    /// The host ends in order, which counts against no message.
+    pub(super) fn close(&self, host: &Host) {
+        let open = std::mem::take(&mut *self.open.lock());
+        open.into_iter().for_each(|(key, tenure)| _ = write(host, &tenure, Change::delete(key)));
+    }
+}
+
+pub(super) struct Trial {
+    host: Arc<Host>,
+    key: Vec<u8>,
+    _turn: Option<ArcMutexGuard<RawMutex, ()>>,
+}
+
+impl Trial {
+    /// Blocks until the trial is stored.
+    ///
+    /// # Errors
+    /// A [verdict](is_verdict), or a reason to send the message again.
+    pub(super) fn begin(
+        host: &Arc<Host>,
+        tenure: &Arc<Tenure>,
+        receipt: &Receipt,
+        (to, method): (&Address, &str),
+    ) -> Result<Self, TaskError> {
+        let key = rows::numbered(TRIAL, &receipt.sender.to_be_bytes(), receipt.number);
+        host.journal.wait_for(tenure.last_ticket());
+        let read = host.patiently(|| tenure.storage()?.scan(tenure.partition, &key[..]..&successor(&key)[..], 1));
+        let rows = read.map_err(|error| to.not_run(method, error))?.rows;
+        let crashes = rows.first().and_then(|(_, count)| count.first().copied()).unwrap_or(0);
+        if crashes >= CRASHES_MAX {
+            write(host, tenure, Change::delete(key))?;
+            return Err(TaskErrorKind::LimitExceeded { what: VERDICT.to_owned(), limit: CRASHES_MAX.into() }.into());
+        }
+        let busy = || to.unavailable(method, "the messages of a crashed process run one at a time");
+        let turn = (crashes > 0).then(|| host.trials.turn.try_lock_arc_for(TURN_MAX).ok_or_else(busy)).transpose()?;
+        let mut open = host.trials.open.lock();
+        if host.is_closed() {
+            return Err(to.not_run(method, "its host has ended"));
+        }
+        let ticket = write(host, tenure, Change::Put(key.clone(), vec![crashes + 1]))?;
+        open.insert(key.clone(), tenure.clone());
+        drop(open);
+        let trial = Self { host: host.clone(), key, _turn: turn };
+        host.journal.wait_for(ticket);
+        tenure.check_stored(ticket).map(|()| trial).map_err(|why| to.not_run(method, why))
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        // Under the lock, so that the journal is not closed before the change.
+        let mut open = self.host.trials.open.lock();
+        if let Some((key, tenure)) = open.remove_entry(&self.key) {
+            let _ = write(&self.host, &tenure, Change::delete(key));
+        }
+    }
+}
