@@ -21,6 +21,10 @@ use actinic_gcs::{
 
 use crate::{
     cluster,
+    entity::{
+        directory::{release_of_environment, RELEASE_VARIABLE},
+        replica::ReplicaSettings,
+    },
     error::{Error, Result},
     options::Units,
     runtime::services::Services,
@@ -44,7 +48,7 @@ pub struct RuntimeBuilder {
     threads_max: usize,
     seed: u64,
     gcs: GcsStorage,
-    storage: Option<StorageUrl>,
+    service: ServiceSettings,
     cluster: ClusterSettings,
     #[cfg(feature = "chaos")]
     chaos: Option<crate::chaos::Chaos>,
@@ -58,6 +62,53 @@ struct Observation {
     history_folder: Option<PathBuf>,
     #[cfg(feature = "dashboard")]
     dashboard: Option<String>,
+}
+
+/// Where entities are stored, and how the processes of a service find each other.
+#[derive(Clone, Default)]
+struct ServiceSettings {
+    storage: Option<StorageUrl>,
+    /// The address to listen on, and the secret.
+    replica: Option<(String, String)>,
+    advertise: Option<String>,
+    release: Option<String>,
+}
+
+impl std::fmt::Debug for ServiceSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ServiceSettings").field("storage", &self.storage).finish_non_exhaustive()
+    }
+}
+
+impl ServiceSettings {
+    fn storage(&self) -> Option<StorageUrl> {
+        self.storage.clone().or_else(StorageUrl::of_environment)
+    }
+
+    fn release(&self) -> Option<String> {
+        self.release.clone().or_else(release_of_environment)
+    }
+
+    /// `None` if the process is no replica.
+    fn replica(&self, is_on_cluster: bool) -> Result<Option<ReplicaSettings>> {
+        let variable =
+            |name| actinic_actors::environment::variable(name)?.into_string().ok().filter(|text| !text.is_empty());
+        let (listen, secret) = self.replica.clone().unzip();
+        let Some(listen) = listen.or_else(|| variable("ACTINIC_LISTEN")) else { return Ok(None) };
+        let invalid = |hint: &str| Err(Error::Setting { name: "listen", value: listen.clone(), hint: hint.to_owned() });
+        if is_on_cluster {
+            return invalid("a replica is no job of a cluster; omit either this setting or the address of the cluster");
+        }
+        if self.storage().is_none_or(|url| url.to_string() == "control-store") {
+            return invalid("replicas share a storage; give its URL, as in `ACTINIC_STORAGE=postgres://…`");
+        }
+        Ok(Some(ReplicaSettings {
+            secret: ReplicaSettings::secret(secret.or_else(|| variable("ACTINIC_SECRET")).as_deref())?,
+            advertise: self.advertise.clone().or_else(|| variable("ACTINIC_ADVERTISE")),
+            release: self.release(),
+            listen,
+        }))
+    }
 }
 
 /// Settings that have an effect on a cluster only.
@@ -101,7 +152,7 @@ impl Default for RuntimeBuilder {
             threads_max: ThreadPoolLimits::default().threads_max,
             seed: 0,
             gcs: GcsStorage::default(),
-            storage: None,
+            service: ServiceSettings::default(),
             cluster: ClusterSettings::default(),
             #[cfg(feature = "chaos")]
             chaos: None,
@@ -253,7 +304,29 @@ impl RuntimeBuilder {
     /// Where durable entities, their messages and reminders are stored. See [`storage`](crate::storage) for the URLs and the defaults.
     /// Without this setting, the environment variable `ACTINIC_STORAGE` has the same effect.
     pub fn storage(mut self, url: impl Into<String>) -> Self {
-        self.storage = Some(StorageUrl::from(url.into()));
+        self.service.storage = Some(StorageUrl::from(url.into()));
+        self
+    }
+
+    /// Makes this process one replica of the [service](crate::service) that uses its storage and namespace. The other replicas call it
+    /// at `listen`, such as `0.0.0.0:7400`. All have the same `secret`, of at least 16 characters.
+    /// The variables `ACTINIC_LISTEN` and `ACTINIC_SECRET` have the same effect.
+    pub fn replica(mut self, listen: impl Into<String>, secret: impl Into<String>) -> Self {
+        self.service.replica = Some((listen.into(), secret.into()));
+        self
+    }
+
+    /// The `HOST` or `HOST:PORT` at which other replicas reach this one (`ACTINIC_ADVERTISE`). The default is the address on which it
+    /// listens, or for `0.0.0.0` that of the machine's default route.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.service.advertise = Some(address.into());
+        self
+    }
+
+    /// The name by which an operator [selects](crate::service::Service::select) this build (`ACTINIC_RELEASE`). The default is a hash of
+    /// the executable.
+    pub fn release(mut self, name: impl Into<String>) -> Self {
+        self.service.release = Some(name.into());
         self
     }
 
@@ -347,13 +420,13 @@ impl RuntimeBuilder {
             // A second runtime of the process must not take the port again.
             (!address.is_empty() && Runtime::current().is_err()).then_some(address)
         });
-        let storage = self.storage.clone().or_else(StorageUrl::of_environment);
+        let (storage, replica) = (self.service.storage(), self.service.replica(address.is_some())?);
         let has_hosts = self.cluster.host_entities;
         let runtime = match address {
             Some(address) => self.connect(&address)?,
             None => self.embed()?,
         };
-        Services::of(&runtime.node).entities.start(&runtime.node, storage, has_hosts)?;
+        Services::of(&runtime.node).entities.start(&runtime.node, storage, has_hosts, replica.as_ref())?;
         #[cfg(feature = "dashboard")]
         dashboard.iter().try_for_each(|address| runtime.start_dashboard(address))?;
         Ok(runtime)
@@ -386,6 +459,7 @@ impl RuntimeBuilder {
         env.extend(
             self.observation.task_events.map(|events| (cluster::EVENTS_VARIABLE.to_owned(), events.to_string())),
         );
+        env.extend(self.service.release().map(|release| (RELEASE_VARIABLE.to_owned(), release)));
         env.extend(self.cluster.env.clone());
         if self.cluster.max_lineage_bytes != LINEAGE_BYTES_MAX {
             env.push((cluster::LINEAGE_VARIABLE.to_owned(), self.cluster.max_lineage_bytes.to_string()));
@@ -467,7 +541,7 @@ impl RuntimeBuilder {
         Ok(Runtime::own(RunningEngine::start(config)?))
     }
 
-    fn config(mut self) -> Result<EngineConfig> {
+    pub(crate) fn config(mut self) -> Result<EngineConfig> {
         if let Some(bytes) = self.object_store_memory {
             self.store.capacity_bytes = bytes;
         }

@@ -65,21 +65,26 @@ pub(crate) mod call;
 pub(crate) mod class;
 mod client;
 mod clock;
+#[cfg(feature = "simulation")]
+pub(crate) mod describe;
 pub(crate) mod direct;
-mod directory;
+pub(crate) mod directory;
 mod host;
+mod host_actor;
 pub(crate) mod identity;
 mod journal;
 mod keeper;
 mod ledger;
 mod member;
+mod mover;
 mod own_timer;
-mod parking;
-mod passivation;
+pub(crate) mod pace;
 pub(crate) mod policy;
 #[cfg(feature = "web")]
 mod probe;
 mod remote_call;
+pub(crate) mod replica;
+mod router;
 pub(crate) mod rows;
 mod schema;
 mod short_bytes;
@@ -217,7 +222,7 @@ fn entity_ref(handle: &impl Handle) -> Result<&EntityRef, TaskError> {
 
 /// Rounded up, so that a reminder never fires early.
 fn due_after(delay: Duration) -> u64 {
-    SystemTime::now().checked_add(delay).map_or(u64::MAX, unix_ms).saturating_add(1)
+    pace::wall().checked_add(delay).map_or(u64::MAX, unix_ms).saturating_add(1)
 }
 
 fn checked(name: &str) -> Result<String, TaskError> {

@@ -105,6 +105,9 @@ pub mod metrics;
 pub mod object_ref;
 pub mod options;
 mod runtime;
+pub mod service;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod state;
 pub mod storage;
 pub mod stream;
@@ -125,6 +128,9 @@ use actinic_actors::runtime::{blocking, context, wait};
 extern crate self as actinic;
 
 pub use actinic_macros::{remote, remote_message};
+
+#[cfg(feature = "simulation")]
+pub use actinic_macros::simulated_test as test;
 
 // The plumbing of macros, under its released paths. The comparison of APIs sets `api_listing`, so that it sees them.
 // They are hidden only from rustdoc, since rustc would print their whole paths in errors.

@@ -42,6 +42,7 @@ pub struct Batch {
 /// An ordered key-value store with partitions and fencing tokens (Kleppmann, *Designing Data-Intensive Applications*, chapter 8).
 ///
 /// Keys have up to 1 KiB, and are ordered as bytes. All methods block, and several threads call them at the same time.
+/// Entities use the partitions 0 to 127. [Replicas](crate::service) also use 128 and 129, and several of them commit with one epoch there.
 pub trait Storage: Send + Sync + 'static {
     /// Increments the epoch of each partition durably, and returns the new ones in the same order. The first epoch is 1. No batch
     /// with an older epoch may take effect afterwards.
@@ -119,9 +120,9 @@ pub struct Location<'a> {
 pub enum Role {
     /// An embedded runtime. No other runtime should use the namespace at the same time.
     Embedded,
-    /// The driver of a cluster, which creates the store and checks it.
+    /// The driver of a cluster or a replica of a service, which creates the store and checks it.
     Driver,
-    /// One of the processes that host the entities of a cluster.
+    /// One of the processes that host the entities of a cluster or of replicas.
     Host,
     /// A [`Store`](crate::entity::Store), which only scans. A runtime may use the namespace at the same time.
     Reader,
@@ -203,7 +204,8 @@ impl StorageUrl {
             "postgres" | "postgresql" => {
                 let cluster = node
                     .and_then(|node| actinic_actors::core_worker::CoreWorker::of(node))
-                    .map(|core| core.link.hello.cluster);
+                    .map(|core| core.link.hello.cluster)
+                    .or((role != Role::Embedded).then_some(postgres::REPLICAS));
                 Ok(Box::new(postgres::Postgres::open(location, self.to_string(), cluster)?))
             }
             #[cfg(not(feature = "postgres"))]

@@ -384,7 +384,13 @@ impl<T: Data> Subscription<T> {
                     .as_object()
                     .producer()
                     .map(|call| Services::of(&node).polls.lock().insert(Arc::downgrade(&call)));
-                let request = Request { future: batch.clone().into_future(), batch, node, key, at: Instant::now() };
+                let request = Request {
+                    future: batch.clone().into_future(),
+                    batch,
+                    node,
+                    key,
+                    at: crate::entity::pace::instant(),
+                };
                 // A drain may have begun before the request was registered.
                 self.running()?;
                 request
@@ -394,7 +400,10 @@ impl<T: Data> Subscription<T> {
     }
 
     fn on_batch(&mut self, batch: Result<Batch, TaskError>) -> Result<(), TopicError> {
-        let has_waited = self.request.take().is_some_and(|request| request.at.elapsed() > Duration::from_secs(1));
+        let has_waited = self
+            .request
+            .take()
+            .is_some_and(|request| crate::entity::pace::instant() - request.at > Duration::from_secs(1));
         let Batch { first, messages, is_reset } = match batch {
             Ok(batch) => batch,
             Err(error) => {

@@ -31,6 +31,7 @@
 //! | [`protocol`] | messages between the processes of a cluster |
 //! | [`state`] | rows, queries and history of the state API |
 //! | [`runtime`] | the engine that runs tasks and actors in one process |
+//! | [`entities`] | cores and actors of entities, and the links between replicas |
 //! | [`core_worker`] | the part of a driver or worker that takes part in the cluster |
 //! | [`node`] | the node process |
 //!
@@ -45,6 +46,7 @@
 pub mod before_main;
 pub mod core_worker;
 pub mod data;
+pub mod entities;
 pub mod environment;
 pub mod error;
 pub mod event_queue;

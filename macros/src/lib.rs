@@ -16,6 +16,7 @@ mod class;
 mod function;
 mod message;
 mod signature;
+mod simulated;
 mod workflow;
 
 /// Makes a function remote, or a type an actor class.
@@ -50,4 +51,11 @@ pub fn remote_message(_attributes: TokenStream, item: TokenStream) -> TokenStrea
         )),
     };
     expanded.unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Runs `async fn name(sim: Simulation)` as a test on simulated replicas, once for each seed. The options are `seeds` and `replicas`.
+#[proc_macro_attribute]
+pub fn simulated_test(attributes: TokenStream, item: TokenStream) -> TokenStream {
+    let settings = parse_macro_input!(attributes with simulated::Settings::parse_terminated);
+    simulated::expand(&settings, parse_macro_input!(item)).unwrap_or_else(syn::Error::into_compile_error).into()
 }

@@ -34,6 +34,8 @@ mod inspect;
 mod jobs;
 #[path = "actinic/output.rs"]
 mod output;
+#[path = "actinic/service.rs"]
+mod service;
 #[path = "actinic/start.rs"]
 mod start;
 #[path = "actinic/status.rs"]
@@ -112,6 +114,9 @@ enum What {
     /// Prints the stored entities, messages and reminders of a service as lines of JSON, or copies them to another storage.
     #[command(after_help = "Example: actinic store --storage folder:data get Cart ada")]
     Store(store::StoreCommand),
+    /// Shows the replicas of a service, or selects the build that hosts its entities.
+    #[command(after_help = "Example: actinic service --storage postgres://db/shop select v2 --percent 10")]
+    Service(service::ServiceCommand),
     /// Shows the cluster that runs on this machine. Exits with 1 if no node runs or answers.
     Status {
         #[command(flatten)]
@@ -274,6 +279,7 @@ fn dispatch(what: What) -> Outcome {
     match what {
         What::Start(start) => start::begin(*start),
         What::Store(command) => store::run(&command),
+        What::Service(command) => service::run(&command),
         What::Backup(save) => backup::save(save),
         What::Restore(restore) => backup::restore(&restore),
         What::Stop { which, node: Some(node), .. } => kill("node", &node, &which),

@@ -18,6 +18,7 @@ use std::{
 };
 
 use actinic_actors::{
+    entities::core::passivation::Cause,
     error::{TaskError, TaskErrorKind},
     runtime::{
         actor::{cell::Companion, ActorCell, AnyActor},
@@ -37,7 +38,6 @@ use super::{
     class::{Durability, EntityType},
     host::Host,
     identity::CallId,
-    passivation::core::Cause,
     rows::{self, Change, STATE},
     tenure::{warn, Tenure, Transaction},
     wire::Message,
@@ -219,7 +219,7 @@ impl Activation {
 
     /// Must precede the stop of the actor.
     fn report_closed(&self, cause: Cause) {
-        if self.host.is_on_cluster() || self.class.has_stopping_hook {
+        if self.host.is_routed() || self.class.has_stopping_hook {
             let mut passivations = self.host.passivations.lock();
             // Checked under the lock, so that `on_gone` removes the entry afterwards.
             if !self.gone.is_ready() {
@@ -289,7 +289,7 @@ impl Activation {
         let mut guard = CloseUnlessBuilt(Some(self));
         self.earlier.lock().clear();
         let state = match &self.class.settings().durability {
-            _ if !self.host.wait_for_lease() => Err(self.load_error("its host has left the cluster")),
+            _ if !self.host.wait_for_lease() => Err(self.load_error("its host has no lease")),
             Some(durability) => self.load(durability),
             None => self.new_state(),
         }?;

@@ -46,7 +46,7 @@ use crate::{
 const KEY_BYTES_MAX: usize = 512;
 
 /// The class and the key of an entity, as [stored](super::rows).
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Address(ShortBytes);
 
@@ -248,7 +248,7 @@ impl HandleTimers {
             has_id: Box::new(move |id| {
                 id == address.id() || local_activation(&address).is_some_and(|own| own.cell.id() == id)
             }),
-            remote_concurrency: engine.config.cluster.is_some().then(|| entity.class.concurrency()),
+            remote_concurrency: system::is_routed(engine).then(|| entity.class.concurrency()),
             crash: Box::new(|reason| tracing::warn!("{reason}")),
         }
     }

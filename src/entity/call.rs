@@ -156,12 +156,12 @@ fn call_uncached<M: Method>(
         let ended = || entity.address.not_run(M::INFO.name, "the activation that has set this timer has ended");
         let own = own.upgrade().ok_or_else(ended)?;
         let _entered = own.enter_unless_closed().ok_or_else(ended)?;
-        // On a cluster, an attempt checks the lease of the host.
-        let call = if own.host.is_on_cluster() { call_as_attempt::<M> } else { call_activation::<M> };
+        // Among several hosts, an attempt checks the lease of the host.
+        let call = if own.host.is_routed() { call_as_attempt::<M> } else { call_activation::<M> };
         return Ok(call(thread, &own, args, entity));
     }
     match system::access(&thread.node)? {
-        Access::Cluster(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
+        Access::Routed(client) => Ok(remote_call::call::<M>(thread, client, entity, args)),
         Access::Embedded(host) => find_and_call::<M>(thread, host, entity, args),
     }
 }
@@ -220,7 +220,7 @@ pub(super) fn deliver<M: Method>(
 ) {
     let message = Box::new(Received { input: Mutex::new(Some(input)), delivery: delivery.clone() });
     let cell = EntityCall::<M>::create(thread, activation, None, Some(message), delivery.id.get().copied());
-    if activation.host.is_on_cluster() && !cell.kind.is_of_outbox() {
+    if activation.host.is_routed() && !cell.kind.is_of_outbox() {
         // The process of its caller counts it.
         cell.head.keep_here();
     }
@@ -461,7 +461,7 @@ impl<M: Method> TaskCell<EntityCall<M>> {
             }
             Ok(params) => {
                 panics::contain_drop(params);
-                address.not_run(M::INFO.name, "its host has left the cluster")
+                address.not_run(M::INFO.name, "its host has no lease")
             }
             Err(error) => error,
         };

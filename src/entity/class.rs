@@ -508,7 +508,7 @@ pub(super) fn of_type(id: TypeId) -> Option<&'static EntityType> {
 }
 
 /// Refuses classes with invalid options, and two with the same name.
-pub(super) fn check() -> Result<(), Error> {
+pub(crate) fn check() -> Result<(), Error> {
     for class in of_program() {
         let invalid = |name, hint: &str| {
             Err(Error::Setting {

@@ -1,20 +1,20 @@
-//! `Client`: sends the requests of one process of a cluster to the hosts. The shell of one [`RouteCore`] for each partition.
+//! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
 
 mod core;
 
 use std::{
-    collections::{hash_map::Entry, BTreeMap, HashMap, VecDeque},
+    collections::{hash_map::Entry, HashMap, VecDeque},
     hash::{BuildHasher, RandomState},
     sync::{
         atomic::{AtomicBool, Ordering},
-        Arc, OnceLock, Weak,
+        Arc, Weak,
     },
-    thread::Thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use actinic_actors::{
     core_worker::actor_client::RemoteActor,
+    entities::{component::Bell, links::LinkId},
     error::{TaskError, TaskErrorKind},
     options::MAX_PENDING_CALLS_DEFAULT,
     runtime::{
@@ -28,33 +28,41 @@ use parking_lot::Mutex;
 
 use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
-    directory,
-    host::spawn,
+    host_actor::EntityHostHandle,
     ledger::core::{Floor, Receipt},
-    member::{EntityHostHandle, Request},
+    member::Request,
+    pace,
     remote_call::{EncodedCall, StalledCall},
+    replica::{exchange::Packet, Replica},
+    router::Router,
     rows::PARTITIONS,
     wire::{Delivery, Message, Outcome},
 };
 use crate::{
     actor::{Handle, Place},
     object_ref::ObjectRef,
-    runtime::services::Services,
 };
-
-/// The time between two reads of the directory while requests wait.
-const TICK: Duration = Duration::from_millis(10);
-/// How long a process avoids the hosts of an older build. Their moves may wait for its calls.
-const UPGRADE_WAIT: Duration = Duration::from_secs(5);
-/// How long a worker waits for the driver to start hosts.
-const KEEPER_WAIT: Duration = Duration::from_secs(1);
 
 /// A request without an outcome. The receipt of its delivery is that of an outbox, if it comes from one.
 type Outbound = Arc<(Message, Arc<Delivery>)>;
 /// A caller and an entity.
 pub(super) type QueueKey = (TaskId, ActorId);
 type StalledCalls = VecDeque<Arc<dyn StalledCall>>;
-type Route = (EntityHostHandle, u64);
+type Route = (Peer, u64);
+
+/// The way to a host.
+#[derive(Clone)]
+pub(super) enum Peer {
+    Actor(EntityHostHandle),
+    Replica(LinkId),
+}
+
+impl Peer {
+    fn actor(&self) -> Option<&EntityHostHandle> {
+        let Self::Actor(host) = self else { return None };
+        Some(host)
+    }
+}
 
 /// The requests to one partition.
 #[derive(Default)]
@@ -73,13 +81,26 @@ pub(super) struct Client {
     pub(super) stalled: Mutex<HashMap<QueueKey, StalledCalls>>,
     /// Whether `stalled` may have a call. Written under its lock.
     any_is_stalled: AtomicBool,
-    thread: OnceLock<Thread>,
+    /// That of its router.
+    bell: Arc<Bell>,
+    /// `None` on a cluster.
+    pub(super) replica: Option<Arc<Replica>>,
     /// Whether this process has ever had a host.
     pub(super) has_host: AtomicBool,
     is_closed: AtomicBool,
 }
 
-actinic_actors::thread_safe!(Client { node, session, lanes, stalled, any_is_stalled, thread, has_host, is_closed });
+actinic_actors::thread_safe!(Client {
+    node,
+    session,
+    lanes,
+    stalled,
+    any_is_stalled,
+    bell,
+    replica,
+    has_host,
+    is_closed
+});
 
 /// Waits for the outcome of one attempt.
 struct Sent {
@@ -105,20 +126,21 @@ impl Dependent for Sent {
 }
 
 impl Client {
-    pub(super) fn start(node: &Arc<Engine>) -> Result<Arc<Self>, TaskError> {
-        let random = u128::from(RandomState::new().hash_one(std::process::id()));
+    pub(super) fn start(node: &Arc<Engine>, replica: Option<Arc<Replica>>) -> Result<Arc<Self>, TaskError> {
+        let of_process = || RandomState::new().hash_one(std::process::id());
+        let random = u128::from(replica.as_ref().map_or_else(of_process, |replica| replica.job.0.into()));
         let client = Arc::new(Self {
             node: Arc::downgrade(node),
             session: (node.id.0 ^ random) | 1 << 127,
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             any_is_stalled: AtomicBool::new(false),
-            thread: OnceLock::new(),
+            bell: Arc::default(),
+            replica,
             has_host: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
-        let own = client.clone();
-        let _ = client.thread.set(spawn(node, "routes", move |node| own.find_routes(node))?.thread().clone());
+        pace::start(node, "router", &client.bell, Router::new(client.clone()))?;
         Ok(client)
     }
 
@@ -185,7 +207,7 @@ impl Client {
         drop(frame);
         match outcome {
             Some(outcome) => self.watch(partition, number, outcome),
-            None => self.wake(),
+            None => self.bell.ring(),
         }
         number
     }
@@ -195,7 +217,7 @@ impl Client {
     pub(super) fn route_direct(&self, partition: u16) -> Option<(u64, Arc<RemoteActor>, u64)> {
         let mut core = self.lanes[usize::from(partition)].core.lock();
         let (number, (host, generation)) = (core.len() < MAX_PENDING_CALLS_DEFAULT).then(|| core.submit_direct())??;
-        let Ok(Place::There(host)) = host.raw().place() else {
+        let Some(Ok(Place::There(host))) = host.actor().map(|host| host.raw().place()) else {
             core.on_direct_answer();
             return None;
         };
@@ -204,7 +226,7 @@ impl Client {
 
     /// The actor of the host to which the calls for a partition go.
     pub(super) fn host_of(&self, partition: u16) -> Option<ActorId> {
-        self.lanes[usize::from(partition)].core.lock().route()?.0.raw().id().ok()
+        self.lanes[usize::from(partition)].core.lock().route()?.0.actor()?.raw().id().ok()
     }
 
     #[inline]
@@ -236,21 +258,38 @@ impl Client {
         Some(sent)
     }
 
-    fn send(&self, (host, generation): &Route, number: u64, floor: Floor, call: &Outbound) -> ObjectRef<Outcome> {
+    fn with_exchange(&self, send: impl FnOnce(&Replica)) {
+        send(self.replica.as_ref().expect("invariant: only a replica has links"));
+    }
+
+    /// Returns the outcome, unless the exchange reports it.
+    fn send(
+        &self,
+        (peer, generation): &Route,
+        number: u64,
+        floor: Floor,
+        call: &Outbound,
+    ) -> Option<ObjectRef<Outcome>> {
         let receipt =
             call.1.receipt.clone().unwrap_or(Receipt { sender: self.session, number, floor, previous: Vec::new() });
         let (id, urgency, message) = ((self.session, number), call.1.urgency, call.0.clone());
-        // The message has its own trace. This thread may be in another one.
-        let outcome = crate::task::trace::within(None, || {
-            host.call(Request { generation: *generation, id, receipt, urgency, message })
-        });
+        let request = Request { generation: *generation, id, receipt, urgency, message };
+        let outcome = match peer {
+            // The message has its own trace. This thread may be in another one.
+            Peer::Actor(host) => crate::task::trace::within(None, || host.call(request)),
+            Peer::Replica(link) => {
+                self.with_exchange(|replica| replica.exchange.call(*link, request));
+                return None;
+            }
+        };
         if let Some(request) = outcome.as_object().producer() {
             call.1.continue_in(Arc::downgrade(&request));
         }
-        outcome
+        Some(outcome)
     }
 
-    fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: ObjectRef<Outcome>) {
+    fn watch(self: &Arc<Self>, partition: u16, number: u64, outcome: Option<ObjectRef<Outcome>>) {
+        let Some(outcome) = outcome else { return };
         let object = outcome.as_object();
         let sent = Arc::new(Sent { client: self.clone(), partition, number, outcome: Mutex::new(Some(outcome)) });
         if object.register(Waiter::Dependent(sent.clone())).is_none() {
@@ -258,11 +297,7 @@ impl Client {
         }
     }
 
-    fn wake(&self) {
-        self.thread.get().iter().for_each(|thread| thread.unpark());
-    }
-
-    fn on_outcome(&self, partition: u16, number: u64, outcome: Result<Outcome, TaskError>) {
+    pub(super) fn on_outcome(&self, partition: u16, number: u64, outcome: Result<Outcome, TaskError>) {
         use TaskErrorKind as K;
         let outcome = outcome.unwrap_or_else(|error| match error.kind() {
             K::ActorDied { .. } => Outcome::Rejected,
@@ -283,7 +318,7 @@ impl Client {
         let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
         drop(core);
         if has_waiting {
-            self.wake();
+            self.bell.ring();
         }
         match (ended, outcome) {
             // An earlier attempt may have taken effect, although this one has not.
@@ -295,20 +330,29 @@ impl Client {
 
     /// Cancels a request, here or at its host.
     pub(super) fn cancel(&self, partition: u16, number: u64) {
-        self.recall(partition, number, |host| host.cancel(partition, (self.session, number)));
+        let id = (self.session, number);
+        self.recall(partition, number, |host| host.cancel(partition, id), &Packet::Cancel(partition, id));
     }
 
     /// As [`Client::cancel`], unless the call has started.
     pub(super) fn withdraw(&self, partition: u16, number: u64) {
-        self.recall(partition, number, |host| host.withdraw(partition, (self.session, number)));
+        let id = (self.session, number);
+        self.recall(partition, number, |host| host.withdraw(partition, id), &Packet::Withdraw(partition, id));
     }
 
-    fn recall(&self, partition: u16, number: u64, at_host: impl FnOnce(EntityHostHandle) -> ObjectRef<()>) {
+    fn recall(
+        &self,
+        partition: u16,
+        number: u64,
+        at_host: impl FnOnce(EntityHostHandle) -> ObjectRef<()>,
+        packet: &Packet,
+    ) {
         let lane = &self.lanes[usize::from(partition)];
         let mut frame = lane.sending.lock();
         let cancelled = lane.core.lock().cancel(number);
         match cancelled {
-            Some(Err((host, _))) => drop(self.in_frame(&mut frame, || at_host(host))),
+            Some(Err((Peer::Actor(host), _))) => drop(self.in_frame(&mut frame, || at_host(host))),
+            Some(Err((Peer::Replica(link), _))) => self.with_exchange(|replica| replica.exchange.send(link, packet)),
             Some(Ok(waiting)) => {
                 drop(frame);
                 abandon(waiting);
@@ -317,57 +361,30 @@ impl Client {
         }
     }
 
-    /// The loop of the thread that finds the hosts for waiting requests.
-    fn find_routes(self: &Arc<Self>, node: &Arc<Engine>) {
-        let (began, mut hosts) = (Instant::now(), BTreeMap::new());
-        let (mut waits_since, mut avoids_since, mut expired_at) = (None, None, began);
-        while !self.is_closed.load(Ordering::Acquire) && !node.is_down() {
-            let waiting: Vec<u16> =
-                (0..PARTITIONS).filter(|at| self.lanes[usize::from(*at)].core.lock().needs_route()).collect();
-            if !self.lanes.iter().any(|lane| lane.core.lock().has_waiting()) {
-                waits_since = None;
-                std::thread::park();
-                continue;
-            }
-            if let Some(Ok(directory)) = (!waiting.is_empty()).then(|| directory::read(node)) {
-                hosts.retain(|actor, host: &mut Option<EntityHostHandle>| {
-                    directory.member(*actor).is_some() && host.as_ref().is_some_and(|host| !host.is_dead())
-                });
-                for partition in &waiting {
-                    let Some(owner) = directory.route(node.config.job.origin(), *partition) else {
-                        continue;
-                    };
-                    if directory.is_outdated_for(node.config.job, owner.actor)
-                        && avoids_since.get_or_insert_with(Instant::now).elapsed() < UPGRADE_WAIT
-                    {
-                        continue;
-                    }
-                    if let Some(host) =
-                        hosts.entry(owner.actor).or_insert_with(|| directory::handle_of(node, owner.actor))
-                    {
-                        self.on_route(*partition, &(host.clone(), owner.generation));
-                    }
-                }
-                node.config.cluster.iter().for_each(|cluster| cluster.flush());
-                // Only a worker of this job uses entities, as with a topic that it has named itself.
-                if waits_since.get_or_insert_with(Instant::now).elapsed() > KEEPER_WAIT
-                    && !directory.kept_jobs.contains(&node.config.job.origin())
-                {
-                    let _ = Services::of(node).entities.keeper(node);
-                }
-            }
-            if expired_at.elapsed() > Duration::from_secs(1) {
-                expired_at = Instant::now();
-                for lane in &self.lanes {
-                    let expired = lane.core.lock().expire(began.elapsed().as_millis() as u64);
-                    expired.into_iter().for_each(abandon);
-                }
-            }
-            std::thread::sleep(TICK);
+    /// The partitions that need a route now. `None` if no request waits.
+    pub(super) fn without_route(&self) -> Option<Vec<u16>> {
+        let (mut partitions, mut has_waiting) = (Vec::new(), false);
+        for (partition, lane) in (0..).zip(&self.lanes) {
+            let core = lane.core.lock();
+            has_waiting |= core.has_waiting();
+            partitions.extend(core.needs_route().then_some(partition));
+        }
+        has_waiting.then_some(partitions)
+    }
+
+    /// Ends the requests that have waited too long for a host.
+    pub(super) fn expire(&self, now: Duration) {
+        for lane in &self.lanes {
+            let expired = lane.core.lock().expire(now.as_millis() as u64);
+            expired.into_iter().for_each(abandon);
         }
     }
 
-    fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn on_route(self: &Arc<Self>, partition: u16, route: &Route) {
         let lane = &self.lanes[usize::from(partition)];
         let (mut frame, mut core) = (lane.sending.lock(), lane.core.lock());
         let calls = core.on_route(route.clone());
@@ -386,7 +403,7 @@ impl Client {
 
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        self.wake();
+        self.bell.ring();
         for lane in &self.lanes {
             let open = lane.core.lock().close();
             open.into_iter().for_each(abandon);

@@ -1,4 +1,4 @@
-//! `Clock`: the thread of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
+//! `Clock`: the component of a host that fires reminders, repeats messages, opens lost partitions again, and passivates idle entities.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,19 +9,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-use actinic_actors::runtime::{engine::Engine, task::TaskState};
-use parking_lot::{Condvar, Mutex};
+use actinic_actors::{
+    entities::{
+        component::{Bell, Component, Next},
+        core::passivation::Cause,
+    },
+    runtime::{engine::Engine, task::TaskState},
+};
+use parking_lot::Mutex;
 
 use super::{
     activation::Activation,
     host::{Host, Partition},
     ledger::core::UnixMs,
-    passivation::core::Cause,
+    pace,
     tenure::{now_ms, warn},
 };
 
 /// The longest sleep. It bounds the effect of a step of the system's clock.
-const SLEEP_MS_MAX: u64 = 1_000;
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The time until reminders are checked again while the host has no lease or no room.
 const PAUSE_MS: u64 = 20;
 /// An entity is passivated after this many idle checks in a row, so at most a quarter later than its `idle_timeout`.
@@ -48,18 +54,16 @@ type IdleChecks = BTreeMap<(Instant, u64), Watched>;
 pub(super) struct Clock {
     /// The time of the next wake-up.
     next: AtomicU64,
-    sleeping: Mutex<()>,
-    woken: Condvar,
+    pub(super) bell: Arc<Bell>,
     /// With the next number for a key.
     idle_checks: Mutex<(IdleChecks, u64)>,
 }
 
 impl Clock {
-    /// The thread wakes at this time, or earlier.
+    /// The clock wakes at this time, or earlier.
     pub(super) fn wake_at(&self, time: UnixMs) {
         if self.next.fetch_min(time, Ordering::SeqCst) > time {
-            let _sleeping = self.sleeping.lock();
-            self.woken.notify_one();
+            self.bell.ring();
         }
     }
 
@@ -86,18 +90,16 @@ impl Clock {
             (Check::Stop(period, _), _) => period,
         };
         let period = period.max(Duration::from_millis(1));
-        let Some(at) = Instant::now().checked_add(period) else { return };
+        let Some(at) = pace::instant().checked_add(period) else { return };
         let (checks, number) = &mut *self.idle_checks.lock();
         *number += 1;
         checks.insert((at, *number), (Arc::downgrade(activation), check));
-        if period.as_millis() < SLEEP_MS_MAX.into() {
-            self.wake_at(now_ms() + period.as_millis() as u64);
-        }
+        self.wake_at(now_ms().saturating_add(period.as_millis() as u64));
     }
 
     /// Makes the due checks. Returns the time until the next one.
     fn check_idle(&self, host: &Host) -> Option<Duration> {
-        let now = Instant::now();
+        let now = pace::instant();
         let due = {
             let checks = &mut self.idle_checks.lock().0;
             let later = checks.split_off(&(now, u64::MAX));
@@ -122,44 +124,59 @@ impl Clock {
                 self.check_later(&activation, next);
             }
         }
-        self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(Instant::now()))
+        self.idle_checks.lock().0.keys().next().map(|(at, _)| at.saturating_duration_since(pace::instant()))
     }
 
-    /// The loop of the thread.
-    pub(super) fn run(&self, host: &Arc<Host>, node: &Arc<Engine>) {
-        loop {
-            self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);
-            if host.is_closed() {
-                return;
-            }
-            host.lose_revoked();
-            if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
-                warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
-                self.next.store(now_ms() + SLEEP_MS_MAX, Ordering::SeqCst);
-            }
-            let now = now_ms();
-            let mut next = self
-                .check_idle(host)
-                .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
-            // Reminders would keep a drain from ending, but a reply may need one.
-            let exempt = node.actors.port.is_draining().then(|| partitions_with_replies(node));
-            for tenure in host.partitions.iter().filter_map(Partition::tenure) {
-                tenure.resume();
-                let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
-                let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
-                next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
-                if is_drained {
-                    tenure.retry_for_drain(now);
-                }
-                tenure.send_queued(host);
-            }
-            host.flush(node);
-            self.next.fetch_min(next, Ordering::SeqCst);
-            let mut sleeping = self.sleeping.lock();
-            while let Some(wait_ms @ 1..=SLEEP_MS_MAX) = self.next.load(Ordering::SeqCst).checked_sub(now_ms()) {
-                self.woken.wait_for(&mut sleeping, Duration::from_millis(wait_ms));
-            }
+    /// Does all that is due.
+    fn tick(&self, host: &Arc<Host>, node: &Arc<Engine>) {
+        self.next.store(u64::MAX, Ordering::SeqCst);
+        host.lose_revoked();
+        if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
+            warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
+            self.next.store(now_ms() + SLEEP_MAX.as_millis() as u64, Ordering::SeqCst);
         }
+        let now = now_ms();
+        let mut next = self
+            .check_idle(host)
+            .map_or(u64::MAX, |wait| now.saturating_add(wait.as_millis() as u64).saturating_add(1));
+        // Reminders would keep a drain from ending, but a reply may need one.
+        let exempt = node.actors.port.is_draining().then(|| partitions_with_replies(node));
+        for tenure in host.partitions.iter().filter_map(Partition::tenure) {
+            tenure.resume();
+            let is_drained = exempt.as_ref().is_some_and(|exempt| !exempt.contains(&tenure.partition));
+            let is_paused = !host.has_lease() || host.journal.is_full() || is_drained;
+            next = next.min(if is_paused { now + PAUSE_MS } else { tenure.on_time(host, now) });
+            if is_drained {
+                tenure.retry_for_drain(now);
+            }
+            tenure.send_queued(host);
+        }
+        host.flush(node);
+        self.next.fetch_min(next, Ordering::SeqCst);
+    }
+}
+
+/// The component of a clock.
+pub(super) struct Ticks {
+    pub(super) host: Arc<Host>,
+    pub(super) latest: Instant,
+}
+
+impl Component for Ticks {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        let (clock, now) = (&self.host.clock, pace::instant());
+        if self.host.is_closed() {
+            return Next::End;
+        }
+        let routine = SLEEP_MAX.saturating_sub(now - self.latest);
+        let (next, now_ms) = (clock.next.load(Ordering::SeqCst), now_ms());
+        if next > now_ms && !routine.is_zero() {
+            let due = (next < u64::MAX).then(|| Duration::from_millis(next - now_ms));
+            return Next::Wait { due, routine: Some(routine) };
+        }
+        self.latest = now;
+        clock.tick(&self.host, node);
+        Next::Now
     }
 }
 

@@ -1,27 +1,81 @@
 //! The directory of a cluster's entities in the control store: one row for each namespace, changed by compare-and-swap.
 
-pub(super) mod core;
-
 use std::sync::Arc;
 
-use actinic_actors::{core_worker::CoreWorker, gcs::client::GcsError, runtime::engine::Engine};
+use actinic_actors::{
+    core_worker::CoreWorker,
+    entities::core::directory::{Build, Directory, Member},
+    gcs::client::GcsError,
+    runtime::engine::Engine,
+};
 use actinic_gcs::{
     spec::{ActorState, JobState},
     tables::{JobRead, NodeRead, Reply},
-    ActorId, JobId,
+    ActorId, JobId, NodeId,
 };
 use bytes::Bytes;
 
-use self::core::{Directory, Member};
-use super::member::{EntityHost, EntityHostHandle};
+use super::{
+    class,
+    host_actor::{EntityHost, EntityHostHandle},
+    keeper::class_names,
+    replica::roster::StoredRoster,
+};
 use crate::{
     actor::remote::found,
     error::{Error, Result},
+    storage::StorageUrl,
 };
 
+/// The variable with the name of the build.
+pub(crate) const RELEASE_VARIABLE: &str = "ACTINIC_RELEASE";
 pub(super) const NAMESPACE: &str = actinic_actors::protocol::ENTITY_NAMESPACE;
 /// How often a change is repeated if others change the row at the same time.
 const UPDATES_MAX: usize = 64;
+
+/// Where the directory is.
+#[derive(Clone)]
+pub(crate) enum Roster {
+    ControlStore,
+    Stored(Arc<StoredRoster>),
+}
+
+impl Roster {
+    /// Applies `change` to the current directory. Returns the new one. After an error, the change may have taken effect.
+    pub(crate) fn update(&self, node: &Engine, change: impl FnMut(&mut Directory)) -> Result<Arc<Directory>> {
+        match self {
+            Self::ControlStore => update(node, change).map(Arc::new),
+            Self::Stored(roster) => Ok(roster.update(change)?),
+        }
+    }
+}
+
+pub(crate) fn release_of_environment() -> Option<String> {
+    actinic_actors::environment::variable(RELEASE_VARIABLE)?.into_string().ok().filter(|name| !name.is_empty())
+}
+
+/// The name of a build without one.
+pub(super) fn release_of(executable: u64) -> String {
+    format!("{:012x}", executable >> 16)
+}
+
+/// The entry of a new host of this program, without its node and build.
+pub(super) fn entry(actor: ActorId, job: JobId, url: &StorageUrl, release: String) -> Member {
+    let durable = class::of_program().filter(|class| class.is_durable());
+    Member {
+        actor,
+        node: NodeId(0),
+        job,
+        classes: class_names(),
+        build: Build::default(),
+        release,
+        versions: durable.map(|class| (class.name.to_owned(), class.version())).collect(),
+        endpoint: None,
+        storage: url.to_string(),
+        is_leaving: false,
+        is_closed: false,
+    }
+}
 
 fn row(node: &Engine) -> Result<(Directory, Option<Bytes>)> {
     let bytes = node.gcs.kv_get(NAMESPACE, node.config.kv_namespace.clone())?;
@@ -29,12 +83,12 @@ fn row(node: &Engine) -> Result<(Directory, Option<Bytes>)> {
     Ok((directory.unwrap_or_default(), bytes))
 }
 
-pub(super) fn read(node: &Engine) -> Result<Directory> {
+pub(crate) fn read(node: &Engine) -> Result<Directory> {
     Ok(row(node)?.0)
 }
 
 /// Applies `change` to the current directory. Returns the new one.
-pub(super) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
+pub(crate) fn update(node: &Engine, mut change: impl FnMut(&mut Directory)) -> Result<Directory> {
     for _ in 0..UPDATES_MAX {
         let (before, expected) = row(node)?;
         let mut directory = before.clone();

@@ -1,5 +1,5 @@
-//! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. On a cluster, each
-//! node has one in a worker, and its [member](super::member) decides which partitions it owns.
+//! `Host`: the activations and the partitions of one process. An embedded runtime has one that owns all partitions. Each replica
+//! has one, and each node of a cluster has one in a worker. There, its [member](super::member) decides which partitions it owns.
 
 use std::{
     any::Any,
@@ -8,11 +8,14 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
         Arc, Weak,
     },
-    thread::JoinHandle,
     time::{Duration, Instant},
 };
 
 use actinic_actors::{
+    entities::core::{
+        passivation::{Cause, PassivationCore},
+        patience::{Patience, PATIENCE},
+    },
     error::{TaskError, TaskErrorKind},
     panics,
     runtime::{
@@ -29,7 +32,6 @@ use actinic_actors::{
 use actinic_gcs::ActorId;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rustix::time::{clock_gettime, ClockId};
 
 use super::{
     activation::Activation,
@@ -37,11 +39,11 @@ use super::{
     address::Address,
     class::{self, EntityType},
     client::Client,
-    clock::{Clock, Watched},
+    clock::{Clock, Ticks, Watched},
     identity::CallId,
-    journal::Journal,
+    journal::{Journal, Writer},
     ledger::core::{Failure, Receipt, Seen},
-    passivation::core::{Cause, PassivationCore},
+    pace,
     rows::PARTITIONS,
     schema,
     tenure::{warn, Tenure, Transaction, EARLY},
@@ -56,11 +58,6 @@ use crate::{
 
 /// The time for which a failure to open the storage is returned without a new attempt.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
-
-/// How long a failing request to the storage is repeated.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The first and the longest wait between two attempts.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
 /// An activation in the table of its partition.
 struct Listed {
@@ -86,7 +83,8 @@ pub(super) struct Partition {
 
 impl Partition {
     pub(super) fn activations(&self) -> Vec<Arc<Activation>> {
-        self.activations.read().values().map(|listed| listed.activation.clone()).collect()
+        let all = self.activations.read().values().map(|listed| listed.activation.clone()).collect();
+        pace::ordered(all, |activation: &Arc<Activation>| activation.address.as_bytes())
     }
 
     pub(super) fn addresses(&self) -> Vec<Address> {
@@ -119,31 +117,22 @@ struct Store {
     failure: Option<(Instant, StorageError)>,
 }
 
-/// The time until which a host of a cluster may run code of its entities.
+/// The time until which a member may run code of its entities.
 #[derive(Default)]
 pub(super) struct Lease {
-    /// A time of [`Lease::now_ms`].
+    /// A [`pace::lease_time`].
     until_ms: AtomicU64,
 }
 
 impl Lease {
-    /// A monotonic time. Each call of an entity reads it, so on Linux it is the coarse clock, which lags by up to 10 ms.
-    #[inline]
-    pub(super) fn now_ms() -> u64 {
-        #[cfg(target_os = "linux")]
-        let now = clock_gettime(ClockId::MonotonicCoarse);
-        #[cfg(not(target_os = "linux"))]
-        let now = clock_gettime(ClockId::Monotonic);
-        now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
+    pub(super) fn renew(&self, until: Duration) {
+        self.until_ms.store(until.as_millis() as u64, Ordering::Release);
     }
 
-    pub(super) fn renew(&self, until_ms: u64) {
-        self.until_ms.store(until_ms, Ordering::Release);
-    }
-
+    /// Whether it is valid, or has been within `grace`.
     #[inline]
-    pub(super) fn is_valid(&self) -> bool {
-        Self::now_ms() < self.until_ms.load(Ordering::Acquire)
+    fn is_valid(&self, grace: Duration) -> bool {
+        pace::lease_time() < Duration::from_millis(self.until_ms.load(Ordering::Acquire)) + grace
     }
 }
 
@@ -156,13 +145,12 @@ pub(crate) struct Host {
     pub(super) journal: Journal,
     pub(super) clock: Clock,
     pub(super) trials: Trials,
-    /// On a cluster: the way to all hosts, and the lease.
-    pub(super) cluster: Option<(Arc<Client>, Lease)>,
+    /// Among other hosts: the way to all, and the lease.
+    pub(super) routed: Option<(Arc<Client>, Lease)>,
     pub(super) passivations: Mutex<PassivationCore<Address, Watched>>,
     /// Whether an older build still owns partitions, so a message that does not fit its receiver may soon do so.
     pub(super) is_upgrading: AtomicBool,
     is_closed: AtomicBool,
-    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 actinic_actors::thread_safe!(Host {
@@ -173,26 +161,11 @@ actinic_actors::thread_safe!(Host {
     journal,
     clock,
     trials,
-    cluster,
+    routed,
     passivations,
     is_upgrading,
-    is_closed,
-    threads
+    is_closed
 });
-
-/// Starts a thread that belongs to `node`.
-pub(super) fn spawn(
-    node: &Arc<Engine>,
-    name: &str,
-    run: impl FnOnce(&Arc<Engine>) + Send + 'static,
-) -> Result<JoinHandle<()>, TaskError> {
-    let node = node.clone();
-    let thread = std::thread::Builder::new().name(format!("actinic-{name}")).spawn(move || {
-        context::attach(&node);
-        run(&node);
-    });
-    thread.map_err(|error| TaskErrorKind::NoRuntime { hint: format!("a thread cannot be started: {error}") }.into())
-}
 
 /// Ends a delivery when an activation is gone.
 struct Passivation(Arc<Delivery>);
@@ -220,14 +193,12 @@ impl Host {
             journal: Journal::default(),
             clock: Clock::default(),
             trials: Trials::default(),
-            cluster: client.map(|client| (client, Lease::default())),
+            routed: client.map(|client| (client, Lease::default())),
             passivations: Mutex::new(PassivationCore::new(node.config.pool.threads_max)),
             is_upgrading: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            threads: Mutex::default(),
         });
-        let own = host.clone();
-        host.threads.lock().push(spawn(node, "clock", move |node| own.clock.run(&own, node))?);
+        pace::start(node, "clock", &host.clock.bell, Ticks { host: host.clone(), latest: pace::instant() })?;
         Ok(host)
     }
 
@@ -239,8 +210,12 @@ impl Host {
         self.engine().map(|node| node.name.clone()).unwrap_or_default()
     }
 
+    pub(super) fn is_routed(&self) -> bool {
+        self.routed.is_some()
+    }
+
     pub(super) fn is_on_cluster(&self) -> bool {
-        self.cluster.is_some()
+        self.routed.as_ref().is_some_and(|(client, _)| client.replica.is_none())
     }
 
     #[inline]
@@ -250,37 +225,46 @@ impl Host {
 
     #[inline]
     pub(super) fn has_lease(&self) -> bool {
-        self.cluster.as_ref().is_none_or(|(_, lease)| lease.is_valid())
+        self.routed.as_ref().is_none_or(|(_, lease)| lease.is_valid(Duration::ZERO))
     }
 
     /// Blocks while another host may be about to take the partitions. Returns `false` if this one has ended.
+    ///
+    /// The lease of a replica needs the storage, so it waits no longer than a request to that.
     #[inline]
     pub(super) fn wait_for_lease(&self) -> bool {
-        if !self.has_lease() {
-            self.blocked(|| wait_until(None, || self.has_lease() || self.is_closed()));
+        if self.has_lease() {
+            return !self.is_closed();
         }
-        !self.is_closed()
+        let is_late = || !self.is_on_cluster() && self.routed.iter().any(|(_, lease)| !lease.is_valid(PATIENCE));
+        self.wait_for_lease_or(|| self.is_closed() || is_late()) && !self.is_closed()
+    }
+
+    /// Returns whether the host has its lease.
+    #[cold]
+    fn wait_for_lease_or(&self, gives_up: impl Fn() -> bool) -> bool {
+        let Some(node) = self.engine() else { return false };
+        let mut has_lease = false;
+        pace::poll_until(&node, || {
+            has_lease = self.has_lease();
+            has_lease || gives_up()
+        });
+        has_lease
     }
 
     /// As [`Host::wait_for_lease`], for the hook `stopping`. That also runs while the host ends, unless its entities may have successors.
     pub(super) fn has_lease_for_hook(&self) -> bool {
         let is_ending = || self.is_closed() || self.engine().is_none_or(|node| node.actors.port.is_ending());
-        if !self.has_lease() {
-            self.blocked(|| wait_until(None, || self.has_lease() || is_ending()));
-        }
-        self.has_lease()
+        self.has_lease() || self.wait_for_lease_or(is_ending)
     }
 
     /// Blocks while the storage is too far behind.
     #[inline]
     pub(super) fn wait_for_room(&self) {
         if self.journal.is_full() {
-            self.blocked(|| self.journal.wait_for_room());
+            let wait = || _ = self.engine().map(|node| blocking::blocked(&node, || self.journal.wait_for_room()));
+            pace::block(|| !self.journal.is_full() || self.is_closed(), wait);
         }
-    }
-
-    fn blocked<R>(&self, wait: impl FnOnce() -> R) {
-        self.engine().map(|node| blocking::blocked(&node, wait));
     }
 
     /// Starts the calls that this thread has made. For threads that run no turns themselves.
@@ -359,7 +343,7 @@ impl Host {
     /// Sends a message of an outbox to the owner of its partition.
     pub(super) fn send(self: &Arc<Self>, message: Message, receipt: Receipt, is_suspect: bool, on_outcome: OnOutcome) {
         let delivery = Delivery::of_call(Some(receipt), Urgency { is_suspect, ..Urgency::default() }, on_outcome);
-        match &self.cluster {
+        match &self.routed {
             Some((client, _)) => drop(client.submit(message, delivery, true)),
             None => self.accept(message, delivery),
         }
@@ -481,21 +465,29 @@ impl Host {
         self.store.lock().storage.clone()
     }
 
+    /// One attempt of a request to the storage. The error is the pause before the next one.
+    pub(super) fn attempt<T>(
+        &self,
+        patience: &mut Patience,
+        request: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<Result<T, StorageError>, Duration> {
+        let result =
+            panics::catch(request).unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
+        let Some(error) = result.as_ref().err().filter(|_| !self.is_closed()) else { return Ok(result) };
+        if !patience.has_failed() {
+            tracing::warn!(%error, "a request to the storage has failed and is repeated");
+        }
+        patience.on_failure(pace::lease_time()).map_or(Ok(result), Err)
+    }
+
     /// Repeats a request to the storage while it fails, for a limited time.
     pub(super) fn patiently<T>(&self, request: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
-        let (began, mut wait) = (Instant::now(), RETRY.0);
+        let mut patience = Patience::new(pace::lease_time());
         loop {
-            match panics::catch(&request)
-                .unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)))
-            {
-                Err(error) if began.elapsed() < PATIENCE && !self.is_closed() => {
-                    if wait == RETRY.0 {
-                        tracing::warn!(%error, "a request to the storage has failed and is repeated");
-                    }
-                    std::thread::sleep(wait);
-                    wait = (wait * 2).min(RETRY.1);
-                }
-                result => return result,
+            match self.attempt(&mut patience, &request) {
+                Ok(result) => return result,
+                Err(pause) if pace::pause(pause) => {}
+                Err(_) => return request(),
             }
         }
     }
@@ -515,12 +507,12 @@ impl Host {
     /// Opens the storage, and claims and loads the owned partitions without a tenure.
     pub(super) fn open(self: &Arc<Self>) -> Result<(), StorageError> {
         let mut store = self.store.lock();
-        if let Some((_, error)) = store.failure.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_AFTER) {
+        if let Some((_, error)) = store.failure.as_ref().filter(|(at, _)| pace::instant() < *at + REOPEN_AFTER) {
             return Err(error.clone());
         }
         let opened = panics::catch(|| self.open_tenures(&mut store));
         let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
-        store.failure = opened.as_ref().err().map(|error| (Instant::now(), error.clone()));
+        store.failure = opened.as_ref().err().map(|error| (pace::instant(), error.clone()));
         drop(store);
         // The clock sends the loaded messages.
         self.clock.wake_at(0);
@@ -534,10 +526,10 @@ impl Host {
             Some(storage) => storage.clone(),
             None => {
                 let storage: Arc<dyn Storage> =
-                    store.url.open(&node, if self.is_on_cluster() { Role::Host } else { Role::Embedded })?.into();
-                let (host, own) = (self.clone(), storage.clone());
-                let thread = spawn(&node, "journal", move |node| host.journal.run(&host, node, &*own));
-                self.threads.lock().push(thread.map_err(|error| StorageError::new(&store.url, error))?);
+                    store.url.open(&node, if self.is_routed() { Role::Host } else { Role::Embedded })?.into();
+                let started =
+                    pace::start(&node, "journal", &self.journal.bell, Writer::new(self.clone(), storage.clone()));
+                started.map_err(|error| StorageError::new(&store.url, error))?;
                 self.is_stored.store(true, Ordering::Release);
                 store.storage.insert(storage).clone()
             }
@@ -547,13 +539,12 @@ impl Host {
             return Ok(());
         }
         if !self.has_lease() {
-            return Err(StorageError::new(
-                &store.url,
-                "it was not asked, since this host waits for its lease from the control store",
-            ));
+            let source = if self.is_on_cluster() { " from the control store" } else { "" };
+            let why = format!("it was not asked, since this host waits for its lease{source}");
+            return Err(StorageError::new(&store.url, why));
         }
         super::rows::check_format(&*storage, &store.url)?;
-        if !self.is_on_cluster() {
+        if !self.is_routed() {
             schema::check(&storage, &store.url, false)?;
         }
         for (partition, epoch) in missing.iter().zip(storage.claim(&missing)?) {
@@ -632,15 +623,16 @@ impl Host {
         wait_until(until, || self.passivate_idle())
     }
 
-    /// Ends all activations now, and the threads after the queued changes. Waits for the threads, but not after `until`.
+    /// Ends all activations now, and the components after the queued changes. Waits for these, but not after `until`.
     pub(super) fn close(&self, reason: &str, until: Instant) {
         self.is_closed.store(true, Ordering::Release);
-        self.clock.wake_at(0);
+        self.clock.bell.ring();
         self.trials.close(self);
         self.journal.close();
         for partition in &self.partitions {
             let activations = std::mem::take(&mut *partition.activations.write());
-            for Listed { activation, .. } in activations.values() {
+            let activations = activations.into_values().map(|listed| listed.activation).collect();
+            for activation in pace::ordered(activations, |activation: &Arc<Activation>| activation.address.as_bytes()) {
                 // The actor outlives its activation, so it cannot ask that for the lease.
                 if !self.has_lease() {
                     activation.cell.on_moved();
@@ -649,10 +641,7 @@ impl Host {
                 activation.cell.kill(reason);
             }
         }
-        let threads = std::mem::take(&mut *self.threads.lock());
-        let is_over =
-            |thread: &JoinHandle<()>| thread.is_finished() || thread.thread().id() == std::thread::current().id();
-        wait_until(Some(until), || threads.iter().all(is_over));
+        wait_until(Some(until), || !self.clock.bell.is_served() && !self.journal.bell.is_served());
         for partition in &self.partitions {
             partition.tenure.write().take().map(|tenure| tenure.end(reason));
         }

@@ -1,9 +1,9 @@
-//! `Journal`: the group commit of one host. One thread writes the changes of all partitions, as many at once as have accumulated.
+//! `Journal`: the group commit of one host. One component writes the changes of all partitions, as many at once as have accumulated.
 //!
 //! Invariants:
 //! - Entries are written in the order of their tickets.
 //! - After an entry of a tenure has failed, no later one of that tenure is written.
-//! - No user code runs on the thread of the journal, except that of a [`Storage`].
+//! - No user code runs in that component, except that of a [`Storage`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,11 +13,19 @@ use std::{
     },
 };
 
-use actinic_actors::{panics, runtime::engine::Engine};
+use actinic_actors::{
+    entities::{
+        component::{Bell, Component, Next},
+        core::patience::Patience,
+    },
+    panics,
+    runtime::engine::Engine,
+};
 use parking_lot::{Condvar, Mutex};
 
 use super::{
     host::Host,
+    pace,
     rows::{self, Change},
     tenure::Tenure,
 };
@@ -51,7 +59,8 @@ struct Queue {
 #[derive(Default)]
 pub(super) struct Journal {
     queue: Mutex<Queue>,
-    has_entries: Condvar,
+    /// That of its writer.
+    pub(super) bell: Arc<Bell>,
     has_progress: Condvar,
     /// All tickets up to this one are written or have failed.
     decided: AtomicU64,
@@ -69,6 +78,80 @@ struct Part {
 /// By partition and epoch.
 type Parts = BTreeMap<(u16, u64), Part>;
 
+struct Commit {
+    parts: Vec<Part>,
+    batches: Vec<Batch>,
+    /// That of its last entry.
+    ticket: u64,
+    bytes: usize,
+    patience: Patience,
+    written: Option<Result<Vec<bool>, StorageError>>,
+}
+
+/// The component of a journal. It writes a commit in one step, and acts on the outcome in the next.
+pub(super) struct Writer {
+    host: Arc<Host>,
+    storage: Arc<dyn Storage>,
+    commit: Option<Commit>,
+}
+
+impl Writer {
+    pub(super) fn new(host: Arc<Host>, storage: Arc<dyn Storage>) -> Self {
+        Self { host, storage, commit: None }
+    }
+
+    fn write(&mut self, mut commit: Commit) -> Next {
+        let request = || if commit.batches.is_empty() { Ok(Vec::new()) } else { self.storage.commit(&commit.batches) };
+        let attempted = self.host.attempt(&mut commit.patience, request);
+        let next = attempted.map(|written| commit.written = Some(written)).map_or_else(Next::Sleep, |()| Next::Now);
+        self.commit = Some(commit);
+        next
+    }
+
+    fn on_written(&self, node: &Arc<Engine>, commit: &Commit, written: &Result<Vec<bool>, StorageError>) {
+        let host = &self.host;
+        for (at, part) in commit.parts.iter().enumerate() {
+            match written {
+                Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
+                Ok(_) => {
+                    // No message may leave the other partitions of a store that has lost writes.
+                    host.lose_revoked();
+                    host.lose(&part.tenure, "another process has claimed its partition in the storage");
+                }
+                Err(error) => host.lose(&part.tenure, &error.to_string()),
+            }
+        }
+        host.journal.backlog_bytes.fetch_sub(commit.bytes, Ordering::Relaxed);
+        host.journal.decide(node, commit.ticket);
+        for part in &commit.parts {
+            part.tenure.send_stored(host, part.outbox_end);
+        }
+        host.flush(node);
+    }
+}
+
+impl Component for Writer {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        // Read first, since no entry follows the close.
+        let is_closed = self.host.journal.queue.lock().is_closed;
+        let Some(mut commit) = self.commit.take().or_else(|| self.host.journal.next_commit()) else {
+            return if is_closed { Next::End } else { Next::RING };
+        };
+        let Some(written) = commit.written.take() else { return self.write(commit) };
+        self.on_written(node, &commit, &written);
+        Next::Now
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.host.journal.close();
+        let unwritten = std::mem::take(&mut self.host.journal.queue.lock().entries);
+        drop(unwritten);
+        self.host.engine().iter().for_each(|node| self.host.journal.decide(node, u64::MAX));
+    }
+}
+
 impl Journal {
     /// Queues changes that take effect together. Returns their ticket.
     pub(super) fn append(&self, tenure: Arc<Tenure>, changes: Vec<Change>, outbox_end: u64) -> u64 {
@@ -79,8 +162,9 @@ impl Journal {
         let ticket = queue.last_ticket;
         if !queue.is_closed {
             queue.entries.push_back(Entry { ticket, tenure, changes, bytes, outbox_end });
-            self.has_entries.notify_one();
         }
+        drop(queue);
+        self.bell.ring();
         ticket
     }
 
@@ -102,7 +186,7 @@ impl Journal {
     /// Blocks until the ticket is decided, or the journal has ended.
     pub(super) fn wait_for(&self, ticket: u64) {
         if !self.is_decided(ticket) {
-            self.has_progress.wait_while(&mut self.queue.lock(), |_| !self.is_decided(ticket));
+            self.wait_until(|_| self.is_decided(ticket));
         }
     }
 
@@ -112,7 +196,12 @@ impl Journal {
 
     /// Blocks while the storage is too far behind.
     pub(super) fn wait_for_room(&self) {
-        self.has_progress.wait_while(&mut self.queue.lock(), |queue| self.is_full() && !queue.is_closed);
+        self.wait_until(|queue| !self.is_full() || queue.is_closed);
+    }
+
+    fn wait_until(&self, holds: impl Fn(&Queue) -> bool) {
+        let wait = || self.has_progress.wait_while(&mut self.queue.lock(), |queue| !holds(queue));
+        pace::block(|| holds(&self.queue.lock()), wait);
     }
 
     /// Whether all tickets are decided.
@@ -121,46 +210,15 @@ impl Journal {
         self.is_decided(last_ticket)
     }
 
-    /// The thread writes the queued entries, and then ends.
+    /// The writer writes the queued entries, and then ends.
     pub(super) fn close(&self) {
         self.queue.lock().is_closed = true;
-        self.has_entries.notify_all();
+        self.bell.ring();
     }
 
-    /// The loop of the journal's thread.
-    pub(super) fn run(&self, host: &Arc<Host>, node: &Arc<Engine>, storage: &dyn Storage) {
-        while let Some((parts, ticket, bytes)) = self.next_commit() {
-            let mut parts: Vec<Part> = parts.into_values().filter(|part| !part.tenure.is_lost()).collect();
-            let batch = |part: &mut Part| {
-                rows::batch_of(part.tenure.partition, part.tenure.epoch, std::mem::take(&mut part.changes))
-            };
-            let batches: Vec<Batch> = parts.iter_mut().map(batch).collect();
-            let written = Self::commit(host, storage, &batches);
-            for (at, part) in parts.iter().enumerate() {
-                match &written {
-                    Ok(written) if written.get(at) == Some(&true) => part.tenure.on_stored(part.ticket),
-                    Ok(_) => {
-                        // No message may leave the other partitions of a store that has lost writes.
-                        host.lose_revoked();
-                        host.lose(&part.tenure, "another process has claimed its partition in the storage");
-                    }
-                    Err(error) => host.lose(&part.tenure, &error.to_string()),
-                }
-            }
-            self.backlog_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            self.decide(node, ticket);
-            for part in &parts {
-                part.tenure.send_stored(host, part.outbox_end);
-            }
-            host.flush(node);
-        }
-        self.decide(node, u64::MAX);
-    }
-
-    /// Waits for entries. Returns them with their last ticket and their size. `None` at the end.
-    fn next_commit(&self) -> Option<(Parts, u64, usize)> {
+    /// The queued entries, as far as they fit into one commit.
+    fn next_commit(&self) -> Option<Commit> {
         let mut queue = self.queue.lock();
-        self.has_entries.wait_while(&mut queue, |queue| queue.entries.is_empty() && !queue.is_closed);
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             let fits = bytes < COMMIT_BYTES_MAX;
@@ -170,21 +228,19 @@ impl Journal {
         let len = queue.entries.iter().take_while(fits).count();
         let entries: Vec<Entry> = queue.entries.drain(..len).collect();
         drop(queue);
-        let (last, mut parts) = (entries.last()?.ticket, BTreeMap::new());
+        let (last, mut parts) = (entries.last()?.ticket, Parts::new());
         for Entry { ticket, tenure, mut changes, outbox_end, .. } in entries {
             let key = (tenure.partition, tenure.epoch);
             let part = parts.entry(key).or_insert(Part { tenure, changes: Vec::new(), ticket, outbox_end });
             part.changes.append(&mut changes);
             (part.ticket, part.outbox_end) = (ticket, outbox_end);
         }
-        Some((parts, last, bytes))
-    }
-
-    fn commit(host: &Host, storage: &dyn Storage, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
-        if batches.is_empty() {
-            return Ok(Vec::new());
-        }
-        host.patiently(|| storage.commit(batches))
+        let mut parts: Vec<Part> = parts.into_values().filter(|part| !part.tenure.is_lost()).collect();
+        let batch = |part: &mut Part| {
+            rows::batch_of(part.tenure.partition, part.tenure.epoch, std::mem::take(&mut part.changes))
+        };
+        let batches = parts.iter_mut().map(batch).collect();
+        Some(Commit { parts, batches, ticket: last, bytes, patience: Patience::new(pace::lease_time()), written: None })
     }
 
     fn decide(&self, node: &Arc<Engine>, ticket: u64) {

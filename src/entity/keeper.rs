@@ -11,6 +11,10 @@ use std::{
 
 use actinic_actors::{
     core_worker::CoreWorker,
+    entities::{
+        component::{Component, Next},
+        core::directory::{Build, Directory, Member},
+    },
     error::TaskError,
     options::SchedulingStrategy,
     runtime::{drain::let_all_end, engine::Engine, shutdown::wait_until},
@@ -22,13 +26,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     class,
-    directory::{
-        self,
-        core::{Build, Directory, Member},
-        NAMESPACE,
-    },
-    host::spawn,
-    member::{EntityHost, EntityHostHandle},
+    directory::{self, NAMESPACE},
+    host_actor::{EntityHost, EntityHostHandle},
+    pace,
     tenure::warn,
 };
 use crate::{
@@ -63,6 +63,30 @@ pub(super) struct Keeper {
     is_closed: AtomicBool,
 }
 
+/// The component of a keeper.
+struct Rounds {
+    keeper: Arc<Keeper>,
+    /// Whether the directory has its job among those with a keeper.
+    is_recorded: bool,
+}
+
+impl Component for Rounds {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        let Self { keeper, is_recorded } = self;
+        if keeper.is_closed.load(Ordering::Acquire) || node.is_down() {
+            return Next::End;
+        }
+        *is_recorded = *is_recorded || directory::update(node, |directory| directory.keep(node.config.job)).is_ok();
+        // After a failure, such as an election in the control store, the next tick tries again.
+        let _ = keeper.tick(node);
+        // Another job can start during a drain.
+        if keeper.requests_until.get().is_some() && keeper.may_hand_over(node) {
+            keeper.hand_over(node);
+        }
+        Next::Sleep(TICK)
+    }
+}
+
 /// The names of the classes that the program defines.
 pub(super) fn class_names() -> BTreeSet<String> {
     class::of_program().map(|class| class.name.to_owned()).collect()
@@ -83,7 +107,10 @@ impl Keeper {
     /// Waits while an older build hosts entities, since that may lack methods of this one.
     pub(super) fn wait_for_takeover(node: &Arc<Engine>) {
         let build = own_build(node);
-        let is_done = || directory::read(node).is_ok_and(|directory| !directory.has_older_owner(build));
+        let is_done = || {
+            directory::read(node)
+                .is_ok_and(|directory| directory.selected().is_some() || !directory.has_older_owner(build))
+        };
         if !wait_until(Some(Instant::now() + TAKEOVER_WAIT), is_done) {
             warn(false, || {
                 "an older build still hosts entities; until they move, calls of new methods and versions fail"
@@ -124,24 +151,9 @@ impl Keeper {
             requests_until: OnceLock::new(),
             is_closed: AtomicBool::new(false),
         });
-        let own = keeper.clone();
-        spawn(node, "keeper", move |node| own.run(node))?;
+        let is_recorded = !node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
+        pace::start(node, "keeper", &Arc::default(), Rounds { keeper: keeper.clone(), is_recorded })?;
         Ok(keeper)
-    }
-
-    fn run(&self, node: &Arc<Engine>) {
-        let is_over = || self.is_closed.load(Ordering::Acquire) || node.is_down();
-        let mut is_recorded = !node.config.cluster.as_ref().is_some_and(|cluster| cluster.is_driver());
-        while !is_over() {
-            is_recorded = is_recorded || directory::update(node, |directory| directory.keep(node.config.job)).is_ok();
-            // After a failure, such as an election in the control store, the next tick tries again.
-            let _ = self.tick(node);
-            // Another job can start during a drain.
-            if self.requests_until.get().is_some() && self.may_hand_over(node) {
-                self.hand_over(node);
-            }
-            std::thread::sleep(TICK);
-        }
     }
 
     fn tick(&self, node: &Arc<Engine>) -> Result<()> {

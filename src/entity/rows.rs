@@ -21,15 +21,13 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+pub(crate) use actinic_actors::entities::core::PARTITIONS;
 use actinic_actors::format::FormatVersion;
 
 use crate::storage::{each_row, successor, Batch, Storage, StorageError, StorageUrl};
 
 /// The version of the keys and values in every kind of store.
 const FORMAT: FormatVersion = FormatVersion(1);
-
-/// The number of partitions. It decides where rows are stored.
-pub(crate) const PARTITIONS: u16 = 128;
 
 #[cfg(feature = "topics")]
 pub(crate) const LOG: &[u8] = &[0];

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 const INLINE_BYTES_MAX: usize = 32;
 
 /// It is encoded like [`Bytes`], and hashed like a slice.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ShortBytes(SmallVec<[u8; INLINE_BYTES_MAX]>);
 
 impl Clone for ShortBytes {

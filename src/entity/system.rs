@@ -7,11 +7,13 @@ use std::{
 };
 
 use actinic_actors::{
+    entities::component::Components,
     error::TaskError,
     gcs::FOLDER_LABEL,
     protocol::DrainStep,
     runtime::{
-        actor::dropping_here, context, drain::let_all_end, engine::Engine, services::refused_by_drain, slot::Stored,
+        actor::dropping_here, context, drain::let_all_end, engine::Engine, services::refused_by_drain,
+        shutdown::wait_until, slot::Stored,
     },
     state::rows::EntityRow,
 };
@@ -27,7 +29,9 @@ use super::{
     host::{Host, Partition},
     keeper::Keeper,
     member::Member,
+    pace,
     remote_call::{submit_in_order, Origin},
+    replica::{Replica, ReplicaSettings, Stage},
     tenure::{warn, Tenure},
     wire::{Action, Delivery, Message, Outcome, Urgency},
 };
@@ -42,18 +46,20 @@ use crate::{
 /// How this process reaches entities.
 pub(super) enum Access {
     Embedded(Arc<Host>),
-    Cluster(Arc<Client>),
+    /// On a cluster, or as a replica.
+    Routed(Arc<Client>),
 }
 
 #[derive(Default)]
 pub(crate) struct EntitySystem {
     url: OnceLock<StorageUrl>,
+    components: OnceLock<std::io::Result<Components>>,
     #[cfg(feature = "web")]
     probe: OnceLock<StorageProbe>,
     access: OnceLock<Result<Access, TaskError>>,
     /// On a cluster: keeps a host of this job on each node.
     keeper: OnceLock<Result<Arc<Keeper>, TaskError>>,
-    /// On a cluster: the host in this worker.
+    /// The host of this worker or replica.
     pub(super) hosted: Mutex<Option<Arc<Host>>>,
     /// Admits the direct calls for that host.
     pub(super) member: Mutex<Weak<Member>>,
@@ -70,10 +76,15 @@ pub(super) fn access(node: &Arc<Engine>) -> Result<&Access, TaskError> {
             if cluster.is_driver() {
                 system.keeper(node)?;
             }
-            Client::start(node).map(Access::Cluster)
+            Client::start(node, None).map(Access::Routed)
         }
     };
     system.access.get_or_init(start).as_ref().map_err(Clone::clone)
+}
+
+/// Whether calls find their host through a directory.
+pub(super) fn is_routed(node: &Arc<Engine>) -> bool {
+    node.config.cluster.is_some() || Services::of(node).entities.replica().is_some()
 }
 
 /// Starts the hosts of a cluster now, so that they belong to the driver even if only its workers call them.
@@ -162,7 +173,7 @@ pub(super) fn request_with<T: Data>(
         let access = access(&thread.node)?;
         // A hook may wait for its request, so neither the limit of hooks nor a move must delay that.
         let origin =
-            matches!(access, Access::Cluster(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
+            matches!(access, Access::Routed(_)).then(|| Origin::current(thread, &message.to).partition).flatten();
         let urgency = Urgency { is_essential: dropping_here().is_some(), origin, is_suspect: false };
         let delivery = Delivery::of_call(None, urgency, Box::new(on_outcome));
         if let Some((host, tenure)) = sender_tenure(&thread.node, &message) {
@@ -174,10 +185,10 @@ pub(super) fn request_with<T: Data>(
                 host.wait_for_room();
                 host.accept(message, delivery);
             }
-            Access::Cluster(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
+            Access::Routed(client) if matches!(message.action, Action::Passivate | Action::Call { .. }) => {
                 submit_in_order(client, thread.caller(parent), message, delivery);
             }
-            Access::Cluster(client) => drop(client.submit(message, delivery, true)),
+            Access::Routed(client) => drop(client.submit(message, delivery, true)),
         }
         Ok(ObjectRef::of(object))
     });
@@ -205,12 +216,32 @@ impl EntitySystem {
         tested.inspect_err(|error| warn(false, || format!("the service is not ready: {error}"))).is_ok()
     }
 
-    pub(super) fn url(&self, node: &Engine) -> StorageUrl {
+    pub(crate) fn url(&self, node: &Engine) -> StorageUrl {
         self.url.get_or_init(|| StorageUrl::resolved(None, node.config.cluster.is_some())).clone()
     }
 
+    pub(super) fn components(&self) -> Result<&Components, TaskError> {
+        self.components.get_or_init(Components::start).as_ref().map_err(pace::no_thread)
+    }
+
+    pub(crate) fn replica(&self) -> Option<&Arc<Replica>> {
+        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        client.replica.as_ref()
+    }
+
+    pub(super) fn become_replica(&self, url: StorageUrl, client: Arc<Client>) {
+        self.url.get_or_init(|| url);
+        self.access.get_or_init(|| Ok(Access::Routed(client)));
+    }
+
     /// Starts what must run before the first call, so that stored reminders fire and a bad setting shows at once.
-    pub(crate) fn start(&self, node: &Arc<Engine>, url: Option<StorageUrl>, has_hosts: bool) -> Result<()> {
+    pub(crate) fn start(
+        &self,
+        node: &Arc<Engine>,
+        url: Option<StorageUrl>,
+        has_hosts: bool,
+        replica: Option<&ReplicaSettings>,
+    ) -> Result<()> {
         class::check()?;
         let (is_set, has_classes) = (url.is_some(), class::of_program().next().is_some());
         let url = self.url.get_or_init(|| StorageUrl::resolved(url, node.config.cluster.is_some()));
@@ -219,7 +250,9 @@ impl EntitySystem {
         if (is_set || has_durable) && (has_hosts || node.config.cluster.is_none()) {
             self.probe.get_or_init(|| StorageProbe::new(url.clone()));
         }
-        if node.config.cluster.is_some() {
+        if let Some(settings) = replica {
+            Replica::join(node, url, settings)?;
+        } else if node.config.cluster.is_some() {
             if !has_hosts {
                 self.keeper.get_or_init(|| Keeper::start(node, None)).clone()?;
             } else if is_set || has_classes {
@@ -247,6 +280,7 @@ impl EntitySystem {
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.begin_drain(node, until);
         }
+        self.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
     }
 
     /// Returns whether messages are under way, or entities are left that the step must passivate.
@@ -260,16 +294,19 @@ impl EntitySystem {
     /// Whether a call has no answer, including those that wait for their arguments.
     pub(crate) fn has_calls(&self) -> bool {
         // In this order, since a call leaves its queue after it has become a request.
-        matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if !client.stalled.lock().is_empty())
+        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if !client.stalled.lock().is_empty())
             || self.has_requests()
     }
 
     pub(super) fn has_requests(&self) -> bool {
-        matches!(self.access.get(), Some(Ok(Access::Cluster(client))) if client.has_requests())
+        matches!(self.access.get(), Some(Ok(Access::Routed(client))) if client.has_requests())
     }
 
     /// Passivates the entities of this runtime, and waits for the calls of their hooks. Returns whether that is done by `until`.
     pub(crate) fn passivate(&self, node: &Engine, until: Option<Instant>) -> bool {
+        if let Some(replica) = self.replica() {
+            return wait_until(until, || replica.passivate_idle()) && let_all_end(node, until);
+        }
         match (self.access.get(), self.keeper.get()) {
             (Some(Ok(Access::Embedded(host))), _) => host.drain(until) && let_all_end(node, until),
             (_, Some(Ok(_))) => let_all_end(node, until),
@@ -279,6 +316,9 @@ impl EntitySystem {
 
     /// Passivates the entities of this runtime, and ends their hosts on a cluster. Returns whether that is done by `until`.
     pub(crate) fn drain(&self, node: &Arc<Engine>, until: Option<Instant>) -> bool {
+        if let Some(replica) = self.replica() {
+            return wait_until(until, || replica.try_leave());
+        }
         match (self.access.get(), self.keeper.get()) {
             (Some(Ok(Access::Embedded(host))), _) => host.drain(until),
             (_, Some(Ok(keeper))) => keeper.drain(node, until),
@@ -292,10 +332,15 @@ impl EntitySystem {
         if let Some(Ok(keeper)) = self.keeper.get() {
             keeper.close();
         }
+        const REASON: &str = "the runtime was shut down";
+        self.replica().iter().for_each(|replica| replica.close(REASON, until));
+        let host = self.hosted.lock().take();
+        host.iter().for_each(|host| host.close(REASON, until));
         match self.access.get() {
-            Some(Ok(Access::Embedded(host))) => host.close("the runtime was shut down", until),
-            Some(Ok(Access::Cluster(client))) => client.close(),
+            Some(Ok(Access::Embedded(host))) => host.close(REASON, until),
+            Some(Ok(Access::Routed(client))) => client.close(),
             _ => {}
         }
+        self.components.get().into_iter().flatten().for_each(Components::stop);
     }
 }

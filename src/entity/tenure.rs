@@ -38,11 +38,14 @@ pub(super) fn unix_ms(time: SystemTime) -> UnixMs {
 }
 
 pub(crate) fn now_ms() -> UnixMs {
-    unix_ms(SystemTime::now())
+    unix_ms(super::pace::wall())
 }
 
 /// Reports a problem that no caller learns of, at most ten times in ten seconds.
 pub(crate) fn warn(is_on_cluster: bool, text: impl FnOnce() -> String) {
+    if let Some(simulator) = super::pace::simulator() {
+        return simulator.note(&text());
+    }
     static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
     let Some(omitted) = LINES.on_event(Instant::now()) else { return };
     let text = text();

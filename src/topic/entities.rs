@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::core::{Ring, RingCore, BATCH_MAX, SILENCE_MS_MAX};
 use crate::{
-    entity::{rows::Change, Activation, Input},
+    entity::{pace, rows::Change, Activation, Input},
     object_ref::opaque::Opaque,
     remote, Reply, TaskError, TaskErrorKind,
 };
@@ -44,13 +44,13 @@ pub(super) struct LiveTopic {
 #[remote]
 impl LiveTopic {
     fn new(_name: String) -> Self {
-        Self { core: RingCore::default(), waiting: BTreeMap::new(), began: Instant::now() }
+        Self { core: RingCore::default(), waiting: BTreeMap::new(), began: pace::instant() }
     }
 
     /// Removes the silent subscribers, and returns the time.
     #[local]
     fn tick(&mut self) -> u64 {
-        let now_ms = self.began.elapsed().as_millis() as u64;
+        let now_ms = (pace::instant() - self.began).as_millis() as u64;
         self.core.expire(now_ms).iter().for_each(|id| drop(self.waiting.remove(id)));
         now_ms
     }

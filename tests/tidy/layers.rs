@@ -7,7 +7,7 @@ use super::{code_of, first_word, report, rust_files, File};
 /// The folders and files of `actors/src`, the highest first. Those in one line do not import each other.
 const ENGINE: [&[&str]; 13] = [
     &["fuzzing", "interleavings"],
-    &["node", "core_worker"],
+    &["node", "core_worker", "entities"],
     &["runtime"],
     &["state"],
     &["protocol"],
@@ -23,7 +23,7 @@ const ENGINE: [&[&str]; 13] = [
 
 /// The same for `src`.
 const API: [&[&str]; 14] = [
-    &["bin", "web", "collective", "metrics"],
+    &["bin", "web", "collective", "metrics", "service", "simulation"],
     &["builder"],
     &["dashboard"],
     &["cluster", "topic", "workflow"],

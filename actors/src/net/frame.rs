@@ -134,6 +134,8 @@ pub enum Purpose {
     },
     /// A tool requests a backup from the node that leads the control store.
     Backup,
+    /// A replica of a service calls the entities of another one.
+    Entities,
 }
 
 /// Names a session between two nodes.

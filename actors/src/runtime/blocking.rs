@@ -406,6 +406,10 @@ pub fn start_submitted(thread: &context::ThreadState) {
 
 /// Runs `sleep` while this thread's CPU is available to others. Counts as blocking.
 pub fn blocked<R>(node: &Arc<Engine>, sleep: impl FnOnce() -> R) -> R {
+    assert!(
+        !node.threads.are_simulated,
+        "a simulation has one thread, so its code cannot block; use `await` instead of `get`"
+    );
     recursion::wake_all();
     without_cpu(node, || {
         let _ = context::with_thread(|thread| node.run_queue.flush(&thread.lifo_slot));

@@ -10,6 +10,7 @@
 mod cpu;
 pub mod group;
 pub mod lazy_call;
+pub mod seat;
 
 use std::{
     cell::{Cell, RefCell},

@@ -19,8 +19,8 @@ pub struct DriverTask {
 }
 
 impl DriverTask {
-    /// The task of an engine with this configuration.
-    pub(super) fn of(config: &EngineConfig) -> Self {
+    /// The task of an engine with this configuration. A simulation gives a `number`, so that its ids repeat in each run.
+    pub(super) fn of(config: &EngineConfig, number: Option<u32>) -> Self {
         let driver = TaskId::driver(config.job);
         let id = match &config.cluster {
             Some(cluster) if !cluster.is_driver() => {
@@ -29,7 +29,7 @@ impl DriverTask {
             }
             _ => driver,
         };
-        let seed = id.attempt(ENGINES.fetch_add(1, Ordering::Relaxed));
+        let seed = id.attempt(number.unwrap_or_else(|| ENGINES.fetch_add(1, Ordering::Relaxed)));
         Self { id, seed, children: AtomicU64::new(0), puts: AtomicU32::new(0), groups: AtomicU64::new(0) }
     }
 

@@ -181,6 +181,16 @@ impl Engine {
     /// Creates an engine without starting it.
     #[must_use]
     pub fn new(config: EngineConfig, id: NodeId, io: tokio::runtime::Handle) -> Arc<Self> {
+        Self::numbered(config, id, io, None)
+    }
+
+    /// `number` is that of a simulated engine within its run.
+    pub(super) fn numbered(
+        config: EngineConfig,
+        id: NodeId,
+        io: tokio::runtime::Handle,
+        number: Option<u32>,
+    ) -> Arc<Self> {
         let cpus = (config.resources.of(actinic_gcs::resources::CPU).0 / actinic_gcs::Quantity::UNIT) as u32;
         Arc::new_cyclic(|engine| Self {
             tag: new_tag(),
@@ -189,9 +199,9 @@ impl Engine {
                 Some(cluster) => cluster.me().to_string(),
                 None => id.short(),
             },
-            driver: DriverTask::of(&config),
+            driver: DriverTask::of(&config, number),
             run_queue: RunQueue::new(cpus),
-            threads: Threads::default(),
+            threads: Threads::new(number.is_some()),
             io,
             waits: Mutex::default(),
             observer: Observer::new(engine.clone(), &config),

@@ -143,6 +143,45 @@ impl RunningEngine {
         }))
     }
 
+    /// Starts an engine without threads and without a control store, on the current arbiter. A [seat](context::seat) runs its work.
+    /// `number` differs between the engines of one simulation.
+    #[must_use]
+    pub fn start_simulated(config: EngineConfig, id: actinic_gcs::NodeId, number: u32) -> Arc<Self> {
+        panics::install_hook();
+        let node = Engine::numbered(config, id, tokio::runtime::Handle::current(), Some(number));
+        ResourceScheduler::new(node.clone()).start();
+        NodeSupervisor::new(node.clone()).start();
+        Arc::new(Self {
+            node,
+            system: Mutex::new(None),
+            io: Mutex::new(None),
+            user_actors: Arbiter::current(),
+            messages: MessageSystem::default(),
+            // A shutdown would wait for threads.
+            ends: AtomicBool::new(true),
+            #[cfg(feature = "rocksdb")]
+            on_disk: Mutex::new(None),
+        })
+    }
+
+    /// The first step of a drain, for a simulated engine.
+    pub fn begin_simulated_drain(&self) {
+        self.node.actors.port.begin_drain();
+    }
+
+    /// Frees a simulated engine, as the end of its process would.
+    pub fn end_simulated(&self) {
+        self.end_actors();
+        self.node.shut_down();
+        self.end_actors();
+        self.node.actors.timers.end_all();
+        drop_turns(&self.node.run_queue);
+        self.node.scheduler.disconnect();
+        self.node.supervisor.disconnect();
+        self.node.store_if_open().into_iter().for_each(|store| store.close());
+        crate::runtime::task_registry::release_spent();
+    }
+
     /// The engine.
     #[must_use]
     pub fn node(&self) -> &Arc<Engine> {

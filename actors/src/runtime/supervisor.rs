@@ -15,7 +15,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
         mpsc, Arc,
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use actinic_gcs::ActorId;
@@ -244,7 +244,7 @@ impl SupervisorPort {
 pub struct NodeSupervisor {
     node: Arc<Engine>,
     core: SupervisionCore,
-    began: Instant,
+    began: tokio::time::Instant,
     watchers: BTreeMap<ActorId, OnDeath>,
     next_watcher: u128,
     on_failure: BTreeMap<SupervisorId, OnFailure>,
@@ -266,7 +266,7 @@ impl NodeSupervisor {
         Self {
             node,
             core,
-            began: Instant::now(),
+            began: tokio::time::Instant::now(),
             watchers: BTreeMap::new(),
             next_watcher: 0,
             on_failure: BTreeMap::new(),

@@ -50,7 +50,7 @@ impl Attempt {
         let (host, is_durable) = (&activation.host, activation.class.is_durable());
         let failed = |reason: &dyn std::fmt::Display| Skipped::Failed(activation.address.not_run(method, reason));
         if !host.wait_for_lease() {
-            return Err(failed(&"its host has left the cluster"));
+            return Err(failed(&"its host has no lease"));
         }
         host.wait_for_room();
         // The state of other entities is lost with their host, so a receipt of a caller would protect nothing.

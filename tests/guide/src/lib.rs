@@ -52,6 +52,12 @@ mod outside_calls {}
 #[doc = include_str!("../../../docs/guide/topics.md")]
 mod topics {}
 
+#[doc = include_str!("../../../docs/guide/replicas.md")]
+mod replicas {}
+
+#[doc = include_str!("../../../docs/guide/simulation.md")]
+mod simulation {}
+
 #[doc = include_str!("../../../docs/guide/learning.md")]
 mod learning {}
 

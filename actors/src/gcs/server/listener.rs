@@ -192,8 +192,8 @@ impl Admission {
         let route = |shard: usize| self.routes.read().get(&shard).cloned().ok_or(Refusal::Shard(shard));
         let destination = match &hello.purpose {
             Purpose::Admin => Destination::Admin,
-            // Workers have their own listeners.
-            Purpose::Process { .. } => return Err(Refusal::OtherProcess),
+            // Workers and the replicas of a service have their own listeners.
+            Purpose::Process { .. } | Purpose::Entities => return Err(Refusal::OtherProcess),
             Purpose::Identity => match self.membership.tls.identity() {
                 Some(identity) => Destination::Identity(identity.to_pem().to_owned()),
                 None => return Err(Refusal::NoIdentity),

@@ -59,9 +59,15 @@ pub struct Threads {
     down: AtomicBool,
     computing: ComputingWorkers,
     pub(in crate::runtime) resumed: ResumedTasks,
+    /// Whether there are none, since a [seat](context::seat) runs the work.
+    pub(in crate::runtime) are_simulated: bool,
 }
 
 impl Threads {
+    pub(in crate::runtime) fn new(are_simulated: bool) -> Self {
+        Self { are_simulated, ..Self::default() }
+    }
+
     /// The number of living worker threads.
     #[must_use]
     pub fn alive(&self) -> usize {

@@ -16,7 +16,7 @@
 //!
 //! If the attempt fails, all requests run for as long as it has lasted. The next attempt has four times as long. Windows double after every two failures.
 
-use std::{collections::HashSet, hash::Hash, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 /// The shortest and the longest time of an attempt or a window.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
@@ -26,7 +26,7 @@ const UNBLOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// What the host does with the requests of a partition that it could not release yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ParkingStep {
+pub enum ParkingStep {
     /// Keep them parked.
     Keep,
     /// Run the calls from partitions that move.
@@ -38,7 +38,7 @@ pub(super) enum ParkingStep {
 }
 
 /// The attempts to release one partition. Times count from any fixed moment. `E` identifies an entity.
-pub(super) struct Parking<E> {
+pub struct Parking<E> {
     /// The start of the current or next attempt.
     since: Duration,
     patience: Duration,
@@ -48,7 +48,7 @@ pub(super) struct Parking<E> {
     /// The start of the current window.
     window: Option<Duration>,
     failed_windows: u32,
-    slow: HashSet<E>,
+    slow: BTreeSet<E>,
 }
 
 impl<E> Default for Parking<E> {
@@ -60,29 +60,29 @@ impl<E> Default for Parking<E> {
             is_active: false,
             window: None,
             failed_windows: 0,
-            slow: HashSet::new(),
+            slow: BTreeSet::new(),
         }
     }
 }
 
-impl<E: Eq + Hash> Parking<E> {
+impl<E: Ord> Parking<E> {
     /// Whether requests are parked.
-    pub(super) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.is_active
     }
 
     /// Whether the requests of all entities are parked.
-    pub(super) fn is_in_window(&self) -> bool {
+    pub fn is_in_window(&self) -> bool {
         self.window.is_some()
     }
 
     /// In the second stage: the only entities with parked requests.
-    pub(super) fn slow(&self) -> Option<&HashSet<E>> {
+    pub fn slow(&self) -> Option<&BTreeSet<E>> {
         (self.is_active && !self.is_in_window()).then_some(&self.slow)
     }
 
     /// Begins the next attempt if it is due. Returns whether it has done so.
-    pub(super) fn begin(&mut self, now: Duration, is_busy: impl Fn(&E) -> bool) -> bool {
+    pub fn begin(&mut self, now: Duration, is_busy: impl Fn(&E) -> bool) -> bool {
         let is_due = !self.is_active && now >= self.since;
         if is_due {
             self.slow.retain(is_busy);
@@ -93,7 +93,7 @@ impl<E: Eq + Hash> Parking<E> {
     }
 
     /// The partition is not released yet, during an attempt. `active` lists its entities.
-    pub(super) fn on_busy(
+    pub fn on_busy(
         &mut self,
         now: Duration,
         active: impl FnOnce() -> Vec<E>,
@@ -176,11 +176,11 @@ mod tests {
         assert_eq!(parking.step(500, "a"), GiveUp);
         assert!(parking.begin(ms(1_000), |_| true));
         parking.step(1_005, "abc");
-        assert_eq!(parking.slow(), Some(&HashSet::from(['a'])));
+        assert_eq!(parking.slow(), Some(&BTreeSet::from(['a'])));
         parking.step(1_100, "bc");
         assert!(parking.is_in_window() && parking.slow().is_none());
         parking.step(1_600, "b");
-        assert_eq!(parking.slow(), Some(&HashSet::from(['a', 'b'])));
+        assert_eq!(parking.slow(), Some(&BTreeSet::from(['a', 'b'])));
         parking.step(2_900, "");
         assert_eq!([3_899, 3_900].map(|at| parking.step(at, "c")), [Keep, GiveUp]);
     }

@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A partition passes from a member to another one only after the first has released it.
 //! - A partition of a removed member passes on only when that member's lease has certainly ended.
-//! - Only the hosts of the newest [`Build`] are eligible. An older one would drop the fields that it lacks from the stored states.
+//! - The hosts of the selected release get their share of the partitions, and those of the newest other [`Build`] get the rest.
+//! - A host gets none while another one has a later version of one of its classes, since it could not load those states.
 //! - A job hands over only to one that stays. The last job leaves only after the drains that have handed over.
 //! - Each change of an owner has a new generation.
 
@@ -16,7 +17,8 @@ use actinic_gcs::{ActorId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::entity::rows::PARTITIONS;
+use super::PARTITIONS;
+use crate::entities::links::Endpoint;
 
 /// The number of jobs with a keeper that are remembered.
 const KEPT_JOBS_MAX: usize = 64;
@@ -24,66 +26,95 @@ const KEPT_JOBS_MAX: usize = 64;
 const EXECUTABLES_MAX: usize = 64;
 
 /// Set in the generation of a request that a closed host still serves. It rejects all others from then on, so each sender keeps its order.
-pub(crate) const PRIVILEGED: u64 = 1 << 63;
+pub const PRIVILEGED: u64 = 1 << 63;
 
 /// A version of the program. The newer one has more classes, or else higher versions, or else its first host has joined later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Build {
-    pub(crate) class_count: usize,
+pub struct Build {
+    pub class_count: usize,
     /// The sum of the versions of its classes.
-    pub(crate) versions: u64,
+    pub versions: u64,
     /// A hash of the names, versions and method names of its classes.
-    pub(crate) interface: u64,
+    pub interface: u64,
     /// The hash of its executable. Zero if it defines no class.
-    pub(crate) executable: u64,
+    pub executable: u64,
 }
 
 /// A host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) actor: ActorId,
-    pub(crate) node: NodeId,
-    pub(crate) job: JobId,
+pub struct Member {
+    pub actor: ActorId,
+    pub node: NodeId,
+    pub job: JobId,
     /// The names of the classes in its executable.
-    pub(crate) classes: BTreeSet<String>,
+    pub classes: BTreeSet<String>,
     #[serde(default)]
-    pub(crate) build: Build,
+    pub build: Build,
+    /// The name of its build, by which an operator selects it.
+    #[serde(default)]
+    pub release: String,
+    /// The version of each durable class.
+    #[serde(default)]
+    pub versions: BTreeMap<String, u32>,
+    /// Only a replica has one.
+    #[serde(default)]
+    pub endpoint: Option<Endpoint>,
     /// The URL of its storage, without secrets.
-    pub(crate) storage: String,
+    pub storage: String,
     /// Whether it releases its partitions and ends.
-    pub(crate) is_leaving: bool,
+    pub is_leaving: bool,
     /// Whether its job drains without a successor. The calls of a client would keep that drain from ending.
     #[serde(default)]
-    pub(crate) is_closed: bool,
+    pub is_closed: bool,
+}
+
+impl Member {
+    /// A class of which `other` has a later version.
+    #[must_use]
+    pub fn class_behind(&self, other: &Self) -> Option<&str> {
+        let is_behind = |(class, own): &(&String, &u32)| other.versions.get(*class).is_some_and(|later| later > *own);
+        self.versions.iter().find(is_behind).map(|(class, _)| class.as_str())
+    }
+}
+
+/// An operator's choice of a build.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    pub release: String,
+    /// Its share of the partitions.
+    pub percent: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) actor: ActorId,
-    pub(crate) generation: u64,
+pub struct Owner {
+    pub actor: ActorId,
+    pub generation: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Directory {
-    pub(crate) members: Vec<Member>,
-    pub(crate) owners: BTreeMap<u16, Owner>,
+pub struct Directory {
+    pub members: Vec<Member>,
+    pub owners: BTreeMap<u16, Owner>,
     generation: u64,
     /// The latest jobs in which the driver starts the hosts.
-    pub(crate) kept_jobs: BTreeSet<JobId>,
+    pub kept_jobs: BTreeSet<JobId>,
     /// In the order in which their first hosts have joined.
     #[serde(default)]
     executables: Vec<u64>,
     /// The draining jobs that have handed over. Their tasks and hooks can still call entities.
     #[serde(default)]
-    pub(crate) dependents: BTreeSet<JobId>,
+    pub dependents: BTreeSet<JobId>,
+    /// It has no effect while no host of its release is eligible.
+    #[serde(default)]
+    pub selection: Option<Selection>,
 }
 
 impl Directory {
-    pub(crate) fn member(&self, actor: ActorId) -> Option<&Member> {
+    pub fn member(&self, actor: ActorId) -> Option<&Member> {
         self.members.iter().find(|member| member.actor == actor)
     }
 
-    pub(crate) fn join(&mut self, mut member: Member) {
+    pub fn join(&mut self, mut member: Member) {
         member.is_leaving |= self.dependents.contains(&member.job);
         self.remove(member.actor);
         if !self.executables.contains(&member.build.executable) {
@@ -95,6 +126,73 @@ impl Directory {
         self.executables.extract_if(..excess, is_unused).for_each(drop);
     }
 
+    /// As [`Directory::join`], in place of the replica's earlier host. A build that returns counts as the newest, so that a rollback
+    /// takes effect with its first replica.
+    pub fn join_as_replica(&mut self, member: Member) {
+        let members = &self.members;
+        self.executables.retain(|executable| members.iter().any(|member| member.build.executable == *executable));
+        self.members.retain(|earlier| earlier.job != member.job);
+        self.join(member);
+    }
+
+    /// Removes a replica that has fallen silent.
+    pub fn evict(&mut self, replica: JobId) {
+        self.members.retain(|member| member.job != replica);
+        self.dependents.remove(&replica);
+    }
+
+    /// Another job with a host that stays.
+    #[must_use]
+    pub fn successor_of(&self, job: JobId) -> Option<JobId> {
+        self.members.iter().find(|member| member.job != job && !member.is_leaving).map(|member| member.job)
+    }
+
+    /// A step of the drain of a replica. `is_done`: it makes no further call.
+    pub fn drain_replica(&mut self, job: JobId, has_host: bool, is_done: bool) {
+        if !has_host {
+            self.members.retain(|member| member.job != job);
+        }
+        self.dependents.remove(&job);
+        match (self.successor_of(job), is_done) {
+            (Some(successor), false) => self.hand_over(job, successor),
+            (Some(_), true) => self.leave(job),
+            (None, true) => self.leave_unless_needed(job),
+            // It is the last one, or its successor was lost.
+            (None, false) => {
+                self.members.iter_mut().filter(|member| member.job == job).for_each(|own| own.is_leaving = false);
+            }
+        }
+    }
+
+    /// Whether each partition has the owner for which it is meant, and no host leaves.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        let owners = (0..PARTITIONS).map(|partition| self.owners.get(&partition).map(|owner| owner.actor));
+        self.dependents.is_empty()
+            && !self.members.iter().any(|member| member.is_leaving)
+            && owners.eq(self.assignment())
+    }
+
+    /// The members that stay, and can load the states of the others.
+    fn eligible(&self) -> Vec<&Member> {
+        let staying: Vec<&Member> = self.members.iter().filter(|member| !member.is_leaving).collect();
+        let mut current = staying.clone();
+        current.retain(|member| staying.iter().all(|other| member.class_behind(other).is_none()));
+        if current.is_empty() {
+            staying
+        } else {
+            current
+        }
+    }
+
+    /// The selection, if it has an effect.
+    #[must_use]
+    pub fn selected(&self) -> Option<&Selection> {
+        self.selection
+            .as_ref()
+            .filter(|selection| self.eligible().iter().any(|member| member.release == selection.release))
+    }
+
     /// A newer build has a higher rank.
     fn rank(&self, build: Build) -> (usize, u64, usize) {
         let earlier = self.executables.iter().take_while(|executable| **executable != build.executable);
@@ -102,19 +200,19 @@ impl Directory {
     }
 
     /// Whether a host of an older build owns a partition, or could take one.
-    pub(crate) fn has_older_owner(&self, build: Build) -> bool {
+    pub fn has_older_owner(&self, build: Build) -> bool {
         let owners = self.owners.values().map(|owner| owner.actor).chain(self.assignment().into_iter().flatten());
         owners.filter_map(|actor| self.member(actor)).any(|member| self.rank(member.build) < self.rank(build))
     }
 
     /// Whether partitions must still move to a newer build.
-    pub(crate) fn is_upgrading(&self) -> bool {
+    pub fn is_upgrading(&self) -> bool {
         let builds = || self.members.iter().map(|member| member.build);
         let newest = builds().max_by_key(|build| self.rank(*build));
         newest.is_some_and(|newest| builds().any(|build| build != newest) && self.has_older_owner(newest))
     }
 
-    pub(crate) fn remove(&mut self, actor: ActorId) {
+    pub fn remove(&mut self, actor: ActorId) {
         self.members.retain(|member| member.actor != actor);
     }
 
@@ -122,12 +220,12 @@ impl Directory {
         self.members.iter().any(|member| member.job == job && !member.is_leaving)
     }
 
-    pub(crate) fn leave(&mut self, job: JobId) {
+    pub fn leave(&mut self, job: JobId) {
         self.members.iter_mut().filter(|member| member.job == job).for_each(|member| member.is_leaving = true);
     }
 
     /// Makes a draining job a dependent, unless `successor` has left meanwhile.
-    pub(crate) fn hand_over(&mut self, job: JobId, successor: JobId) {
+    pub fn hand_over(&mut self, job: JobId, successor: JobId) {
         if self.has_staying_host(successor) {
             self.dependents.insert(job);
             self.leave(job);
@@ -135,7 +233,7 @@ impl Directory {
     }
 
     /// Closes the hosts of a job that has not handed over. Returns whether any was open.
-    pub(crate) fn close(&mut self, job: JobId) -> bool {
+    pub fn close(&mut self, job: JobId) -> bool {
         let mut had_open = false;
         for member in self.members.iter_mut().filter(|member| member.job == job && !self.dependents.contains(&job)) {
             had_open |= !std::mem::replace(&mut member.is_closed, true);
@@ -146,7 +244,7 @@ impl Directory {
     /// The host and the generation for the requests of `job`. `None` if they must wait.
     ///
     /// A *client* is a job without hosts that does not drain.
-    pub(crate) fn route(&self, job: JobId, partition: u16) -> Option<Owner> {
+    pub fn route(&self, job: JobId, partition: u16) -> Option<Owner> {
         let owner = *self.owners.get(&partition)?;
         let is_closed = self.member(owner.actor)?.is_closed;
         let is_client = !self.dependents.contains(&job) && self.members.iter().all(|member| member.job.origin() != job);
@@ -157,25 +255,25 @@ impl Directory {
     }
 
     /// Whether `host` may refuse calls of `job`, and must pass its partitions to a newer build.
-    pub(crate) fn is_outdated_for(&self, job: JobId, host: ActorId) -> bool {
+    pub fn is_outdated_for(&self, job: JobId, host: ActorId) -> bool {
         let own = self.members.iter().find(|member| member.job == job && !member.is_leaving);
-        own.zip(self.member(host)).is_some_and(|(own, host)| {
+        own.zip(self.member(host)).filter(|_| self.selected().is_none()).is_some_and(|(own, host)| {
             own.build.interface != host.build.interface && self.rank(host.build) < self.rank(own.build)
         })
     }
 
     /// Whether the hosts of a job must stay for the drain of another one.
-    pub(crate) fn is_needed(&self, job: JobId) -> bool {
+    pub fn is_needed(&self, job: JobId) -> bool {
         !self.dependents.is_empty() && self.has_staying_host(job)
     }
 
-    pub(crate) fn leave_unless_needed(&mut self, job: JobId) {
+    pub fn leave_unless_needed(&mut self, job: JobId) {
         if !self.is_needed(job) {
             self.leave(job);
         }
     }
 
-    pub(crate) fn keep(&mut self, job: JobId) {
+    pub fn keep(&mut self, job: JobId) {
         self.kept_jobs.insert(job);
         if self.kept_jobs.len() > KEPT_JOBS_MAX {
             self.kept_jobs.pop_first();
@@ -183,48 +281,57 @@ impl Directory {
     }
 
     /// The member that `actor` watches. So each member is watched by one other.
-    pub(crate) fn successor(&self, actor: ActorId) -> Option<&Member> {
+    pub fn successor(&self, actor: ActorId) -> Option<&Member> {
         let at = self.members.iter().position(|member| member.actor == actor)?;
         Some(&self.members[(at + 1) % self.members.len()]).filter(|next| next.actor != actor)
     }
 
-    /// The host that each partition is meant for. A member is not eligible if it leaves, or a newer build stays.
-    pub(crate) fn assignment(&self) -> Vec<Option<ActorId>> {
-        let staying = || self.members.iter().filter(|member| !member.is_leaving);
-        let newest = staying().map(|member| self.rank(member.build)).max();
-        let eligible: Vec<ActorId> =
-            staying().filter(|member| Some(self.rank(member.build)) == newest).map(|member| member.actor).collect();
+    /// The host that each partition is meant for.
+    pub fn assignment(&self) -> Vec<Option<ActorId>> {
+        let selection = self.selection.as_ref();
+        let is_selected = |member: &&Member| selection.is_some_and(|selection| member.release == selection.release);
+        let (selected, mut others): (Vec<&Member>, Vec<&Member>) = self.eligible().into_iter().partition(is_selected);
+        let newest = others.iter().map(|member| self.rank(member.build)).max();
+        others.retain(|member| Some(self.rank(member.build)) == newest);
+        let share = selection.map_or(0, |selection| (u16::from(selection.percent) * PARTITIONS).div_ceil(100));
         let best = |partition: u16| {
-            eligible.iter().copied().max_by_key(|actor| xxh3_64_with_seed(&actor.0.to_be_bytes(), partition.into()))
+            let hosts =
+                if others.is_empty() || (partition < share && !selected.is_empty()) { &selected } else { &others };
+            let actors = hosts.iter().map(|member| member.actor);
+            actors.max_by_key(|actor| xxh3_64_with_seed(&actor.0.to_be_bytes(), partition.into()))
         };
         (0..PARTITIONS).map(best).collect()
     }
 
     /// The former members that still own partitions.
-    pub(crate) fn removed_owners(&self) -> BTreeSet<ActorId> {
+    pub fn removed_owners(&self) -> BTreeSet<ActorId> {
         self.owners.values().map(|owner| owner.actor).filter(|actor| self.member(*actor).is_none()).collect()
     }
 
     /// The partitions that `actor` can take. The leases of the former members in `expired` have ended.
-    pub(crate) fn free_for(&self, actor: ActorId, expired: &BTreeSet<ActorId>) -> Vec<u16> {
+    pub fn free_for(&self, actor: ActorId, expired: &BTreeSet<ActorId>) -> Vec<u16> {
         let assignment = self.assignment();
-        let is_free = |partition: &u16| self.owners.get(partition).is_none_or(|owner| expired.contains(&owner.actor));
+        let is_free = |partition: &u16| self.is_free(*partition, expired);
         (0..PARTITIONS).filter(|partition| assignment[usize::from(*partition)] == Some(actor)).filter(is_free).collect()
     }
 
-    pub(crate) fn take(&mut self, actor: ActorId, partition: u16) {
+    pub fn is_free(&self, partition: u16, expired: &BTreeSet<ActorId>) -> bool {
+        self.owners.get(&partition).is_none_or(|owner| expired.contains(&owner.actor))
+    }
+
+    pub fn take(&mut self, actor: ActorId, partition: u16) {
         self.generation += 1;
         self.owners.insert(partition, Owner { actor, generation: self.generation });
     }
 
-    pub(crate) fn release(&mut self, actor: ActorId, partition: u16) {
+    pub fn release(&mut self, actor: ActorId, partition: u16) {
         if self.generation_of(actor, partition).is_some() {
             self.owners.remove(&partition);
         }
     }
 
     /// `None` if `actor` does not own the partition.
-    pub(crate) fn generation_of(&self, actor: ActorId, partition: u16) -> Option<u64> {
+    pub fn generation_of(&self, actor: ActorId, partition: u16) -> Option<u64> {
         self.owners.get(&partition).filter(|owner| owner.actor == actor).map(|owner| owner.generation)
     }
 }
@@ -240,6 +347,9 @@ mod tests {
             job: JobId(1),
             classes: BTreeSet::new(),
             build: Build { executable, ..Build::default() },
+            release: executable.to_string(),
+            versions: BTreeMap::new(),
+            endpoint: None,
             storage: String::new(),
             is_leaving: false,
             is_closed: false,
@@ -319,6 +429,38 @@ mod tests {
         directory.members[0].build.versions = 2;
         directory.join(member(2, 5));
         assert_eq!(assigned(&directory), [1].into());
+    }
+
+    #[test]
+    fn a_selected_release_gets_its_share() {
+        let mut directory = directory(2);
+        directory.join(member(3, 5));
+        let mut share_of_new = |release: &str, percent| {
+            directory.selection = Some(Selection { release: release.to_owned(), percent });
+            directory.assignment().iter().filter(|host| **host == Some(ActorId(3))).count()
+        };
+        assert_eq!([share_of_new("9", 100), share_of_new("5", 10), share_of_new("5", 100)], [0, 13, 128]);
+        assert_eq!([share_of_new("5", 0), share_of_new("gone", 100)], [0, 128]);
+    }
+
+    #[test]
+    fn no_selection_gives_a_state_to_an_earlier_version() {
+        let mut directory = directory(1);
+        directory.members[0].versions.insert("Cart".to_owned(), 1);
+        directory.join(Member { versions: [("Cart".to_owned(), 2)].into(), ..member(2, 5) });
+        directory.selection = Some(Selection { release: "9".to_owned(), percent: 100 });
+        assert_eq!((assigned(&directory), directory.selected()), ([2].into(), None));
+    }
+
+    #[test]
+    fn a_rollback_of_replicas_takes_effect_with_the_first_one() {
+        let replica = |id: u32, executable| Member { job: JobId(id), ..member(id.into(), executable) };
+        let mut directory = Directory::default();
+        [replica(1, 9), replica(2, 5), replica(3, 9)].into_iter().for_each(|member| directory.join_as_replica(member));
+        assert_eq!(assigned(&directory), [2].into());
+        [1, 3].into_iter().for_each(|id| directory.evict(JobId(id)));
+        directory.join_as_replica(replica(4, 9));
+        assert_eq!(assigned(&directory), [4].into());
     }
 
     #[test]

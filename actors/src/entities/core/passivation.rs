@@ -12,7 +12,7 @@ const HOOKS_MAX: usize = 512;
 
 /// Why an entity is passivated. Each cause has a limit of its own, so that none starves another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     Idle,
     Stop,
     /// A move or a drain.
@@ -27,7 +27,7 @@ struct Share<W> {
 }
 
 /// `E` identifies an entity, and `W` is an activation that waits for room.
-pub(crate) struct PassivationCore<E, W> {
+pub struct PassivationCore<E, W> {
     hooks_max: usize,
     /// The closed activations that are not gone: the entity of each, and the cause if it has a hook.
     stopping: BTreeMap<ActorId, (E, Option<Cause>)>,
@@ -37,28 +37,28 @@ pub(crate) struct PassivationCore<E, W> {
 
 impl<E, W> PassivationCore<E, W> {
     /// The three limits together leave half of `threads_max` to other work.
-    pub(crate) fn new(threads_max: usize) -> Self {
+    pub fn new(threads_max: usize) -> Self {
         let shares = std::array::from_fn(|_| Share { hooks: 0, waiting: VecDeque::new() });
         Self { hooks_max: (threads_max / 6).clamp(1, HOOKS_MAX), stopping: BTreeMap::new(), shares }
     }
 
-    pub(crate) fn has_room(&self, cause: Cause) -> bool {
+    pub fn has_room(&self, cause: Cause) -> bool {
         cause == Cause::Forced || self.shares[cause as usize].hooks < self.hooks_max
     }
 
     /// Returns whether there is room. Otherwise `waiter` waits for [`PassivationCore::next_with_room`].
-    pub(crate) fn admit(&mut self, cause: Cause, waiter: W) -> bool {
+    pub fn admit(&mut self, cause: Cause, waiter: W) -> bool {
         let has_room = self.has_room(cause);
         self.shares[cause as usize].waiting.extend((!has_room).then_some(waiter));
         has_room
     }
 
-    pub(crate) fn next_with_room(&mut self) -> Option<W> {
+    pub fn next_with_room(&mut self) -> Option<W> {
         self.shares.iter_mut().filter(|share| share.hooks < self.hooks_max).find_map(|share| share.waiting.pop_front())
     }
 
     /// `hook` is the cause, if the entity has a hook. Only the first report counts.
-    pub(crate) fn on_closed(&mut self, actor: ActorId, entity: E, hook: Option<Cause>) {
+    pub fn on_closed(&mut self, actor: ActorId, entity: E, hook: Option<Cause>) {
         if let Entry::Vacant(entry) = self.stopping.entry(actor) {
             entry.insert((entity, hook));
             hook.into_iter().for_each(|cause| self.shares[cause as usize].hooks += 1);
@@ -66,14 +66,14 @@ impl<E, W> PassivationCore<E, W> {
     }
 
     /// Returns whether a waiting activation has room now.
-    pub(crate) fn on_gone(&mut self, actor: ActorId) -> bool {
+    pub fn on_gone(&mut self, actor: ActorId) -> bool {
         let Some((_, Some(cause))) = self.stopping.remove(&actor) else { return false };
         self.shares[cause as usize].hooks -= 1;
         self.has_room(cause) && !self.shares[cause as usize].waiting.is_empty()
     }
 
     /// The entity of a closed activation. Its actor leaves the directory before its hook runs.
-    pub(crate) fn entity_of(&self, actor: ActorId) -> Option<&E> {
+    pub fn entity_of(&self, actor: ActorId) -> Option<&E> {
         self.stopping.get(&actor).map(|(entity, _)| entity)
     }
 }

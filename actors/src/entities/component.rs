@@ -1,0 +1,227 @@
+//! The Actix actors that drive the components of entities: journal, clock, lease, mover, router, keeper, presence and exchange.
+//!
+//! A component calls a storage, which blocks and may start an executor of its own. So each is a synchronous Actix actor with its own
+//! thread. One arbiter has the mailboxes and timers of all, and the links between replicas.
+//!
+//! Invariants:
+//! - A ring of the [`Bell`] is followed by the start of a step, unless the component has ended.
+//! - The steps of a component do not overlap.
+
+use std::{
+    io,
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        mpsc, Arc,
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use actix::prelude::*;
+use parking_lot::Mutex;
+use tokio::{runtime::Handle, task::AbortHandle};
+
+use crate::runtime::{context, engine::Engine};
+
+/// When the next step follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Now,
+    /// After this time, and not at an earlier ring.
+    Sleep(Duration),
+    /// At a ring, or after the shorter time.
+    Wait {
+        due: Option<Duration>,
+        /// For a step that changes nothing while the service has no fault. A simulation leaves such steps out.
+        routine: Option<Duration>,
+    },
+    End,
+}
+
+impl Next {
+    /// At a ring.
+    pub const RING: Self = Self::Wait { due: None, routine: None };
+
+    /// At a ring, or after this time.
+    #[must_use]
+    pub fn within(due: Duration) -> Self {
+        Self::Wait { due: Some(due), routine: None }
+    }
+}
+
+/// Work that proceeds in steps. A step waits for nothing but its storage.
+pub trait Component: Send + 'static {
+    fn step(&mut self, node: &Arc<Engine>) -> Next;
+}
+
+type Wake = Box<dyn Fn() + Send>;
+
+/// Wakes one component, from any thread. It can ring before the start.
+#[derive(Default)]
+pub struct Bell {
+    is_rung: AtomicBool,
+    wake: Mutex<Option<Wake>>,
+}
+
+impl Bell {
+    pub fn ring(&self) {
+        if !self.is_rung.swap(true, Ordering::SeqCst) {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        self.wake.lock().iter().for_each(|wake| wake());
+    }
+
+    /// Whether the component has started and not ended.
+    #[must_use]
+    pub fn is_served(&self) -> bool {
+        self.wake.lock().is_some()
+    }
+
+    /// For the driver of the component: sets or removes the effect of a ring.
+    pub fn serve(&self, wake: Option<Wake>) {
+        *self.wake.lock() = wake;
+    }
+
+    /// For the driver of the component: a step begins.
+    pub fn reset(&self) {
+        self.is_rung.store(false, Ordering::SeqCst);
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Step;
+
+struct Driver {
+    node: Arc<Engine>,
+    /// `None` after its end.
+    component: Option<Box<dyn Component>>,
+    bell: Arc<Bell>,
+    timers: Handle,
+    timer: Option<AbortHandle>,
+    sleeps_until: Option<Instant>,
+}
+
+impl Driver {
+    fn wake_after(&mut self, delay: Duration) {
+        let bell = self.bell.clone();
+        let timer = self.timers.spawn(async move {
+            tokio::time::sleep(delay).await;
+            bell.wake();
+        });
+        self.timer = Some(timer.abort_handle());
+    }
+
+    fn end(&mut self) {
+        if self.component.take().is_some() {
+            self.bell.serve(None);
+        }
+    }
+}
+
+impl Actor for Driver {
+    type Context = SyncContext<Self>;
+
+    fn started(&mut self, _ctx: &mut Self::Context) {
+        context::attach(&self.node);
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl Handler<Step> for Driver {
+    type Result = ();
+
+    fn handle(&mut self, _: Step, _ctx: &mut Self::Context) {
+        if self.sleeps_until.is_some_and(|until| Instant::now() < until) {
+            return;
+        }
+        self.sleeps_until = None;
+        self.timer.take().into_iter().for_each(|timer| timer.abort());
+        while let Some(component) = &mut self.component {
+            self.bell.reset();
+            match component.step(&self.node) {
+                Next::Now => {}
+                Next::Sleep(delay) => {
+                    self.sleeps_until = Some(Instant::now() + delay);
+                    return self.wake_after(delay);
+                }
+                Next::Wait { due, routine } => {
+                    return due.into_iter().chain(routine).min().into_iter().for_each(|delay| self.wake_after(delay));
+                }
+                Next::End => self.end(),
+            }
+        }
+    }
+}
+
+/// The arbiter of one runtime's components.
+pub struct Components {
+    system: System,
+    timers: Handle,
+}
+
+impl Components {
+    /// # Errors
+    /// If its thread cannot be started.
+    pub fn start() -> io::Result<Self> {
+        let (ready, started) = mpsc::sync_channel(1);
+        thread::Builder::new().name("actinic-entities".into()).spawn(move || {
+            let system = System::new();
+            let _ =
+                ready.send(system.block_on(async { Self { system: System::current(), timers: Handle::current() } }));
+            let _ = system.run();
+        })?;
+        started.recv().map_err(io::Error::other)
+    }
+
+    #[must_use]
+    pub fn arbiter(&self) -> &ArbiterHandle {
+        self.system.arbiter()
+    }
+
+    /// Starts a component, with a first step.
+    ///
+    /// # Errors
+    /// If its thread cannot be started, or the arbiter has stopped.
+    pub fn add(
+        &self,
+        node: &Arc<Engine>,
+        name: &str,
+        bell: Arc<Bell>,
+        component: Box<dyn Component>,
+    ) -> io::Result<()> {
+        let (node, timers) = (node.clone(), self.timers.clone());
+        let component = Some(component);
+        let driver = Driver { node, component, bell: bell.clone(), timers, timer: None, sleeps_until: None };
+        let (driver, name) = (Mutex::new(Some(driver)), format!("actinic-{name}"));
+        let (ready, started) = mpsc::sync_channel(1);
+        self.arbiter().spawn(async move {
+            let thread = move || thread::Builder::new().name(name.clone());
+            let take = move || driver.lock().take().expect("invariant: a driver does not stop its context");
+            let _ = ready.send(SyncArbiter::start_with_thread_builder(1, thread, take));
+        });
+        let address = started.recv().map_err(|_| io::Error::other("the runtime has ended, or has too many threads"))?;
+        bell.serve(Some(Box::new(move || address.do_send(Step))));
+        bell.wake();
+        Ok(())
+    }
+
+    /// Ends each component after its current step, and all links.
+    pub fn stop(&self) {
+        self.system.stop();
+    }
+}
+
+impl Drop for Components {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

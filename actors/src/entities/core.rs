@@ -1,0 +1,12 @@
+//! The decisions of entities, without clock, thread, socket or storage. Monotonic times count from any fixed moment.
+
+pub mod beats;
+pub mod directory;
+pub mod lease;
+pub mod moves;
+pub mod parking;
+pub mod passivation;
+pub mod patience;
+
+/// The number of partitions. It decides where rows are stored.
+pub const PARTITIONS: u16 = 128;

@@ -1,0 +1,103 @@
+//! `BeatCore`: finds the replicas of a service that have fallen silent. On a cluster, the control store declares a host dead instead.
+//!
+//! In each *round*, a replica raises its count in the storage, reads the directory, and reads all counts, in this order. Only a whole
+//! round renews its lease.
+//!
+//! Invariants:
+//! - Silence passes only in this replica's own rounds. So an outage of the storage or a pause removes no other replica.
+//! - A count that is read after a removal belongs to the last round that can have renewed the lease of the removed replica.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use actinic_gcs::{ActorId, JobId};
+
+use super::{directory::Directory, lease::LEASE_END};
+
+/// The time between two rounds.
+pub const ROUND: Duration = Duration::from_millis(250);
+/// The same while partitions move.
+pub const ROUND_OF_MOVES: Duration = Duration::from_millis(50);
+/// A replica is removed after this silence.
+const SILENCE_MAX: Duration = Duration::from_millis(1_500);
+
+/// The id of a host of a replica. A replica that was removed joins again with the next `number`.
+#[must_use]
+pub fn host_id(replica: JobId, number: u64) -> ActorId {
+    ActorId(u128::from(replica.0) << 64 | u128::from(number))
+}
+
+fn replica_of(host: ActorId) -> JobId {
+    JobId((host.0 >> 64) as u32)
+}
+
+struct Seen {
+    count: Option<u64>,
+    since: Duration,
+    silence: Duration,
+}
+
+pub struct BeatCore {
+    own: JobId,
+    seen: BTreeMap<JobId, Seen>,
+    latest_round: Duration,
+}
+
+impl BeatCore {
+    #[must_use]
+    pub fn new(own: JobId) -> Self {
+        Self { own, seen: BTreeMap::new(), latest_round: Duration::ZERO }
+    }
+
+    /// A round has ended. Returns the replicas to remove.
+    pub fn on_round(&mut self, now: Duration, directory: &Directory, counts: &BTreeMap<JobId, u64>) -> Vec<JobId> {
+        let passed = now.saturating_sub(std::mem::replace(&mut self.latest_round, now)).min(2 * ROUND);
+        let present = || directory.members.iter().map(|member| member.job).chain(directory.dependents.iter().copied());
+        let mut before = std::mem::take(&mut self.seen);
+        for replica in present().chain(directory.removed_owners().into_iter().map(replica_of)) {
+            let count = counts.get(&replica).copied();
+            self.seen.entry(replica).or_insert_with(|| match before.remove(&replica) {
+                Some(seen) if seen.count == count => Seen { silence: seen.silence + passed, ..seen },
+                _ => Seen { count, since: now, silence: Duration::ZERO },
+            });
+        }
+        present().filter(|replica| *replica != self.own && self.seen[replica].silence >= SILENCE_MAX).collect()
+    }
+
+    /// Whether the lease of a host has ended that the latest round has shown as removed.
+    #[must_use]
+    pub fn has_lapsed(&self, host: ActorId) -> bool {
+        self.seen.get(&replica_of(host)).is_some_and(|seen| self.latest_round - seen.since > LEASE_END)
+    }
+
+    /// Whether the count of this replica can be deleted.
+    #[must_use]
+    pub fn is_forgotten(&self, replica: JobId) -> bool {
+        replica != self.own && !self.seen.contains_key(&replica)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rounds(core: &mut BeatCore, times_ms: impl Iterator<Item = u64>, count: u64) -> Vec<JobId> {
+        let mut directory = Directory::default();
+        directory.dependents.extend([JobId(1), JobId(2)]);
+        let counts = [(JobId(2), count)].into();
+        times_ms.flat_map(|ms| core.on_round(Duration::from_millis(ms), &directory, &counts)).collect()
+    }
+
+    #[test]
+    fn a_replica_is_removed_after_its_silence() {
+        let mut core = BeatCore::new(JobId(1));
+        assert_eq!(rounds(&mut core, (0..=1_250).step_by(250), 7), []);
+        assert_eq!(rounds(&mut core, (1_500..=2_750).step_by(250), 8), []);
+        assert_eq!(rounds(&mut core, [3_000].into_iter(), 8), [JobId(2)]);
+        assert!(core.has_lapsed(host_id(JobId(2), 5)));
+    }
+
+    #[test]
+    fn an_outage_of_the_storage_removes_no_replica() {
+        assert_eq!(rounds(&mut BeatCore::new(JobId(1)), [0, 250, 60_000, 60_250].into_iter(), 7), []);
+    }
+}

@@ -1,0 +1,208 @@
+//! `MoveCore`: decides which partitions a host takes and releases.
+//!
+//! The move of a partition:
+//!
+//! 1. The owner [parks](super::parking) new requests, and waits for the running calls.
+//! 2. It passivates the entities, and waits for their writes.
+//! 3. It releases the partition in the directory, and rejects the parked requests. Their senders look for the next owner.
+//! 4. The next owner takes the partition in the directory, and claims it in the storage.
+//!
+//! Invariants:
+//! - After a [`Handover`], nothing is planned until [`MoveCore::on_published`].
+//! - A host ends if a later read of the directory contradicts its partitions, as after a failover to an older copy.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use actinic_gcs::{ActorId, JobId};
+
+use super::{
+    directory::Directory,
+    lease::View,
+    parking::{Parking, ParkingStep},
+    PARTITIONS,
+};
+
+/// The time between two steps while requests are parked.
+const PARKED_TICK: Duration = Duration::from_millis(5);
+/// The same between the attempts of a move.
+const TICK: Duration = Duration::from_millis(50);
+
+/// The requests and activations of a host. `E` identifies an entity.
+pub trait Gates<E> {
+    /// Whether the entity has a call, or its passivation has not ended.
+    fn is_busy(&self, entity: &E) -> bool;
+    /// The active entities of a partition.
+    fn entities(&self, partition: u16) -> Vec<E>;
+    /// New requests wait from now on.
+    fn park(&self, partition: u16);
+    /// As [`Gates::park`], only for the `slow` entities if there are any. The other parked requests run.
+    fn park_only(&self, partition: u16, slow: Option<&BTreeSet<E>>);
+    /// Runs the parked calls from entities of the partitions for which `is_origin` holds.
+    fn run_parked(&self, partition: u16, is_origin: &dyn Fn(u16) -> bool);
+    /// Ends the parking. The parked requests run, or are rejected if there is no generation.
+    fn set_generation(&self, partition: u16, generation: Option<u64>);
+    /// Passivates the entities if none has a call. Returns `true`, and gives the partition up, once all are gone and written.
+    fn try_release(&self, partition: u16) -> bool;
+}
+
+/// A change of the directory.
+pub struct Handover {
+    actor: ActorId,
+    pub released: Vec<u16>,
+    pub taken: Vec<u16>,
+    expired: BTreeSet<ActorId>,
+}
+
+impl Handover {
+    /// It can be applied again after an unknown outcome.
+    pub fn apply(&self, directory: &mut Directory) {
+        self.released.iter().for_each(|partition| directory.release(self.actor, *partition));
+        for partition in directory.free_for(self.actor, &self.expired) {
+            if self.taken.contains(&partition) {
+                directory.take(self.actor, partition);
+            }
+        }
+        let is_leaving = directory.member(self.actor).is_some_and(|member| member.is_leaving);
+        if is_leaving && directory.owners.values().all(|owner| owner.actor != self.actor) {
+            directory.remove(self.actor);
+        }
+    }
+}
+
+/// What the host does next.
+pub enum Plan {
+    Publish(Handover),
+    /// Plan again after this time.
+    Wait(Duration),
+    /// Plan again after the next read.
+    Settled,
+    End,
+}
+
+pub struct MoveCore<E> {
+    actor: ActorId,
+    job: JobId,
+    has_peers: bool,
+    /// The generation of each partition that the host serves.
+    held: BTreeMap<u16, u64>,
+    moves: BTreeMap<u16, Parking<E>>,
+    directory: Arc<Directory>,
+    assignment: Vec<Option<ActorId>>,
+    /// An earlier read may lack the host's latest change.
+    published_at: Option<Duration>,
+    is_settled: bool,
+}
+
+impl<E: Ord> MoveCore<E> {
+    #[must_use]
+    pub fn new(actor: ActorId, job: JobId) -> Self {
+        Self {
+            actor,
+            job,
+            has_peers: false,
+            held: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            directory: Arc::default(),
+            assignment: vec![None; PARTITIONS.into()],
+            published_at: None,
+            is_settled: false,
+        }
+    }
+
+    fn adopt(&mut self, directory: &Arc<Directory>) {
+        if self.directory != *directory {
+            self.assignment = directory.assignment();
+            self.directory = directory.clone();
+            self.is_settled = false;
+        }
+    }
+
+    /// `peers` is the number of hosts of its job that must have joined before this one takes partitions. Otherwise the first host would
+    /// take all, and their entities would lose their state in a move right after their first calls.
+    pub fn plan(&mut self, now: Duration, view: &View, peers: usize, gates: &impl Gates<E>) -> Plan {
+        if self.published_at.is_none_or(|at| view.began > at) {
+            self.adopt(&view.directory);
+        }
+        if self.is_settled {
+            return Plan::Settled;
+        }
+        let (actor, directory) = (self.actor, self.directory.clone());
+        if (0..PARTITIONS).any(|at| directory.generation_of(actor, at) != self.held.get(&at).copied()) {
+            return Plan::End;
+        }
+        self.has_peers |= directory.members.iter().filter(|member| member.job == self.job).count() >= peers;
+        let released = self.step_moves(now, gates);
+        let is_missing = |at: &u16| self.assignment[usize::from(*at)] == Some(actor) && !self.held.contains_key(at);
+        let mut taken: Vec<u16> = (0..PARTITIONS).filter(is_missing).collect();
+        let lacks_none = taken.is_empty();
+        let may_take = self.has_peers && now < view.lease_until();
+        taken.retain(|at| may_take && directory.is_free(*at, &view.expired));
+        let is_leaving = directory.member(actor).is_some_and(|member| member.is_leaving);
+        if !released.is_empty() || !taken.is_empty() || (is_leaving && self.moves.is_empty()) {
+            // A sender may read the new owner before this host does.
+            taken.iter().for_each(|partition| gates.park(*partition));
+            return Plan::Publish(Handover { actor, released, taken, expired: view.expired.clone() });
+        }
+        self.is_settled = lacks_none && self.moves.is_empty();
+        match self.moves.values().any(Parking::is_active) {
+            true => Plan::Wait(PARKED_TICK),
+            false if self.moves.is_empty() => Plan::Settled,
+            false => Plan::Wait(TICK),
+        }
+    }
+
+    /// The directory has the handover. Returns the generation of each taken partition, unless another host was faster.
+    pub fn on_published(
+        &mut self,
+        now: Duration,
+        handover: &Handover,
+        directory: &Arc<Directory>,
+    ) -> Vec<(u16, Option<u64>)> {
+        self.published_at = Some(now);
+        self.adopt(directory);
+        handover.released.iter().for_each(|partition| _ = self.held.remove(partition));
+        let taken: Vec<_> = handover.taken.iter().map(|at| (*at, directory.generation_of(self.actor, *at))).collect();
+        self.held.extend(taken.iter().filter_map(|(partition, generation)| Some((*partition, (*generation)?))));
+        taken
+    }
+
+    /// Advances the release of the partitions that are meant for other hosts. Returns those that the host has given up.
+    fn step_moves(&mut self, now: Duration, gates: &impl Gates<E>) -> Vec<u16> {
+        let Self { actor, held, moves, directory, assignment, .. } = self;
+        let is_moving = |partition: u16| {
+            let owner = directory.owners.get(&partition).map(|owner| owner.actor);
+            assignment.get(usize::from(partition)).is_some_and(|next| *next != owner)
+        };
+        let is_busy = |entity: &E| gates.is_busy(entity);
+        let mut released = Vec::new();
+        for (&partition, &generation) in &*held {
+            if assignment[usize::from(partition)] == Some(*actor) {
+                if moves.remove(&partition).is_some() {
+                    gates.set_generation(partition, Some(generation));
+                }
+                continue;
+            }
+            let parking = moves.entry(partition).or_default();
+            if parking.begin(now, is_busy) {
+                gates.park(partition);
+            }
+            if parking.is_in_window() && gates.try_release(partition) {
+                moves.remove(&partition);
+                released.push(partition);
+            } else if parking.is_active() {
+                match parking.on_busy(now, || gates.entities(partition), is_busy) {
+                    ParkingStep::Keep => {}
+                    ParkingStep::RunOfMoving => gates.run_parked(partition, &is_moving),
+                    ParkingStep::RunOfEntities => gates.run_parked(partition, &|_| true),
+                    ParkingStep::GiveUp => gates.set_generation(partition, Some(generation)),
+                }
+                gates.park_only(partition, parking.slow());
+            }
+        }
+        released
+    }
+}

@@ -1,0 +1,32 @@
+//! `Patience`: the pauses between the attempts of a request to the storage.
+
+use std::time::Duration;
+
+/// How long a failing request is repeated.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+pub struct Patience {
+    began: Duration,
+    pause: Option<Duration>,
+}
+
+impl Patience {
+    #[must_use]
+    pub fn new(now: Duration) -> Self {
+        Self { began: now, pause: None }
+    }
+
+    /// Whether an attempt has failed.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.pause.is_some()
+    }
+
+    /// An attempt has failed. Returns the pause before the next one, if there is one.
+    pub fn on_failure(&mut self, now: Duration) -> Option<Duration> {
+        self.pause = Some(self.pause.map_or(PAUSE_FIRST, |pause| (2 * pause).min(PAUSE_MAX)));
+        self.pause.filter(|_| now.saturating_sub(self.began) < PATIENCE)
+    }
+}

@@ -1,0 +1,102 @@
+//! `Seat`: the place of one engine on a thread that runs several, as in a simulation.
+//!
+//! Such an engine has no worker thread. Its work runs piece by piece, in an order that the caller chooses.
+
+use std::{cell::RefCell, rc::Rc, sync::Arc};
+
+use actinic_gcs::NodeId;
+use crossbeam::deque::Worker as Deque;
+
+use super::{cpu, with_io, with_permit, Frame, ThreadState, HOME, IO, STACK, THREAD};
+use crate::runtime::{blocking, engine::Engine, run_queue::Work, task::Task};
+
+pub struct Seat {
+    state: Rc<ThreadState>,
+    /// What has left the run queue, and has not run.
+    work: RefCell<Vec<Work>>,
+    stolen: Deque<Arc<dyn Task>>,
+}
+
+/// What the thread had before it has taken or left a seat.
+struct Former {
+    state: Option<Rc<ThreadState>>,
+    frames: Vec<Frame>,
+    io: u32,
+    _cpu: cpu::Suspended,
+}
+
+impl Former {
+    fn replace(state: Option<Rc<ThreadState>>) -> Self {
+        super::hand_over();
+        Self { state: THREAD.replace(state), frames: STACK.take(), io: IO.replace(0), _cpu: cpu::suspend() }
+    }
+}
+
+impl Drop for Former {
+    fn drop(&mut self) {
+        super::hand_over();
+        drop((THREAD.replace(self.state.take()), STACK.replace(std::mem::take(&mut self.frames))));
+        IO.set(self.io);
+    }
+}
+
+/// From now on, this thread joins no engine by itself.
+pub fn isolate_thread() {
+    HOME.set(Some(NodeId(0)));
+}
+
+/// Runs `f` without an engine, and without the tasks that wait on this thread.
+pub fn aside<R>(f: impl FnOnce() -> R) -> R {
+    let _former = Former::replace(None);
+    blocking::with_stack(f)
+}
+
+impl Seat {
+    #[must_use]
+    pub fn new(node: &Arc<Engine>) -> Self {
+        let mut state = ThreadState::new(node, false);
+        state.caller = node.driver.id().child(u64::MAX);
+        Self { state: Rc::new(state), work: RefCell::default(), stolen: Deque::new_fifo() }
+    }
+
+    /// Runs `f` as a thread of the engine.
+    pub fn within<R>(&self, f: impl FnOnce() -> R) -> R {
+        let _former = Former::replace(Some(self.state.clone()));
+        f()
+    }
+
+    /// The number of turns and tasks that can run.
+    pub fn work_len(&self) -> usize {
+        let (queue, mut work) = (&self.state.node.run_queue, self.work.borrow_mut());
+        work.extend(std::iter::from_fn(|| queue.find_turn()).map(Work::Turn));
+        if queue.has_tasks() {
+            work.extend(std::iter::from_fn(|| queue.find_task(0, &self.stolen)).map(Work::Task));
+        }
+        work.len()
+    }
+
+    /// Drops them, after the end of the engine.
+    pub fn clear(&self) {
+        while self.work_len() > 0 {
+            crate::panics::contain_drop(self.work.take());
+        }
+    }
+
+    /// Runs one of them.
+    ///
+    /// # Panics
+    /// If `index` is not below [`Seat::work_len`].
+    pub fn run(&self, index: usize) {
+        let (node, work) = (&self.state.node, self.work.borrow_mut().remove(index));
+        let run = || match work {
+            Work::Turn(turn) => turn.run(node),
+            Work::Task(task) if task.head().claim() => {
+                node.run_queue.force_permit();
+                with_permit(|| task.execute(node));
+                node.put_permit();
+            }
+            Work::Task(_) => {}
+        };
+        self.within(|| with_io(node, run));
+    }
+}

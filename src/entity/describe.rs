@@ -1,0 +1,46 @@
+//! Describes a written row for the trace of a simulation.
+
+use super::{
+    address::Address,
+    rows::{self, OUTBOX, REMINDER, STATE},
+    store::json,
+    wire::{from_stored, Action, Input, Message},
+};
+
+const CHARS_MAX: usize = 200;
+
+fn value(bytes: &[u8]) -> String {
+    let text = json(bytes).map(|value| value.to_string()).unwrap_or_default();
+    let cut = text.char_indices().nth(CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
+    cut.unwrap_or(text)
+}
+
+fn arguments(bytes: &[u8]) -> String {
+    value(bytes).strip_prefix('[').map(|all| all.strip_suffix(']').unwrap_or(all).to_owned()).unwrap_or_default()
+}
+
+fn call(message: &[u8]) -> Option<String> {
+    let Message { to, action: Action::Call { method, input: Input::Stored(args), .. } } = from_stored(message).ok()?
+    else {
+        return None;
+    };
+    Some(format!("{to}.{method}({})", arguments(&args)))
+}
+
+/// `None` for the bookkeeping of the runtime.
+pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
+    if let Some(entity) = key.strip_prefix(STATE) {
+        let (entity, stored) = (Address::split(entity)?.0, stored.get(size_of::<u32>()..)?);
+        if rows::number_of(key)? == 0 {
+            return Some(format!("stores {entity} = {}", value(stored)));
+        }
+        let (len, event) = stored.split_first()?;
+        let (method, args) = event.split_at_checked((*len).into())?;
+        return Some(format!("stores the event {entity}.{}({})", String::from_utf8_lossy(method), arguments(args)));
+    }
+    if key.starts_with(OUTBOX) {
+        return Some(format!("stores the message {}", call(stored.get(size_of::<u16>()..)?)?));
+    }
+    let name = String::from_utf8_lossy(Address::split(key.strip_prefix(REMINDER)?)?.1);
+    Some(format!("stores the reminder {name:?} for {}", call(stored.get(2 * size_of::<u64>()..)?)?))
+}

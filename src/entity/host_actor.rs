@@ -1,0 +1,144 @@
+//! `EntityHost`: the actor through which a [member](super::member) takes part in a cluster, and the component that renews its lease.
+
+use std::{
+    sync::{atomic::Ordering, Arc},
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::{
+        component::{Component, Next},
+        core::{
+            directory::{self as core, Directory},
+            lease::{LeaseCore, LEASE},
+        },
+    },
+    runtime::{
+        cancel, context,
+        engine::Engine,
+        observer::Ending,
+        task::{Task, TaskKind},
+        task_registry,
+    },
+};
+
+use super::{
+    directory::{self, Roster},
+    keeper::own_build,
+    member::{Member, Request},
+    pace,
+    system::{self, Access},
+    wire::Outcome,
+};
+use crate::{
+    error::{Error, Result},
+    remote,
+    runtime::services::Services,
+    storage::StorageUrl,
+    Reply,
+};
+
+/// The time between two reads of the directory.
+const TICK: Duration = Duration::from_millis(100);
+
+#[remote]
+pub(crate) struct EntityHost {
+    member: Arc<Member>,
+}
+
+#[remote]
+impl EntityHost {
+    /// `peers` is the number of hosts that the job starts together, including this one.
+    fn new(url: StorageUrl, peers: usize) -> Result<Self> {
+        let node = context::with_thread(|thread| thread.node.clone())?;
+        let (Some(TaskKind::Creation(actor)), Access::Routed(client), Some(cluster)) =
+            (context::current_task().map(|task| task.head().kind()), system::access(&node)?, &node.config.cluster)
+        else {
+            return Err(Error::Unsupported("a host of entities needs a cluster".to_owned()));
+        };
+        let build = own_build(&node);
+        let release = directory::release_of_environment().unwrap_or_else(|| directory::release_of(build.executable));
+        let entry =
+            core::Member { node: cluster.me().node, build, ..directory::entry(actor, node.config.job, &url, release) };
+        // Its drop closes the host if the start fails.
+        let state = Self { member: Member::start(&node, client, url, (&entry, Roster::ControlStore), peers)? };
+        let member = state.member.clone();
+        member.host.open()?;
+        directory::update(&node, |directory| directory.join(entry.clone()))?;
+        member.serve(&node);
+        Services::of(&node).entities.first_member.get_or_init(|| member.clone());
+        pace::start(&node, "lease", &Arc::default(), Renewal { member, core: LeaseCore::new(actor) })?;
+        Ok(state)
+    }
+
+    fn call(&mut self, request: Request, reply: Reply<Outcome>) {
+        self.member.host.wait_for_room();
+        let waiter = context::current_task().as_ref().map(Arc::downgrade);
+        self.member.receive(request, waiter, |outcome| reply.send(outcome));
+    }
+
+    /// Makes this process known to its caller.
+    fn ping(&mut self) {}
+
+    /// One of the hosts that were started with this one has ended, or its node leaves.
+    fn expect_no_peers(&mut self) {
+        self.member.peers.store(0, Ordering::Relaxed);
+    }
+
+    fn close_to_clients(&mut self) {
+        self.member.close_to_clients();
+    }
+
+    fn cancel(&mut self, partition: u16, id: (u128, u64)) {
+        self.member.cancel(partition, id);
+    }
+
+    fn withdraw(&mut self, partition: u16, id: (u128, u64)) {
+        self.member.recall(partition, id).iter().for_each(cancel::on_caller_left);
+    }
+}
+
+impl Drop for EntityHost {
+    fn drop(&mut self) {
+        const REASON: &str = "its host has ended";
+        // The calls have not failed: their job ends, or their senders repeat them.
+        if let Some(node) = self.member.host.engine() {
+            let is_of_entity = |call: &&Arc<dyn Task>| match call.head().kind() {
+                TaskKind::Method(actor) => node.actors.get(actor).is_some_and(|cell| cell.companion().is_some()),
+                _ => false,
+            };
+            for call in task_registry::snapshot(node.tag).iter().filter(is_of_entity) {
+                node.observer.on_end_elsewhere(call.head(), Ending::Abandoned(REASON));
+            }
+        }
+        self.member.end(REASON, Instant::now() + LEASE);
+    }
+}
+
+/// Renews the lease, and removes the next member when it is dead.
+struct Renewal {
+    member: Arc<Member>,
+    core: LeaseCore,
+}
+
+impl Component for Renewal {
+    fn step(&mut self, node: &Arc<Engine>) -> Next {
+        let Self { member, core } = self;
+        if member.has_ended() || node.is_down() {
+            node.actors.get(member.actor).into_iter().for_each(|cell| cell.stop());
+            return Next::End;
+        }
+        let began = pace::lease_time();
+        let Ok(directory) = directory::read(node).map(Arc::<Directory>::new) else { return Next::Sleep(TICK) };
+        let Some(view) = core.on_read((began, pace::lease_time()), directory.clone(), |_| false) else {
+            member.host.close("its host has left the cluster", Instant::now());
+            return Next::Now;
+        };
+        member.on_view(view);
+        let dead = directory.successor(member.actor).filter(|next| directory::is_dead(node, next).unwrap_or(false));
+        match dead.map(|dead| directory::update(node, |directory| directory.remove(dead.actor))) {
+            Some(Ok(_)) => Next::Now,
+            _ => Next::Sleep(TICK),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The time, the waits and the components of entities: those of the machine, or those of the simulation that runs on this thread.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
+
+use actinic_actors::{
+    entities::component::{Bell, Component},
+    error::{TaskError, TaskErrorKind},
+    runtime::{blocking, engine::Engine, shutdown},
+};
+use rustix::time::{clock_gettime, ClockId};
+
+use crate::runtime::services::Services;
+
+/// What a simulation puts in place of the machine.
+pub(crate) trait Simulator {
+    fn wall(&self) -> SystemTime;
+    fn lease_time(&self) -> Duration;
+    fn start(&self, node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>);
+    /// Runs the rest of the simulation until `holds`, which is checked again after `recheck`. Returns `false` if the caller cannot wait.
+    fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool;
+    /// Adds a line to the trace.
+    fn note(&self, text: &str);
+}
+
+#[cfg(feature = "simulation")]
+thread_local! {
+    pub(crate) static SIMULATOR: std::cell::RefCell<Option<std::rc::Rc<dyn Simulator>>> = const { std::cell::RefCell::new(None) };
+}
+
+#[inline]
+pub(crate) fn simulator() -> Option<std::rc::Rc<dyn Simulator>> {
+    #[cfg(feature = "simulation")]
+    return SIMULATOR.try_with(|simulator| simulator.borrow().clone()).ok().flatten();
+    #[cfg(not(feature = "simulation"))]
+    None
+}
+
+pub(crate) fn wall() -> SystemTime {
+    simulator().map_or_else(SystemTime::now, |simulator| simulator.wall())
+}
+
+/// Tokio's clock, which a simulation advances.
+pub(crate) fn instant() -> Instant {
+    simulator().map_or_else(Instant::now, |_| tokio::time::Instant::now().into_std())
+}
+
+/// The monotonic time of leases and moves. Each call of an entity reads it, so on Linux it is the coarse clock, which lags by up to 10 ms.
+#[inline]
+pub(crate) fn lease_time() -> Duration {
+    if let Some(simulator) = simulator() {
+        return simulator.lease_time();
+    }
+    #[cfg(target_os = "linux")]
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    #[cfg(not(target_os = "linux"))]
+    let now = clock_gettime(ClockId::Monotonic);
+    Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+}
+
+/// A pause of up to `most` that differs with `seed`, so that contenders do not collide again.
+pub(super) fn jitter(seed: u128, most: Duration) -> Duration {
+    let hash = xxhash_rust::xxh3::xxh3_64_with_seed(&seed.to_be_bytes(), lease_time().as_nanos() as u64);
+    Duration::from_millis(1 + hash % most.as_millis() as u64)
+}
+
+/// Blocks until `holds`. Outside of a simulation, `wait` does that.
+pub(super) fn block(mut holds: impl FnMut() -> bool, wait: impl FnOnce()) {
+    match simulator() {
+        Some(simulator) => _ = simulator.block(None, &mut holds),
+        None => wait(),
+    }
+}
+
+/// Blocks until `holds`, and lends the CPU meanwhile.
+pub(super) fn poll_until(node: &Arc<Engine>, mut holds: impl FnMut() -> bool) {
+    match simulator() {
+        Some(simulator) => _ = simulator.block(Some(Duration::from_millis(100)), &mut holds),
+        None => _ = blocking::blocked(node, || shutdown::wait_until(None, holds)),
+    }
+}
+
+/// Blocks for a time. Returns `false` if the caller cannot wait.
+pub(super) fn pause(time: Duration) -> bool {
+    let until = instant() + time;
+    match simulator() {
+        Some(simulator) => simulator.block(Some(time), &mut || instant() >= until),
+        None => !shutdown::wait_until(Some(until), || false),
+    }
+}
+
+pub(super) fn start(node: &Arc<Engine>, name: &str, bell: &Arc<Bell>, part: impl Component) -> Result<(), TaskError> {
+    match simulator() {
+        Some(simulator) => simulator.start(node, bell.clone(), Box::new(part)),
+        None => Services::of(node)
+            .entities
+            .components()?
+            .add(node, name, bell.clone(), Box::new(part))
+            .map_err(no_thread)?,
+    }
+    Ok(())
+}
+
+pub(super) fn no_thread(error: impl std::fmt::Display) -> TaskError {
+    TaskErrorKind::NoRuntime { hint: format!("a thread cannot be started: {error}") }.into()
+}
+
+/// Sorts what comes from a hash table, if the run must repeat.
+pub(super) fn ordered<T>(mut items: Vec<T>, key: impl Fn(&T) -> &[u8]) -> Vec<T> {
+    if simulator().is_some() {
+        items.sort_by(|one, other| key(one).cmp(key(other)));
+    }
+    items
+}

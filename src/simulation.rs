@@ -1,0 +1,149 @@
+//! Tests of a service on simulated replicas, in one thread and virtual time. Needs the feature `simulation`.
+//!
+//! The entities, workflows, topics and handlers of the program run on the code of production. Only clock, storage and links are
+//! replaced. A seed decides the order of all work and each fault, so a failing run repeats exactly. `docs/guide/simulation.md` is the guide.
+//!
+//! ```no_run
+//! use actinic::{prelude::*, simulation::Simulation};
+//!
+//! #[remote(durable)]
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Counter(u32);
+//!
+//! #[remote]
+//! impl Counter {
+//!     fn new(_name: String) -> Self {
+//!         Self(0)
+//!     }
+//!
+//!     fn add(&mut self) -> u32 {
+//!         self.0 += 1;
+//!         self.0
+//!     }
+//! }
+//!
+//! #[actinic::test(seeds = 1000)]
+//! async fn a_repeated_request_counts_once(sim: Simulation) {
+//!     for number in 1..=5 {
+//!         let add = || async move { Counter::of("visits").idempotent(format!("{number}")).add().await };
+//!         assert_eq!(sim.until_ok(add).await, number);
+//!     }
+//! }
+//! # fn main() {}
+//! ```
+
+mod database;
+mod faults;
+mod links;
+mod process;
+mod run;
+mod trace;
+mod world;
+
+use std::{any::TypeId, fmt, future::Future, ops::Range, rc::Rc, sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+pub use self::run::{Failure, Plan, Verdict};
+use self::world::World;
+
+/// The pause before a client tries again.
+const RETRY: Duration = Duration::from_millis(100);
+const ATTEMPTS_MAX: u32 = 1_000;
+/// The longest wait of [`Simulation::heal`] for stored messages.
+const MESSAGES_MAX: Duration = Duration::from_secs(600);
+
+/// One run. The test stands for the clients of the service: it makes no call itself, but sends requests.
+#[derive(Clone)]
+pub struct Simulation(Rc<World>);
+
+/// The replica of a request has ended before its answer. The request may have taken effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the replica has ended before its answer")]
+pub struct Crashed;
+
+impl Simulation {
+    /// Runs a future on a random replica, as the handler of a request. If none runs, it waits for one.
+    ///
+    /// # Errors
+    /// If that replica ends first.
+    pub async fn request<T>(&self, handler: impl Future<Output = T>) -> Result<T, Crashed> {
+        loop {
+            match self.0.any_serving() {
+                Some(process) => return process.serve(&self.0, handler).await,
+                None => sleep(RETRY).await,
+            }
+        }
+    }
+
+    /// Repeats a [request](Self::request) until it returns `Ok`, as a client does.
+    ///
+    /// # Panics
+    /// After 1,000 attempts.
+    pub async fn until_ok<T, E: fmt::Display, F: Future<Output = Result<T, E>>>(
+        &self,
+        mut handler: impl FnMut() -> F,
+    ) -> T {
+        let mut error = String::new();
+        for _ in 0..ATTEMPTS_MAX {
+            error = match self.request(async { handler().await }).await {
+                Ok(Ok(value)) => return value,
+                Ok(Err(error)) => error.to_string(),
+                Err(crashed) => crashed.to_string(),
+            };
+            self.note(format_args!("a request is repeated: {error}"));
+            sleep(RETRY).await;
+        }
+        panic!("a request has failed {ATTEMPTS_MAX} times: {error}")
+    }
+
+    /// Injects no further fault. Waits until all replicas are back, and the stored messages have taken effect or have failed.
+    /// It waits for no reminder, and at most ten minutes for messages.
+    pub async fn heal(&self) {
+        self.0.faults.stop();
+        while let Some(left) = self.0.time_until_calm() {
+            sleep(left).await;
+        }
+        let (until, mut pause) = (self.elapsed() + MESSAGES_MAX, Duration::from_millis(10));
+        while self.0.database.borrow().has_messages() && self.elapsed() < until {
+            sleep(pause).await;
+            pause = (2 * pause).min(Duration::from_secs(1));
+        }
+    }
+
+    /// A number that the seed decides.
+    ///
+    /// # Panics
+    /// If the range is empty.
+    #[must_use]
+    pub fn random(&self, range: Range<u64>) -> u64 {
+        self.0.random(range)
+    }
+
+    /// The virtual time since the start of the run. `tokio::time::sleep` advances it.
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        Duration::from_millis(self.0.now())
+    }
+
+    /// Adds a line to the trace.
+    pub fn note(&self, text: impl fmt::Display) {
+        self.0.note(text.to_string());
+    }
+}
+
+/// Within a simulation: the value of this type, which is new in each run and survives crashes. It suits the mock of an outside service.
+/// `None` anywhere else.
+#[must_use]
+pub fn shared<T: Default + Send + Sync + 'static>() -> Option<Arc<T>> {
+    let world = World::current()?;
+    let found = world.shared.borrow().get(&TypeId::of::<T>()).cloned();
+    let value = found.unwrap_or_else(|| Arc::new(T::default()));
+    world.shared.borrow_mut().insert(TypeId::of::<T>(), value.clone());
+    value.downcast().ok()
+}
+
+/// Within a simulation: adds a line to the trace, as from a mock or a method. It does nothing anywhere else.
+pub fn note(text: impl fmt::Display) {
+    World::current().iter().for_each(|world| world.note(text.to_string()));
+}

@@ -1,0 +1,130 @@
+//! The storage of a run: rows in memory, behind the faults of each replica.
+
+use std::{collections::BTreeMap, ops::Range, rc::Rc};
+
+use super::{faults, process::Process, world::World};
+use crate::{
+    entity::{
+        replica::roster::DIRECTORY,
+        rows::{self, FAILURES, OUTBOX, PARTITIONS},
+    },
+    storage::{Batch, Location, Page, Storage, StorageError, StorageUrl},
+};
+
+const SCHEME: &str = "actinic-simulation";
+
+crate::register_storage!("actinic-simulation", open);
+
+pub(super) fn url() -> StorageUrl {
+    StorageUrl::from(format!("{SCHEME}:"))
+}
+
+#[derive(Default)]
+struct Partition {
+    epoch: u64,
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+#[derive(Default)]
+pub(super) struct Database(BTreeMap<u16, Partition>);
+
+impl Database {
+    fn commit(&mut self, batch: &Batch) -> bool {
+        let Some(partition) = self.0.get_mut(&batch.partition).filter(|found| found.epoch == batch.epoch) else {
+            return false;
+        };
+        for keys in &batch.deletes {
+            let deleted: Vec<Vec<u8>> = partition.rows.range(keys.clone()).map(|(key, _)| key.clone()).collect();
+            deleted.iter().for_each(|key| drop(partition.rows.remove(key)));
+        }
+        partition.rows.extend(batch.puts.iter().cloned());
+        true
+    }
+
+    /// Whether a stored message has neither taken effect nor failed.
+    pub(super) fn has_messages(&self) -> bool {
+        self.0.range(..PARTITIONS).any(|(_, Partition { rows, .. })| {
+            let outbox = rows.range(OUTBOX.to_vec()..).map(|(key, _)| key).take_while(|key| key.starts_with(OUTBOX));
+            outbox
+                .filter_map(|key| rows::number_of(key))
+                .any(|number| !rows.contains_key(&rows::numbered(FAILURES, &[], number)))
+        })
+    }
+}
+
+/// The connection of a replica with this number, or of an operator.
+struct Connection(Option<u32>);
+
+fn error(message: &str) -> StorageError {
+    StorageError::new("of the simulation", message)
+}
+
+fn open(_location: Location<'_>) -> Result<Box<dyn Storage>, StorageError> {
+    let world = World::current().ok_or_else(|| error("no simulation runs on this thread"))?;
+    let process = world.current.borrow().as_ref().map(|process| process.number);
+    Ok(Box::new(Connection(process)))
+}
+
+impl Connection {
+    /// `tempts`: a fault can begin just before or after the request.
+    fn request<T>(&self, tempts: bool, request: impl FnOnce(&World) -> T) -> Result<T, StorageError> {
+        let world = World::current().ok_or_else(|| error("no simulation runs on this thread"))?;
+        let Some(number) = self.0 else { return Ok(request(&world)) };
+        let process = world.process(number).ok_or_else(|| error("the replica has ended"))?;
+        let (now, troubles) = (world.now(), &process.troubles);
+        let check = |process: &Rc<Process>| {
+            if tempts {
+                faults::tempt(&world, process);
+            }
+            let is_reached = process.is_alive() && now >= troubles.without_storage_until.get();
+            is_reached.then_some(()).ok_or_else(|| error("it cannot be reached"))
+        };
+        check(&process)?;
+        let answer = request(&world);
+        check(&process)?;
+        troubles.answers_at.set(troubles.answers_at.get().max(troubles.stalled_until.get()).max(now + world.latency()));
+        let is_lost = now < troubles.loses_answers_until.get() && world.one_in(2);
+        (!is_lost).then_some(answer).ok_or_else(|| error("its answer was lost"))
+    }
+}
+
+impl Storage for Connection {
+    fn claim(&self, partitions: &[u16]) -> Result<Vec<u64>, StorageError> {
+        self.request(false, |world| {
+            let mut database = world.database.borrow_mut();
+            let claim = |partition: &u16| {
+                let partition = database.0.entry(*partition).or_default();
+                partition.epoch += 1;
+                partition.epoch
+            };
+            partitions.iter().map(claim).collect()
+        })
+    }
+
+    fn commit(&self, batches: &[Batch]) -> Result<Vec<bool>, StorageError> {
+        let is_routine = batches.iter().all(|batch| batch.partition > DIRECTORY);
+        self.request(!is_routine, |world| {
+            let write = |batch: &Batch| {
+                let is_written = world.database.borrow_mut().commit(batch);
+                if is_written && !is_routine {
+                    world.trace.borrow_mut().on_commit(world.now(), self.0, batch);
+                }
+                if batch.partition == DIRECTORY {
+                    world.disturb(0);
+                }
+                is_written
+            };
+            batches.iter().map(write).collect()
+        })
+    }
+
+    fn scan(&self, partition: u16, keys: Range<&[u8]>, limit: usize) -> Result<Page, StorageError> {
+        self.request(false, |world| {
+            let database = world.database.borrow();
+            let Some(partition) = database.0.get(&partition) else { return Page::default() };
+            let rows = partition.rows.range(keys.start.to_vec()..).take_while(|(key, _)| key.as_slice() < keys.end);
+            let rows: Vec<_> = rows.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect();
+            Page { has_more: rows.len() == limit, rows }
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! The links of a run. Packets arrive late but in order, and each end learns of a break at its own time.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use actinic_actors::entities::links::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent};
+use bytes::Bytes;
+
+use super::world::{Time, World};
+
+/// The time after which a handshake fails.
+const HANDSHAKE_MAX: Time = 5_000;
+
+#[derive(Default)]
+pub(super) struct Links {
+    listeners: BTreeMap<u32, OnLinkEvent>,
+    /// By link and replica. An end is removed when its replica learns of the close.
+    ends: BTreeMap<(LinkId, u32), End>,
+    latest: LinkId,
+}
+
+struct End {
+    peer: u32,
+    /// When its latest event arrives.
+    busy_until: Time,
+}
+
+struct Port(u32);
+
+pub(super) fn listen(world: &World, replica: u32, on_event: OnLinkEvent) -> Box<dyn Network> {
+    world.links.borrow_mut().listeners.insert(replica, on_event);
+    Box::new(Port(replica))
+}
+
+fn report(world: &World, end: (LinkId, u32), event: LinkEvent) {
+    let mut links = world.links.borrow_mut();
+    let is_open = match event {
+        LinkEvent::Closed(_) => links.ends.remove(&end).is_some(),
+        _ => links.ends.contains_key(&end),
+    };
+    let listener = links.listeners.get(&end.1).filter(|_| is_open).cloned();
+    drop(links);
+    listener.into_iter().zip([event]).for_each(|(listener, event)| listener(end.0, event));
+}
+
+/// The time from which packets pass between two replicas.
+fn passable_from(world: &World, replicas: [u32; 2]) -> Time {
+    let cuts = replicas.into_iter().filter_map(|replica| Some(world.process(replica)?.troubles.cut_until.get()));
+    cuts.fold(world.now(), Time::max)
+}
+
+/// Reports an event to an end after its earlier ones.
+fn carry(world: &World, to: (LinkId, u32), from: Time, event: LinkEvent) {
+    let mut links = world.links.borrow_mut();
+    let Some(end) = links.ends.get_mut(&to) else { return };
+    end.busy_until = end.busy_until.max(passable_from(world, [to.1, end.peer]).max(from) + world.latency());
+    world.at(end.busy_until, move |world| report(world, to, event));
+}
+
+fn close_at(world: &World, end: (LinkId, u32), time: Time, reason: &str) {
+    let closed = LinkEvent::Closed(reason.to_owned());
+    world.at(time, move |world| report(world, end, closed));
+}
+
+/// Closes the links of a replica after `silence`. The packets that are under way then are lost.
+pub(super) fn break_all(world: &World, replica: u32, silence: Time) {
+    let reason = if silence > 0 { "it is silent" } else { "its connection was reset" };
+    for (key, _) in world.links.borrow().ends.iter().filter(|(key, end)| key.1 == replica || end.peer == replica) {
+        close_at(world, *key, world.now() + silence + world.latency(), reason);
+    }
+}
+
+impl Port {
+    /// The world, unless this replica has ended.
+    fn world(&self) -> Option<Rc<World>> {
+        World::current().filter(|world| world.process(self.0).is_some())
+    }
+
+    fn pass(&self, link: LinkId, event: LinkEvent) -> Option<Rc<World>> {
+        let world = self.world()?;
+        let peer = world.links.borrow().ends.get(&(link, self.0))?.peer;
+        carry(&world, (link, peer), 0, event);
+        Some(world)
+    }
+}
+
+impl Network for Port {
+    fn endpoint(&self) -> Endpoint {
+        Endpoint { address: format!("replica-{}", self.0), fingerprint: String::new() }
+    }
+
+    fn dial(&self, to: &Endpoint) -> LinkId {
+        let Some(world) = self.world() else { return LinkId::MAX };
+        let peer = to.address.trim_start_matches("replica-").parse().unwrap_or_default();
+        let (now, mut links) = (world.now(), world.links.borrow_mut());
+        links.latest += 1;
+        let link = links.latest;
+        links.ends.insert((link, self.0), End { peer, busy_until: now });
+        let answers_at = world
+            .process(peer)
+            .map(|process| process.troubles.paused_until.get().max(passable_from(&world, [self.0, peer])));
+        match answers_at {
+            None => close_at(&world, (link, self.0), now + world.latency(), "it refuses connections"),
+            Some(at) if at > now + HANDSHAKE_MAX => {
+                close_at(&world, (link, self.0), now + HANDSHAKE_MAX, "it is silent")
+            }
+            Some(at) => {
+                links.ends.insert((link, peer), End { peer: self.0, busy_until: now });
+                drop(links);
+                [peer, self.0].into_iter().for_each(|end| carry(&world, (link, end), at, LinkEvent::Opened));
+            }
+        }
+        link
+    }
+
+    fn send(&self, link: LinkId, packet: Bytes) {
+        self.pass(link, LinkEvent::Packet(packet));
+    }
+
+    fn close(&self, link: LinkId) {
+        const REASON: &str = "its connection was closed";
+        if let Some(world) = self.pass(link, LinkEvent::Closed(REASON.to_owned())) {
+            close_at(&world, (link, self.0), world.now(), REASON);
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! `Process`: one life of a simulated replica, with its engine and its components.
+
+use std::{
+    cell::{Cell, RefCell},
+    future::{poll_fn, Future},
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    task::Poll,
+    time::{Duration, Instant},
+};
+
+use actinic_actors::{
+    entities::component::{Bell, Component, Next},
+    runtime::{context::seat::Seat, start::RunningEngine},
+};
+use actinic_gcs::{JobId, NodeId};
+use tokio::sync::Notify;
+
+use super::{
+    database,
+    faults::{self, Troubles},
+    links,
+    world::{EventKey, Time, World},
+    Crashed,
+};
+use crate::{
+    entity::replica::{roster::StoredRoster, Replica, Stage},
+    error::Result,
+    runtime::services::Services,
+    storage::Role,
+    Runtime,
+};
+
+/// The time after which a drain gives up.
+const DRAIN_MAX: Time = 10_000;
+const DRAIN_TICK: Time = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Life {
+    Serves,
+    Drains,
+    /// Nothing of it runs, or reaches the storage or a link.
+    Killed,
+    /// Its blocked turns return.
+    Closed,
+}
+
+struct Part {
+    /// `None` during a step, and after its end.
+    component: Option<Box<dyn Component>>,
+    bell: Arc<Bell>,
+    step: Option<EventKey>,
+    /// A ring has no effect before this time.
+    not_before: Time,
+    /// The time of a routine step that was left out.
+    routine: Option<Time>,
+}
+
+pub(super) struct Process {
+    pub(super) number: u32,
+    runtime: Runtime,
+    running: Arc<RunningEngine>,
+    seat: Seat,
+    parts: RefCell<Vec<Part>>,
+    life: Cell<Life>,
+    pub(super) troubles: Troubles,
+    /// How often it is on the stack of the thread.
+    depth: Cell<usize>,
+    requests: Cell<usize>,
+    /// For its requests: it has ended, or its pause has.
+    pub(super) changed: Notify,
+}
+
+/// Counts while it exists.
+struct Counted<'a>(&'a Cell<usize>);
+
+impl<'a> Counted<'a> {
+    fn new(count: &'a Cell<usize>) -> Self {
+        count.set(count.get() + 1);
+        Self(count)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+fn millis(time: Duration) -> Time {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+impl Process {
+    /// Starts a replica of the current release, unless the test has ended.
+    pub(super) fn start(world: &Rc<World>) {
+        if let Some(Err(error)) = { world.verdict.borrow().is_none() }.then(|| Self::try_start(world)) {
+            world.end(Err(format!("a replica cannot start: {error}")));
+        }
+    }
+
+    fn try_start(world: &Rc<World>) -> Result<()> {
+        let (number, release) = (world.faults.next_number(), world.faults.release());
+        let settings = Runtime::builder().num_cpus(2).num_gpus(0).memory(1 << 30).task_events(0);
+        let (config, id) = (settings.config()?, u128::from(number) << 96 | u128::from(world.random(0..u64::MAX)) << 32);
+        let running = world.in_executor(|| RunningEngine::start_simulated(config, NodeId(id), number));
+        let process = Rc::new(Self {
+            number,
+            runtime: Runtime::own(running.clone()),
+            seat: Seat::new(running.node()),
+            running,
+            parts: RefCell::default(),
+            life: Cell::new(Life::Serves),
+            troubles: Troubles::default(),
+            depth: Cell::new(0),
+            requests: Cell::new(0),
+            changed: Notify::new(),
+        });
+        world.processes.borrow_mut().push(process.clone());
+        world.disturb(0);
+        process.within(world, || {
+            world.note(format!("starts as release {release}"));
+            crate::entity::class::check()?;
+            let (node, url) = (&process.runtime.node, database::url());
+            let roster = StoredRoster::open(&url, &node.config.kv_namespace, Role::Driver)?;
+            let job = JobId((world.random(0..1 << 15) as u32) << 16 | number);
+            Replica::start(node, (job, release), (url, roster), |on_event| Ok(links::listen(world, number, on_event)))
+                .map(drop)
+        })
+    }
+
+    pub(super) fn is_alive(&self) -> bool {
+        self.life.get() < Life::Killed
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.life.get() == Life::Serves
+    }
+
+    fn runs(&self, now: Time) -> bool {
+        self.is_alive() && now >= self.troubles.paused_until.get()
+    }
+
+    /// Whether a blocked turn may return.
+    pub(super) fn may_continue(&self, now: Time) -> bool {
+        self.runs(now) || self.life.get() == Life::Closed
+    }
+
+    fn within<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+        self.entered(world, || self.seat.within(f))
+    }
+
+    fn entered<R>(self: &Rc<Self>, world: &World, f: impl FnOnce() -> R) -> R {
+        struct Leave<'a>(&'a World, Option<Rc<Process>>);
+        impl Drop for Leave<'_> {
+            fn drop(&mut self) {
+                self.0.current.replace(self.1.take());
+            }
+        }
+        let _on_stack = Counted::new(&self.depth);
+        let _leave = Leave(world, world.current.replace(Some(self.clone())));
+        f()
+    }
+
+    pub(super) fn work_len(&self, now: Time) -> usize {
+        if self.runs(now) {
+            self.seat.work_len()
+        } else {
+            0
+        }
+    }
+
+    pub(super) fn run(self: &Rc<Self>, world: &World, index: usize) {
+        self.entered(world, || self.seat.run(index));
+    }
+
+    pub(super) async fn serve<T>(
+        self: Rc<Self>,
+        world: &Rc<World>,
+        handler: impl Future<Output = T>,
+    ) -> Result<T, Crashed> {
+        let _open = Counted::new(&self.requests);
+        let (mut handler, mut changed) = (pin!(Some(handler)), pin!(self.changed.notified()));
+        faults::tempt(world, &self);
+        poll_fn(|cx| {
+            while changed.as_mut().poll(cx).is_ready() {
+                changed.set(self.changed.notified());
+            }
+            let polled = match handler.as_mut().as_pin_mut() {
+                Some(handler) if self.runs(world.now()) => self.within(world, || handler.poll(cx)).map(Ok),
+                Some(_) if self.is_alive() => Poll::Pending,
+                _ => Poll::Ready(Err(Crashed)),
+            };
+            if polled.is_ready() {
+                self.within(world, || handler.set(None));
+            }
+            polled
+        })
+        .await
+    }
+
+    // --- components ------------------------------------------------------------------------------------------------
+
+    pub(super) fn add(&self, world: &World, bell: Arc<Bell>, component: Box<dyn Component>) {
+        let (number, index) = (self.number, self.parts.borrow().len());
+        bell.serve(Some(Box::new(move || {
+            let Some(world) = World::current() else { return };
+            world.process(number).iter().for_each(|process| process.plan(&world, index, world.now()));
+        })));
+        self.parts.borrow_mut().push(Part {
+            component: Some(component),
+            bell,
+            step: None,
+            not_before: 0,
+            routine: None,
+        });
+        self.plan(world, index, world.now());
+    }
+
+    /// Plans a step, unless an earlier one is planned.
+    fn plan(&self, world: &World, index: usize, time: Time) {
+        let (number, part) = (self.number, &mut self.parts.borrow_mut()[index]);
+        let time = time.max(part.not_before);
+        if part.step.is_none_or(|(planned, _)| time < planned) {
+            let step =
+                move |world: &Rc<World>| world.process(number).iter().for_each(|process| process.step(world, index));
+            part.step.replace(world.at(time, step)).into_iter().for_each(|later| world.cancel(later));
+        }
+    }
+
+    pub(super) fn resume_routines(&self, world: &World) {
+        let len = if self.is_alive() { self.parts.borrow().len() } else { 0 };
+        for index in 0..len {
+            let routine = self.parts.borrow_mut()[index].routine.take();
+            routine.into_iter().for_each(|time| self.plan(world, index, time.max(world.now())));
+        }
+    }
+
+    fn step(self: &Rc<Self>, world: &Rc<World>, index: usize) {
+        let now = world.now();
+        self.parts.borrow_mut()[index].step = None;
+        if !self.runs(now) {
+            return self.plan(world, index, self.troubles.paused_until.get());
+        }
+        let Some(mut component) = self.parts.borrow_mut()[index].component.take() else { return };
+        let bell = self.parts.borrow()[index].bell.clone();
+        bell.reset();
+        self.troubles.answers_at.set(now);
+        let next = self.within(world, || component.step(&self.runtime.node));
+        if next == Next::End {
+            self.within(world, || drop(component));
+            return bell.serve(None);
+        }
+        // A step that has called the storage ends with its answer.
+        let ended = self.troubles.answers_at.get();
+        let after = |time| ended.saturating_add(millis(time));
+        let (not_before, due, routine) = match next {
+            Next::Sleep(time) => (after(time), Some(ended), None),
+            Next::Wait { due, routine } => (ended, due.map(after), routine.map(after)),
+            Next::Now | Next::End => (ended, Some(ended), None),
+        };
+        let skipped = routine.filter(|time| world.is_calm_at(*time));
+        let rung = {
+            let part = &mut self.parts.borrow_mut()[index];
+            (part.component, part.not_before, part.routine) = (Some(component), not_before, skipped);
+            part.step.take().inspect(|step| world.cancel(*step)).map(|_| ended)
+        };
+        let times = [due, rung, routine.filter(|_| skipped.is_none())];
+        times.into_iter().flatten().min().into_iter().for_each(|time| self.plan(world, index, time));
+        if matches!(next, Next::Sleep(_)) {
+            world.disturb(0);
+        }
+    }
+
+    // --- the end ---------------------------------------------------------------------------------------------------
+
+    /// Ends it at once. The other ends of its links notice that after `silence`.
+    pub(super) fn kill(self: &Rc<Self>, world: &Rc<World>, silence: Time) {
+        if !self.is_alive() {
+            return;
+        }
+        self.life.set(Life::Killed);
+        self.changed.notify_waiters();
+        links::break_all(world, self.number, silence);
+        world.disturb(silence);
+        let process = self.clone();
+        world.at(world.now(), move |world| process.close(world));
+    }
+
+    fn close(self: Rc<Self>, world: &Rc<World>) {
+        self.within(world, || {
+            let entities = &Services::of(&self.runtime.node).entities;
+            entities.replica().iter().for_each(|replica| replica.end_lease());
+            entities.shut_down(Instant::now());
+            for part in self.parts.take() {
+                drop(part.component);
+                part.bell.serve(None);
+            }
+        });
+        self.life.set(Life::Closed);
+        self.free(world);
+    }
+
+    fn free(self: Rc<Self>, world: &Rc<World>) {
+        if self.depth.get() > 0 {
+            world.at(world.now() + DRAIN_TICK, move |world| self.free(world));
+            return;
+        }
+        self.within(world, || {
+            self.running.end_simulated();
+            self.seat.clear();
+        });
+        world.processes.borrow_mut().retain(|process| process.number != self.number);
+    }
+
+    /// Ends it in order, as `Runtime::drain` does. Then `then` follows.
+    pub(super) fn drain(self: &Rc<Self>, world: &Rc<World>, then: impl FnOnce(&Rc<World>) + 'static) {
+        self.life.set(Life::Drains);
+        self.running.begin_simulated_drain();
+        Services::of(&self.runtime.node).entities.replica().iter().for_each(|replica| replica.advance(Stage::Drains));
+        self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
+    }
+
+    fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Box<dyn FnOnce(&Rc<World>)>) {
+        let now = world.now();
+        world.disturb(DRAIN_TICK);
+        world.at(now + DRAIN_TICK, move |world| {
+            let entities = &Services::of(&self.runtime.node).entities;
+            let try_leave = || !entities.has_calls() && entities.replica().is_some_and(|replica| replica.try_leave());
+            let has_left = self.runs(world.now()) && self.requests.get() == 0 && self.within(world, try_leave);
+            if self.is_alive() && !has_left && now < until {
+                return self.go_on_draining(world, until, then);
+            }
+            if self.is_alive() {
+                world.note(format!(
+                    "replica {} ends {}",
+                    self.number,
+                    if has_left { "in order" } else { "at the timeout of its drain" }
+                ));
+            }
+            self.kill(world, 0);
+            then(world);
+        });
+    }
+}

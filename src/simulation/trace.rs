@@ -1,0 +1,92 @@
+//! `Trace`: the faults, warnings and commits of a run. Two runs of one seed must have the same.
+
+use actinic_actors::entities::core::directory::Directory;
+
+use super::world::Time;
+use crate::{
+    entity::{describe, from_stored, replica::roster::DIRECTORY},
+    storage::{Batch, Row},
+};
+
+#[derive(PartialEq, Eq)]
+enum What {
+    Text(String),
+    /// Only a run that fails decodes its rows.
+    Rows(u16, Vec<Row>),
+}
+
+#[derive(PartialEq, Eq)]
+struct Entry {
+    time: Time,
+    /// `None` for the test.
+    replica: Option<u32>,
+    what: What,
+}
+
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Trace {
+    entries: Vec<Entry>,
+    is_closed: bool,
+}
+
+fn shares(directory: &[u8]) -> Option<String> {
+    let directory: Directory = from_stored(directory).ok()?;
+    let shares = directory.members.iter().filter_map(|member| {
+        let count = directory.owners.values().filter(|owner| owner.actor == member.actor).count();
+        Some(format!("{} {count}", member.endpoint.as_ref()?.address))
+    });
+    Some(format!("changes the partitions: {}", shares.collect::<Vec<_>>().join(", ")))
+}
+
+impl Entry {
+    fn lines(&self) -> Vec<String> {
+        let texts = match &self.what {
+            What::Text(text) => vec![text.clone()],
+            What::Rows(DIRECTORY, rows) => rows.iter().filter_map(|(_, directory)| shares(directory)).collect(),
+            What::Rows(_, rows) => rows.iter().filter_map(|(key, value)| describe::row(key, value)).collect(),
+        };
+        let (seconds, millis) = (self.time / 1_000, self.time % 1_000);
+        let days = if seconds >= 86_400 { format!("{} d ", seconds / 86_400) } else { String::new() };
+        let time =
+            format!("{days}{:02}:{:02}:{:02}.{millis:03}", seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+        let replica = self.replica.map_or("test".to_owned(), |number| format!("replica {number}"));
+        texts.iter().map(|text| format!("{time}  {replica:<10}  {text}")).collect()
+    }
+}
+
+impl Trace {
+    fn add(&mut self, time: Time, replica: Option<u32>, what: What) {
+        self.entries.extend((!self.is_closed).then_some(Entry { time, replica, what }));
+    }
+
+    pub(super) fn note(&mut self, time: Time, replica: Option<u32>, text: String) {
+        // An outage repeats its warning.
+        let what = What::Text(text);
+        if self.entries.iter().rev().find(|entry| entry.replica == replica).is_none_or(|latest| latest.what != what) {
+            self.add(time, replica, what);
+        }
+    }
+
+    pub(super) fn on_commit(&mut self, time: Time, replica: Option<u32>, batch: &Batch) {
+        self.add(time, replica, What::Rows(batch.partition, batch.puts.clone()));
+    }
+
+    /// What follows the verdict is no part of the run.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        self.entries.iter().flat_map(Entry::lines).collect()
+    }
+
+    /// Shows where two runs part.
+    pub(super) fn difference(&self, other: &Self) -> String {
+        let same = self.entries.iter().zip(&other.entries).take_while(|(one, other)| one == other).count();
+        let next =
+            |trace: &Self| trace.entries[same..].iter().flat_map(Entry::lines).next().unwrap_or("(its end)".to_owned());
+        let (one, other) = (next(self), next(other));
+        let hint = if one == other { "\n  (the stored bytes differ, as by the order of a `HashMap`)" } else { "" };
+        format!("  first run:  {one}\n  second run: {other}{hint}")
+    }
+}

@@ -1,0 +1,338 @@
+//! `World`: the scheduler of one run. It decides what runs next, and advances the time when nothing can.
+//!
+//! Three kinds of work share the thread: its own events, the turns of the replicas' engines, and the futures of a paused tokio runtime.
+//! A turn that blocks, as for a lease, runs the scheduler within itself.
+//!
+//! While the service is *calm*, the routine steps of components are left out, and the time of leases stands still. So a month passes
+//! with the cost of its reminders.
+
+use std::{
+    any::{Any, TypeId},
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    future::{poll_fn, Future},
+    ops::Range,
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::{Duration, SystemTime},
+};
+
+use actinic_actors::{
+    entities::component::{Bell, Component},
+    panics,
+    runtime::{context::seat, engine::Engine},
+};
+use actix_rt::SystemRunner;
+use tokio::time::Instant;
+
+use super::{database::Database, faults::Faults, links::Links, process::Process, trace::Trace};
+use crate::entity::pace::{self, Simulator};
+
+/// Milliseconds since the start of the run.
+pub(super) type Time = u64;
+/// The time of an event, and a number that keeps the order of its creation.
+pub(super) type EventKey = (Time, u64);
+type Event = Box<dyn FnOnce(&Rc<World>)>;
+
+/// The time without a disturbance after which the service is calm. It covers the removal of a silent replica.
+const CALM_AFTER: Time = 2_500;
+/// Within the range of tokio's timers.
+const TIME_MAX: Time = 2 * 365 * DAY;
+const DAY: Time = 86_400_000;
+const STEPS_MAX: u64 = 5_000_000;
+/// The first of January 2030.
+const WALL_START: Time = 1_893_456_000_000;
+
+thread_local! {
+    static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
+}
+
+/// The time of leases, which passes only until the service is calm.
+#[derive(Clone, Copy)]
+struct Unrest {
+    since: Time,
+    until: Time,
+    /// The time of leases at `since`.
+    base: Time,
+}
+
+/// The wait of the scheduler for tokio.
+#[derive(Default)]
+struct Idle {
+    until: Time,
+    waker: Option<Waker>,
+    is_over: bool,
+}
+
+pub(super) struct World {
+    executor: Executor,
+    random: RefCell<fastrand::Rng>,
+    events: RefCell<(BTreeMap<EventKey, Event>, u64)>,
+    unrest: Cell<Unrest>,
+    /// Those that have not ended, or have a turn that blocks.
+    pub(super) processes: RefCell<Vec<Rc<Process>>>,
+    /// The process of which code runs.
+    pub(super) current: RefCell<Option<Rc<Process>>>,
+    pub(super) database: RefCell<Database>,
+    pub(super) links: RefCell<Links>,
+    pub(super) faults: Faults,
+    pub(super) trace: RefCell<Trace>,
+    pub(super) shared: RefCell<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+    pub(super) verdict: RefCell<Option<Result<(), String>>>,
+}
+
+struct Executor {
+    system: Rc<SystemRunner>,
+    began: Instant,
+    wall_start: Time,
+    /// `Some` while tokio runs.
+    idle: RefCell<Option<Idle>>,
+    steps: Cell<u64>,
+}
+
+/// The Actix system of a run. It has no sockets.
+pub(super) fn system() -> SystemRunner {
+    actix_rt::System::with_tokio_rt(|| {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let on_park = || World::current().iter().for_each(|world| world.on_park());
+        runtime.enable_time().start_paused(true).on_thread_park(on_park).build().expect("invariant: it opens no file")
+    })
+}
+
+impl World {
+    /// Makes it the world of this thread, which has entered the runtime of `system`.
+    pub(super) fn begin(seed: u64, system: Rc<SystemRunner>) -> Rc<Self> {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let wall_start = WALL_START + random.u64(..DAY);
+        let world = Rc::new(Self {
+            executor: Executor {
+                system,
+                began: Instant::now(),
+                wall_start,
+                idle: RefCell::default(),
+                steps: Cell::new(0),
+            },
+            faults: Faults::new(&mut random),
+            random: RefCell::new(random),
+            events: RefCell::default(),
+            unrest: Cell::new(Unrest { since: 0, until: CALM_AFTER, base: DAY }),
+            processes: RefCell::default(),
+            current: RefCell::default(),
+            database: RefCell::default(),
+            links: RefCell::default(),
+            trace: RefCell::default(),
+            shared: RefCell::default(),
+            verdict: RefCell::default(),
+        });
+        seat::isolate_thread();
+        WORLD.set(Some(world.clone()));
+        pace::SIMULATOR.set(Some(Rc::new(world.clone())));
+        world
+    }
+
+    /// Runs until the test has a verdict, and all replicas have ended.
+    pub(super) fn run(self: &Rc<Self>) {
+        while self.verdict.borrow().is_none() || !self.processes.borrow().is_empty() {
+            self.step();
+        }
+        let events = self.events.take();
+        drop((events, self.links.take(), pace::SIMULATOR.take(), WORLD.take()));
+    }
+
+    pub(super) fn current() -> Option<Rc<Self>> {
+        WORLD.try_with(|world| world.borrow().clone()).ok().flatten()
+    }
+
+    /// Only the first verdict counts.
+    pub(super) fn end(self: &Rc<Self>, verdict: Result<(), String>) {
+        if self.verdict.borrow().is_none() {
+            self.verdict.replace(Some(verdict));
+            self.trace.borrow_mut().close();
+            self.faults.stop();
+            self.processes().iter().for_each(|process| process.kill(self, 0));
+        }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        (Instant::now() - self.executor.began).as_millis() as u64
+    }
+
+    pub(super) fn random(&self, range: Range<u64>) -> u64 {
+        self.random.borrow_mut().u64(range)
+    }
+
+    pub(super) fn one_in(&self, count: u64) -> bool {
+        self.random(0..count) == 0
+    }
+
+    /// The time of a packet or a request to the storage.
+    pub(super) fn latency(&self) -> Time {
+        self.random(0..if self.one_in(30) { 30 } else { 3 })
+    }
+
+    pub(super) fn note(&self, text: String) {
+        let process = self.current.borrow().as_ref().map(|process| process.number);
+        self.trace.borrow_mut().note(self.now(), process, text);
+    }
+
+    pub(super) fn processes(&self) -> Vec<Rc<Process>> {
+        self.processes.borrow().clone()
+    }
+
+    pub(super) fn process(&self, number: u32) -> Option<Rc<Process>> {
+        self.processes.borrow().iter().find(|process| process.number == number && process.is_alive()).cloned()
+    }
+
+    /// A replica that takes requests.
+    pub(super) fn any_serving(&self) -> Option<Rc<Process>> {
+        let mut serving = self.processes();
+        serving.retain(|process| process.is_serving());
+        (!serving.is_empty()).then(|| serving.swap_remove(self.random(0..serving.len() as u64) as usize))
+    }
+
+    // --- time ------------------------------------------------------------------------------------------------------
+
+    pub(super) fn at(&self, time: Time, event: impl FnOnce(&Rc<Self>) + 'static) -> EventKey {
+        let (events, latest) = &mut *self.events.borrow_mut();
+        *latest += 1;
+        events.insert((time, *latest), Box::new(event));
+        (time, *latest)
+    }
+
+    pub(super) fn cancel(&self, key: EventKey) {
+        let event = self.events.borrow_mut().0.remove(&key);
+        drop(event);
+    }
+
+    /// The service is not calm for at least this time.
+    pub(super) fn disturb(&self, time: Time) {
+        let (now, mut unrest) = (self.now(), self.unrest.get());
+        if now > unrest.until {
+            unrest = Unrest { since: now, until: now, base: unrest.base + unrest.until - unrest.since };
+        }
+        self.unrest.set(Unrest { until: unrest.until.max(now + time + CALM_AFTER), ..unrest });
+        self.processes.borrow().iter().for_each(|process| process.resume_routines(self));
+    }
+
+    pub(super) fn is_calm_at(&self, time: Time) -> bool {
+        time > self.unrest.get().until
+    }
+
+    pub(super) fn time_until_calm(&self) -> Option<Duration> {
+        self.unrest.get().until.checked_sub(self.now()).map(|left| Duration::from_millis(left + 1))
+    }
+
+    // --- the scheduler ---------------------------------------------------------------------------------------------
+
+    fn next_event(&self) -> Time {
+        self.events.borrow().0.keys().next().map_or(TIME_MAX, |(time, _)| TIME_MAX.min(*time))
+    }
+
+    fn step(self: &Rc<Self>) {
+        let (now, steps) = (self.now(), self.executor.steps.get() + 1);
+        self.executor.steps.set(steps);
+        if steps > STEPS_MAX {
+            self.end(Err(format!("the test has not ended after {STEPS_MAX} steps")));
+        } else if now >= TIME_MAX {
+            self.end(Err("the test still waits after two years".to_owned()));
+        }
+        let turns: usize = self.processes.borrow().iter().map(|process| process.work_len(now)).sum();
+        let has_event = self.events.borrow().0.keys().next().is_some_and(|(time, _)| *time <= now);
+        let ready = (turns + usize::from(has_event)) as u64;
+        if ready == 0 || self.one_in(16) {
+            return self.run_tokio();
+        }
+        let mut index = self.random(0..ready) as usize;
+        let has_turn =
+            |process: &&Rc<Process>| index.checked_sub(process.work_len(now)).map(|rest| index = rest).is_none();
+        let process = self.processes.borrow().iter().find(has_turn).cloned();
+        let ran = panics::catch(|| match process {
+            Some(process) => process.run(self, index),
+            None => {
+                let event = self.events.borrow_mut().0.pop_first();
+                event.into_iter().for_each(|(_, event)| event(self));
+            }
+        });
+        if let Err(panic) = ran {
+            self.end(Err(format!("the runtime has panicked at {}: {}", panic.location, panic.message)));
+        }
+    }
+
+    /// Runs `f` within the executor, where it can start Actix actors and local futures.
+    pub(super) fn in_executor<R>(&self, f: impl FnOnce() -> R) -> R {
+        self.executor.system.block_on(async { f() })
+    }
+
+    /// Polls the futures until they rest. Unless that has made work ready, the time advances to the next timer or event.
+    fn run_tokio(&self) {
+        let Executor { system, began, idle, .. } = &self.executor;
+        let until = self.next_event();
+        idle.replace(Some(Idle { until, ..Idle::default() }));
+        let is_later = until > self.now();
+        system.block_on(async {
+            let mut timer = pin!(tokio::time::sleep_until(*began + Duration::from_millis(until)));
+            poll_fn(|cx| match idle.borrow_mut().as_mut().filter(|idle| !idle.is_over) {
+                Some(idle) => {
+                    idle.waker = Some(cx.waker().clone());
+                    if is_later {
+                        timer.as_mut().poll(cx)
+                    } else {
+                        Poll::Pending
+                    }
+                }
+                None => Poll::Ready(()),
+            })
+            .await;
+        });
+        idle.take();
+    }
+
+    /// Tokio is about to advance the time.
+    fn on_park(&self) {
+        let Some(idle) = &mut *self.executor.idle.borrow_mut() else { return };
+        let (now, next) = (self.now(), self.next_event());
+        let has_turns = || self.processes.borrow().iter().any(|process| process.work_len(now) > 0);
+        if next <= now || next < idle.until || has_turns() {
+            idle.is_over = true;
+            idle.waker.iter().for_each(Waker::wake_by_ref);
+        }
+    }
+}
+
+impl Simulator for Rc<World> {
+    fn wall(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.executor.wall_start + self.now())
+    }
+
+    fn lease_time(&self) -> Duration {
+        let Unrest { since, until, base } = self.unrest.get();
+        Duration::from_millis(base + self.now().min(until) - since)
+    }
+
+    fn start(&self, _node: &Arc<Engine>, bell: Arc<Bell>, component: Box<dyn Component>) {
+        let process = self.current.borrow().clone();
+        process.into_iter().zip([(bell, component)]).for_each(|(process, (bell, part))| process.add(self, bell, part));
+    }
+
+    fn block(&self, recheck: Option<Duration>, holds: &mut dyn FnMut() -> bool) -> bool {
+        let process = self.current.borrow().clone();
+        let Some(process) = process.filter(|_| self.executor.idle.borrow().is_none()) else { return false };
+        let mut checked_at = None;
+        while !(process.may_continue(self.now()) && holds()) {
+            if let Some(recheck) = recheck.filter(|_| checked_at.is_none_or(|at| at <= self.now())) {
+                self.disturb(0);
+                checked_at = Some(self.at(self.now() + 1 + recheck.as_millis() as u64, |_| ()).0);
+            }
+            self.current.take();
+            seat::aside(|| self.step());
+            self.current.replace(Some(process.clone()));
+        }
+        true
+    }
+
+    fn note(&self, text: &str) {
+        World::note(self, text.to_owned());
+    }
+}

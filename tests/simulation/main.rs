@@ -1,0 +1,6 @@
+//! Entities as a whole under seeded faults, and the simulator itself. `make sim-entities` runs 10,000 seeds.
+#![allow(clippy::unwrap_used)]
+
+mod guarantees;
+mod program;
+mod simulator;
