@@ -1,5 +1,6 @@
 //! Options of tasks and actors, with Ray's names.
 
+mod ancestors;
 mod run_settings;
 
 use std::{sync::Arc, time::Duration};
@@ -12,7 +13,10 @@ use actinic_gcs::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::run_settings::{GroupContext, RunSettings, Variables};
+pub use self::{
+    ancestors::Ancestors,
+    run_settings::{GroupContext, RunSettings, Variables},
+};
 use crate::{
     error::TaskError,
     supervision::{ActorSpec, Backoff, RestartLimit, RestartPolicy, Role},

@@ -105,10 +105,10 @@ pub fn try_create<A: ActorClass>(args: A::Args, mut creation: Creation<A>) -> Re
         if let Some(hint) = RunSettings::of(labels).refusal(node.config.cluster.is_some() && !is_local) {
             return Err(Error::Setting { name: "env_var", value: A::NAME.to_owned(), hint });
         }
-        if let Some(capturing) =
-            group::capturing().filter(|_| !is_local && name.is_none() && *lifetime == Lifetime::Job)
+        if let Some(own) =
+            group::of_child(strategy).filter(|_| !is_local && name.is_none() && *lifetime == Lifetime::Job)
         {
-            group::capture(capturing, strategy, labels);
+            group::adopt(own, strategy, labels);
         }
         // An actor of this process is found without the control store.
         if let Some(name) = creation.options.name.as_ref().filter(|_| creation.options.get_if_exists) {
@@ -207,7 +207,7 @@ fn create_here<A: ActorClass>(
         let why = "it lives in the process that creates it, so on a cluster it can have no resources and no placement";
         return Err(Error::Unsupported(format!("{} is an in-process actor: {why}", A::NAME)));
     }
-    if let Some(error) = node.scheduler.refusal_of(A::NAME, &options.demand, &options.strategy, &options.labels) {
+    if let Some(error) = node.scheduler.actor_refusal(A::NAME, &options) {
         return Err(error.into());
     }
     let id = ActorId::of_creation(task);
@@ -216,7 +216,7 @@ fn create_here<A: ActorClass>(
     let ids: Vec<ObjectId> = dependencies.iter().map(|object| object.id()).collect();
     let edges = (!ids.is_empty()).then(|| ids.into_boxed_slice());
     let head = TaskHead::new(task, parent, &A::NAME, TaskKind::Creation(id), edges, demand_options(&options));
-    group::enter(&head, GroupContext::of(&options.strategy, &options.labels));
+    group::enter(&head, GroupContext::of_actor(&options));
     options.namespace = Some(namespace.clone());
     // On a cluster, the name of an in-process actor is known only in its process.
     let _names = name.as_ref().filter(|_| is_on_cluster).map(|_| Services::of(node).local_names.lock());

@@ -404,7 +404,7 @@ pub fn import_actor<A: ActorClass>(core: &Arc<CoreWorker>, host: HostActor) -> R
     let kind = TaskKind::Creation(spec.id);
     let head = TaskHead::new(spec.creation_task, parent, &A::NAME, kind, args.dependencies(), None);
     head.set_attempts(incarnation);
-    context::group::enter(&head, GroupContext::of(&options.strategy, &options.labels));
+    context::group::enter(&head, GroupContext::of_actor(&options));
     if !gpus.is_empty() || !options.demand.of(crate::resources::CPU).is_zero() {
         head.set_grant(Arc::new(Grant { id: Grant::ELSEWHERE, gpus: gpus.into() }));
     }

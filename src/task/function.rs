@@ -6,7 +6,7 @@ use actinic_actors::{
     core_worker::CoreWorker,
     core_worker::{Importer, ReceivedArgs, ReceivedTask},
     error::{TaskError, TaskErrorKind},
-    options::{GroupContext, RunSettings, TaskOptions},
+    options::{GroupContext, RunSettings, SchedulingStrategy, TaskOptions},
     protocol::{RunTask, Surroundings},
     runtime::{
         blocking, cancel,
@@ -222,9 +222,11 @@ fn refusal(node: &Engine, function: &str, options: &TaskOptions) -> Option<TaskE
 
 /// Submits a call of `F`.
 pub fn submit<F: Function>(args: F::Args, mut options: Option<Arc<TaskOptions>>) -> <F::Out as Output>::Refs {
-    if let Some(capturing) = group::capturing() {
+    if let Some(own) =
+        group::of_child(options.as_ref().map_or(&SchedulingStrategy::Default, |options| &options.strategy))
+    {
         let TaskOptions { strategy, labels, .. } = Arc::make_mut(options.get_or_insert_default());
-        group::capture(capturing, strategy, labels);
+        group::adopt(own, strategy, labels);
     }
     let num_returns = options.as_ref().and_then(|options| options.num_returns);
     let submitted = context::with_thread(|thread| {

@@ -4,6 +4,7 @@
 use actinic::{cluster::Cluster, prelude::*};
 
 mod checkpoints;
+mod children;
 mod generics;
 mod groups;
 mod lives;

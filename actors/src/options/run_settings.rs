@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
 use actinic_gcs::{
     spec::{LabelMatch, LabelSelector},
-    PlacementGroupId,
+    PlacementGroupId, ResourceSet,
 };
 use serde::{Deserialize, Serialize};
 
-use super::SchedulingStrategy;
+use super::{ActorOptions, Ancestors, SchedulingStrategy};
 
 const KEY: &str = "actinic.settings";
 /// The size limit of all names and values of variables. Linux refuses a single one of 128 KiB.
@@ -34,6 +34,9 @@ pub struct RunSettings {
     pub shares_process: bool,
     /// Whether children run in the same placement group.
     pub captures: bool,
+    /// Set if the work runs in the placement group of its parent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ancestors: Option<Ancestors>,
 }
 
 impl RunSettings {
@@ -82,19 +85,43 @@ impl RunSettings {
         let advice = "`env_var` needs a worker process; connect to a cluster, such as `Cluster::local(1)`";
         (!has_process && !self.variables.is_empty()).then(|| advice.to_owned())
     }
+
+    /// Why a captured child can never start in these bundles: see [`Ancestors`].
+    pub(crate) fn group_refusal<'a>(
+        &self,
+        bundles: impl Iterator<Item = &'a ResourceSet> + Clone,
+        index: Option<u32>,
+        demand: &ResourceSet,
+        is_actor: bool,
+    ) -> Option<String> {
+        self.ancestors.as_ref().filter(|_| self.captures)?.refusal(bundles, index, demand, is_actor)
+    }
 }
 
 /// The placement group in which a task or actor runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupContext {
     pub id: PlacementGroupId,
     /// See [`RunSettings::captures`].
     pub captures: bool,
+    /// Those of its children.
+    #[serde(default)]
+    pub ancestors: Ancestors,
 }
 
 impl GroupContext {
     #[must_use]
     pub fn of(strategy: &SchedulingStrategy, labels: &LabelSelector) -> Option<Self> {
-        Some(Self { id: strategy.group()?, captures: RunSettings::of(labels).captures })
+        let id = strategy.group()?;
+        let RunSettings { captures, ancestors, .. } = RunSettings::of(labels);
+        Some(Self { id, captures, ancestors: ancestors.unwrap_or_default() })
+    }
+
+    #[must_use]
+    pub fn of_actor(options: &ActorOptions) -> Option<Self> {
+        let SchedulingStrategy::PlacementGroup { bundle, .. } = options.strategy else { return None };
+        let mut context = Self::of(&options.strategy, &options.labels)?;
+        context.ancestors.add(bundle, &options.demand);
+        Some(context)
     }
 }

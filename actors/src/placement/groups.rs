@@ -235,6 +235,11 @@ impl PlacementCore {
         Some(free)
     }
 
+    /// The total resources of each bundle.
+    pub fn bundles(&self, id: PlacementGroupId) -> impl Iterator<Item = &ResourceSet> {
+        self.groups.get(&id).into_iter().flat_map(|group| &group.bundles).map(|bundle| &bundle.demand)
+    }
+
     /// The node of each bundle. `None` for bundles that wait.
     #[must_use]
     pub fn group_nodes(&self, id: PlacementGroupId) -> Option<Vec<Option<NodeId>>> {

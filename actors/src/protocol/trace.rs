@@ -34,7 +34,7 @@ impl TraceContext {
 }
 
 /// The options of a function that concern its children.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Surroundings {
     pub group: Option<GroupContext>,
     /// Whether it is an ordinary task without retries.

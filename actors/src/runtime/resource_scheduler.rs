@@ -19,17 +19,17 @@ use actinic_gcs::{spec::LabelSelector, Millis, PlacementGroupId, ResourceSet, Ta
 use actix::prelude::*;
 use parking_lot::Mutex;
 
-use self::core::{SchedulerCore, SchedulerEffect};
+use self::core::{Role, SchedulerCore, SchedulerEffect};
 use crate::{
     error::{TaskError, TaskErrorKind},
     event_queue::{Doorbell, EventQueue},
-    options::{SchedulingStrategy, TaskOptions},
+    options::{ActorOptions, RunSettings, SchedulingStrategy, TaskOptions},
     placement::{check_demand, GroupError, GroupRequest, NodeResources},
     runtime::{
         context::{self, Cpu},
         engine::Engine,
         run_queue::Turn,
-        task::{Grant, Task, TaskState},
+        task::{Grant, Task, TaskKind, TaskState},
     },
 };
 
@@ -134,7 +134,32 @@ impl SchedulerPort {
     /// The error for a task with an infeasible demand. Checked before the task is queued.
     #[must_use]
     pub fn refusal(&self, task: &str, options: &TaskOptions) -> Option<TaskError> {
-        self.refusal_of(task, &options.resources(), &options.strategy, &options.labels)
+        let TaskOptions { strategy, labels, .. } = options;
+        let demand = options.resources();
+        (self.refusal_of(task, &demand, strategy, labels))
+            .or_else(|| self.child_refusal(task, &demand, strategy, labels, false))
+    }
+
+    /// As [`SchedulerPort::refusal`], for an actor.
+    #[must_use]
+    pub fn actor_refusal(&self, class: &str, options: &ActorOptions) -> Option<TaskError> {
+        let ActorOptions { demand, strategy, labels, .. } = options;
+        (self.refusal_of(class, demand, strategy, labels))
+            .or_else(|| self.child_refusal(class, demand, strategy, labels, true))
+    }
+
+    fn child_refusal(
+        &self,
+        task: &str,
+        demand: &ResourceSet,
+        strategy: &SchedulingStrategy,
+        labels: &LabelSelector,
+        is_actor: bool,
+    ) -> Option<TaskError> {
+        let SchedulingStrategy::PlacementGroup { group, bundle } = strategy else { return None };
+        let settings = RunSettings::of(labels);
+        let reason = settings.group_refusal(self.groups.lock().get(group)?.iter(), *bundle, demand, is_actor)?;
+        Some(TaskErrorKind::Infeasible { task: task.to_owned(), demand: demand.to_string(), reason }.into())
     }
 
     /// As [`SchedulerPort::refusal`], for a demand.
@@ -156,9 +181,7 @@ impl SchedulerPort {
         }
         let falls_back = matches!(strategy, SchedulingStrategy::LabelFallback(all) if all.iter().any(|labels| labels.fits(&BTreeMap::new())));
         let reason = match strategy {
-            _ if !labels.fits(&BTreeMap::new()) && !falls_back => {
-                unlabelled(&crate::options::RunSettings::conditions(labels))?
-            }
+            _ if !labels.fits(&BTreeMap::new()) && !falls_back => unlabelled(&RunSettings::conditions(labels))?,
             SchedulingStrategy::NodeLabel { hard, .. } if !hard.fits(&BTreeMap::new()) => unlabelled(hard)?,
             SchedulingStrategy::PlacementGroup { group, bundle } => self.group_refusal(*group, *bundle, demand)?,
             _ => self.total.get()?.can_ever_fit(demand).err()?.to_string(),
@@ -241,6 +264,15 @@ pub fn invalid_demand(task: &str, demand: &ResourceSet) -> Option<TaskError> {
     Some(TaskErrorKind::Infeasible { task, demand, reason }.into())
 }
 
+fn role_of(task: &dyn Task) -> Role {
+    let is_child = |options: &Arc<TaskOptions>| RunSettings::of(&options.labels).ancestors.is_some();
+    match task.head().kind() {
+        TaskKind::Creation(_) => Role::Actor,
+        _ if task.head().options.as_ref().is_some_and(is_child) => Role::Child,
+        _ => Role::Task,
+    }
+}
+
 /// The error for a placement group that can never be placed.
 #[must_use]
 pub fn group_refused(group: PlacementGroupId, why: &str) -> TaskError {
@@ -312,7 +344,8 @@ impl ResourceScheduler {
                     Some(options) => (options.resources(), options.strategy.clone()),
                     None => (ResourceSet::new(), SchedulingStrategy::Default),
                 };
-                self.core.on_submit(task, demand, strategy, effects);
+                let role = role_of(&*task);
+                self.core.on_submit_as(role, task, demand, strategy, effects);
             }
             SchedulerEvent::Help(task, holder, reply) => {
                 let demand = task.head().options.as_ref().map(|options| options.resources()).unwrap_or_default();

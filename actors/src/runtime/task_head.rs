@@ -461,7 +461,7 @@ impl TaskHead {
     /// The placement group of a function or constructor.
     #[must_use]
     pub fn group(&self) -> Option<GroupContext> {
-        self.rare.get()?.group.get().copied()
+        self.rare.get()?.group.get().cloned()
     }
 
     pub(super) fn set_group(&self, group: GroupContext) {

@@ -26,17 +26,24 @@ pub fn current() -> Option<GroupContext> {
     task.local_actor().map_or(task, |actor| actor.creation()).head().group()
 }
 
-/// The group that takes the children of the current task.
+/// The group of the current task, if a child with this strategy runs in it.
 #[must_use]
 #[inline]
-pub fn capturing() -> Option<GroupContext> {
-    HAS_CAPTURES.load(Ordering::Relaxed).then(current)?.filter(|group| group.captures)
+pub fn of_child(strategy: &SchedulingStrategy) -> Option<GroupContext> {
+    match strategy {
+        SchedulingStrategy::Default => HAS_CAPTURES.load(Ordering::Relaxed).then(current)?.filter(|own| own.captures),
+        other => other.group().and_then(|named| current().filter(|own| own.id == named)),
+    }
 }
 
-/// Moves a child without a strategy into `group`. Its own children follow.
-pub fn capture(group: GroupContext, strategy: &mut SchedulingStrategy, labels: &mut LabelSelector) {
-    if *strategy == SchedulingStrategy::Default {
+/// Marks a child for the `group` from [`of_child`]. One without a strategy is captured, and so are its own children.
+pub fn adopt(group: GroupContext, strategy: &mut SchedulingStrategy, labels: &mut LabelSelector) {
+    let is_captured = *strategy == SchedulingStrategy::Default;
+    if is_captured {
         *strategy = SchedulingStrategy::PlacementGroup { group: group.id, bundle: None };
-        RunSettings::change(labels, |settings| settings.captures = true);
     }
+    RunSettings::change(labels, |settings| {
+        settings.captures |= is_captured;
+        settings.ancestors = Some(group.ancestors);
+    });
 }

@@ -12,10 +12,12 @@
 //! - A task that blocks returns its CPU, but keeps its GPUs.
 //! - A thread that waits for a queued task can run it on its own CPU. The task then needs only its other resources.
 //! - If a task in a bundle blocks while the run queue has no CPU, the run queue gets a spare one. The task may wait for an ordinary one.
+//! - A child in the group of its parent does not wait for the CPUs of actors ([`children`]).
 //!
 //! Invariants: other CPUs that are lent to the run queue are grants like any other, so no CPU is granted twice. The cost of a pass is
 //! proportional to the tasks that it starts, and logarithmic in those that wait.
 
+mod children;
 mod reservation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,18 +59,27 @@ pub enum SchedulerEffect<T> {
 /// The maximum number of grants that are tried to get their CPUs back in a pass.
 const LACKING_MAX: usize = 64;
 
+/// The kinds of work that a placement group treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Actor,
+    Task,
+    /// A task in the group of its parent.
+    Child,
+}
+
 /// Where the resources of a task come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Pool {
     Node,
     /// A placement group: one bundle, or any.
-    Group(PlacementGroupId, Option<u32>),
+    Group(PlacementGroupId, Option<u32>, Role),
 }
 
 impl Pool {
-    fn of(strategy: &SchedulingStrategy) -> Self {
+    fn of(strategy: &SchedulingStrategy, role: Role) -> Self {
         match strategy {
-            SchedulingStrategy::PlacementGroup { group, bundle } => Self::Group(*group, *bundle),
+            SchedulingStrategy::PlacementGroup { group, bundle } => Self::Group(*group, *bundle, role),
             _ => Self::Node,
         }
     }
@@ -106,6 +117,8 @@ pub struct SchedulerCore<T> {
     grants: BTreeMap<u64, Granted>,
     /// Grants with tasks that run again, and that have not got their CPUs back.
     lacking: BTreeSet<u64>,
+    /// The grants of tasks that use CPUs of a bundle and do not wait, after their group and bundle.
+    computing: BTreeSet<(PlacementGroupId, u32, u64)>,
     lent: Vec<Lease>,
     reclaiming: u32,
     next: u64,
@@ -131,6 +144,7 @@ impl<T> SchedulerCore<T> {
             due: BTreeSet::new(),
             grants: BTreeMap::new(),
             lacking: BTreeSet::new(),
+            computing: BTreeSet::new(),
             lent: Vec::new(),
             reclaiming: 0,
             next: 0,
@@ -160,12 +174,24 @@ impl<T> SchedulerCore<T> {
         strategy: SchedulingStrategy,
         effects: &mut Vec<SchedulerEffect<T>>,
     ) {
+        self.on_submit_as(Role::Task, task, demand, strategy, effects);
+    }
+
+    /// As [`SchedulerCore::on_submit`], for any kind of work.
+    pub fn on_submit_as(
+        &mut self,
+        role: Role,
+        task: T,
+        demand: ResourceSet,
+        strategy: SchedulingStrategy,
+        effects: &mut Vec<SchedulerEffect<T>>,
+    ) {
         if let SchedulingStrategy::NodeAffinity { node, soft: false } = &strategy {
             if *node != self.node {
                 return effects.push(SchedulerEffect::Fail { task, reason: format!("there is no node {node}") });
             }
         }
-        let (ticket, pool) = (self.number(), Pool::of(&strategy));
+        let (ticket, pool) = (self.number(), Pool::of(&strategy, role));
         self.fresh.insert(ticket, pool);
         self.waiting.entry(pool).or_default().push(ticket, demand, task);
     }
@@ -219,6 +245,7 @@ impl<T> SchedulerCore<T> {
 
     /// A grant has ended. `tasks_wait` tells whether the run queue has work.
     pub fn on_finished(&mut self, grant: u64, tasks_wait: bool, effects: &mut Vec<SchedulerEffect<T>>) {
+        self.end_computing(grant);
         let Some(granted) = self.grants.remove(&grant) else { return };
         self.lacking.remove(&grant);
         self.spare.blocked.remove(&grant);
@@ -232,6 +259,7 @@ impl<T> SchedulerCore<T> {
 
     /// The task of a grant blocks. It returns its CPU, but keeps its GPUs.
     pub fn on_blocked(&mut self, grant: u64, effects: &mut Vec<SchedulerEffect<T>>) {
+        self.end_computing(grant);
         let Some(granted) = self.grants.get_mut(&grant) else { return };
         granted.waiting += 1;
         if granted.pool != Pool::Node && !granted.cpu_demand.is_empty() {
@@ -251,6 +279,7 @@ impl<T> SchedulerCore<T> {
         if granted.waiting > 0 || granted.cpu.is_some() || granted.cpu_demand.is_empty() {
             return;
         }
+        self.computing.extend(granted.as_computing(grant));
         self.spare.blocked.remove(&grant);
         self.lacking.insert(grant);
         self.return_cpus(grant);
@@ -327,7 +356,7 @@ impl<T> SchedulerCore<T> {
         // Groups share no resources with the node or each other, so the order matters only within each.
         let mut next = std::mem::take(&mut self.fresh);
         let of_groups = std::mem::take(&mut self.due).into_iter().flat_map(|group| {
-            let all = Pool::Group(group, None)..=Pool::Group(group, Some(u32::MAX));
+            let all = Pool::Group(group, None, Role::Actor)..=Pool::Group(group, Some(u32::MAX), Role::Child);
             self.waiting.range(all).map(|(pool, _)| *pool).collect::<Vec<_>>()
         });
         for pool in of_groups.chain([Pool::Node]).collect::<Vec<_>>() {
@@ -347,7 +376,10 @@ impl<T> SchedulerCore<T> {
     fn first_from(&self, ticket: u64, pool: Pool) -> Option<u64> {
         let free = match pool {
             Pool::Node => self.placement.node(self.node).map(|node| node.free().clone()),
-            Pool::Group(group, bundle) => self.placement.free_in_group(group, bundle),
+            Pool::Group(group, bundle, _) => self.placement.free_in_group(group, bundle).map(|mut free| {
+                self.idle_bundles(pool).for_each(|(_, idle)| free.set(CPU, free.of(CPU).max(idle.of(CPU))));
+                free
+            }),
         };
         let waiting = self.waiting.get(&pool)?;
         let first = waiting.first_within(ticket + 1, free.as_ref())?;
@@ -368,7 +400,7 @@ impl<T> SchedulerCore<T> {
             self.fresh.insert(ticket, pool);
             return;
         }
-        let granted = self.grant(&demand, pool);
+        let granted = self.grant(&demand, pool).or_else(|busy| self.grant_beside_actors(&demand, pool).ok_or(busy));
         let Some(waiting) = self.waiting.get_mut(&pool) else { return };
         match granted {
             Ok((grant, gpus)) => {
@@ -394,7 +426,10 @@ impl<T> SchedulerCore<T> {
         rest_demand.set(CPU, Quantity::default());
         // The first allocation finds the place for the whole demand. It is then repeated in two parts.
         let whole = self.allocate(demand, pool)?;
-        let pool = whole.bundle().map_or(Pool::Node, |(group, bundle)| Pool::Group(group, Some(bundle)));
+        let pool = match (pool, whole.bundle()) {
+            (Pool::Group(.., role), Some((group, bundle))) => Pool::Group(group, Some(bundle), role),
+            _ => Pool::Node,
+        };
         self.placement.undo(whole);
         let rest = self.allocate(&rest_demand, pool)?;
         let cpu = match cpu_demand.is_empty() {
@@ -409,14 +444,16 @@ impl<T> SchedulerCore<T> {
         };
         let gpus = rest.devices(GPU).iter().map(|share| share.index).collect();
         let grant = self.number();
-        self.grants.insert(grant, Granted { cpu, waiting: 0, cpu_demand, pool, rest });
+        let granted = Granted { cpu, waiting: 0, cpu_demand, pool, rest };
+        self.computing.extend(granted.as_computing(grant));
+        self.grants.insert(grant, granted);
         Ok((grant, gpus))
     }
 
     fn allocate(&mut self, demand: &ResourceSet, pool: Pool) -> Result<Lease, Refusal> {
         match pool {
             Pool::Node => self.placement.allocate_on(self.node, demand),
-            Pool::Group(group, bundle) => self.placement.allocate_in_group(group, bundle, demand),
+            Pool::Group(group, bundle, _) => self.placement.allocate_in_group(group, bundle, demand),
         }
     }
 
@@ -539,7 +576,7 @@ impl<T> SchedulerCore<T> {
         let (pool, (demand, before)) =
             self.waiting.iter().find_map(|(pool, waiting)| Some((*pool, waiting.find(&is_it)?)))?;
         let mut text = format!("it waits for {demand}");
-        if let Pool::Group(group, bundle) = pool {
+        if let Pool::Group(group, bundle, _) = pool {
             match bundle {
                 Some(bundle) => text += &format!(" in bundle {bundle} of placement group {group}"),
                 None => text += &format!(" in placement group {group}"),
@@ -586,6 +623,8 @@ impl<T> SchedulerCore<T> {
         assert!(self.reclaiming as usize <= self.lent.len(), "more is reclaimed than lent");
         assert!(self.waiting.values().all(|waiting| !waiting.is_empty()), "an empty pool is kept");
         self.waiting.values().for_each(Waiting::sanity_check);
+        let running = self.grants.iter().filter(|(_, granted)| granted.waiting == 0);
+        assert_eq!(self.computing, running.filter_map(|(grant, granted)| granted.as_computing(*grant)).collect());
     }
 }
 

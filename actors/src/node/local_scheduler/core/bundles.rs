@@ -18,7 +18,7 @@ use super::{
     ClassDemand, DemandKey, LocalSchedulerCore, LocalSchedulerEffect,
 };
 use crate::{
-    options::SchedulingStrategy,
+    options::{RunSettings, SchedulingStrategy},
     placement::{misfit, GroupRequest, Misfit, PlacementStrategy, GROUP_REMOVED},
     protocol::{
         placement_groups::{GroupJob, Outlook, PlacementGroupMessage, Site},
@@ -264,7 +264,7 @@ impl LocalSchedulerCore {
             .collect();
         for key in of_groups {
             let Some(wanted) = self.wanted.get(&key) else { continue };
-            let shares = match self.shares(wanted) {
+            let shares = match self.shares(key, wanted) {
                 Ok(shares) => shares,
                 Err(why) => {
                     effects.push(LocalSchedulerEffect::Infeasible(key.owner, key.class, why));
@@ -298,7 +298,7 @@ impl LocalSchedulerCore {
     ///
     /// # Errors
     /// No bundle can ever serve the demand.
-    fn shares(&self, wanted: &ClassDemand) -> Result<BTreeMap<NodeId, u32>, String> {
+    fn shares(&self, key: DemandKey, wanted: &ClassDemand) -> Result<BTreeMap<NodeId, u32>, String> {
         let Some((group, bundle)) = group_of(wanted).filter(|_| wanted.want > 0) else { return Ok(BTreeMap::new()) };
         if self.groups.gone.contains(&group) {
             return Err(GROUP_REMOVED.to_owned());
@@ -321,6 +321,8 @@ impl LocalSchedulerCore {
         if candidates.is_empty() {
             return Err("no bundle that it can use is large enough".to_owned());
         }
+        let (settings, all) = (RunSettings::of(&wanted.spec.labels), site.bundles.iter().map(|(bundle, _)| bundle));
+        settings.group_refusal(all, bundle, &wanted.spec.demand, key.owner.is_manager()).map_or(Ok(()), Err)?;
         let mut capacities: BTreeMap<NodeId, u128> = BTreeMap::new();
         for (bundle, node) in candidates {
             let Some(node) = node else { continue };

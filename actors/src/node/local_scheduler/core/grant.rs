@@ -4,7 +4,8 @@
 //! - The CPUs of a lease are allocated separately from its other resources, on the same node or in the same bundle, so that the
 //!   lease can lend them.
 //! - Leases that wait to get their CPUs back come before new ones.
-//! - A lease on a spare CPU waits for a real one, like a lease after a loan. So it is recalled soon.
+//! - A lease on a spare CPU waits for a real one, like a lease after a loan. So it is recalled soon. So is one on the
+//!   CPUs of actors.
 
 use std::{
     cmp::Reverse,
@@ -18,7 +19,7 @@ use super::{
     LocalSchedulerEffect, AWAITED_MAX, RECALL_AFTER_MS, SHORT_AGAIN_MS,
 };
 use crate::{
-    options::SchedulingStrategy,
+    options::{RunSettings, SchedulingStrategy},
     protocol::{LeaseFor, LeaseId, ProcessId},
 };
 
@@ -150,7 +151,8 @@ impl LocalSchedulerCore {
             let is_reserved = group.is_none() && reserved.any(|other| self.takes_from(demand, other));
             let is_too_large = too_large.iter().any(|(of, other)| *of == group && other == demand);
             let is_refused = is_reserved || (is_too_large && !self.keeps_room_for(key));
-            if (is_refused && !self.has_spare_cpu_for(key)) || self.has_enough_parents(key, wanted) {
+            let may_borrow = || self.has_spare_cpu_for(key) || self.idle_bundle_for(key).is_some();
+            if (is_refused && !may_borrow()) || self.has_enough_parents(key, wanted) {
                 continue;
             }
             let is_granted = self.grant(now, key, shares, effects);
@@ -223,6 +225,25 @@ impl LocalSchedulerCore {
             && self.leases.values().any(|lease| lease.lends && lease.bundle.is_some() && is_of_job(lease))
     }
 
+    /// For a child in the group of its parent: a bundle in which no task computes, and it lacks only CPUs. It may use those of the
+    /// actors there: see [`Ancestors`](crate::options::Ancestors).
+    fn idle_bundle_for(&self, key: DemandKey) -> Option<PlacementGroupId> {
+        let wanted = self.wanted.get(&key).filter(|_| !key.owner.is_manager())?;
+        let spec = &wanted.spec;
+        let group = group_of(wanted).filter(|_| RunSettings::of(&spec.labels).ancestors.is_some())?;
+        let computes =
+            |lease: &&GrantedLease| !lease.lends && !lease.cpu_demand.is_empty() && !lease.key.owner.is_manager();
+        let busy: BTreeSet<_> = self.leases.values().filter(computes).filter_map(|lease| lease.bundle).collect();
+        let has_room = |place| {
+            let (mut free, total) = (self.placement.free_in_group(place, None)?, self.placement.bundles(place).next()?);
+            free.set(CPU, total.of(CPU));
+            free.covers(&spec.demand).then_some(place)
+        };
+        let places = self.groups.places(group, &spec.demand).into_iter().map(|(_, place)| place);
+        let is_open = |place: &_| self.groups.kept.get(place).is_none_or(|(starving, _)| *starving == key);
+        places.filter(|place| !busy.contains(place) && is_open(place)).find_map(has_room)
+    }
+
     pub(super) fn grant(
         &mut self,
         now: Millis,
@@ -248,12 +269,17 @@ impl LocalSchedulerCore {
                 self.allocate_in_bundle(now, key, group, &demand).map(|(bundle, lease)| (Some(bundle), lease))
             }
         };
-        let bundle = whole.as_ref().and_then(|(bundle, _)| *bundle);
-        match whole {
-            Some((_, whole)) => self.placement.release(whole, &mut Vec::new()),
-            None if self.has_spare_cpu_for(key) => {}
-            None => return false,
-        }
+        let bundle = match whole {
+            Some((bundle, whole)) => {
+                self.placement.release(whole, &mut Vec::new());
+                bundle
+            }
+            None if self.has_spare_cpu_for(key) => None,
+            None => match self.idle_bundle_for(key) {
+                Some(idle) => Some(idle),
+                None => return false,
+            },
+        };
         let (mut cpu_demand, mut rest) = (ResourceSet::new(), demand.clone());
         cpu_demand.set(CPU, demand.of(CPU));
         rest.set(CPU, Quantity::default());

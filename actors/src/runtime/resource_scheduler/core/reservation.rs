@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use actinic_gcs::{Millis, PlacementGroupId, Quantity, ResourceSet};
 
-use super::{Pool, SchedulerCore};
+use super::{Pool, Role, SchedulerCore};
 use crate::placement::starvation;
 
 /// The number of the oldest tasks and groups that are examined.
@@ -38,7 +38,7 @@ impl Reservations {
 
     /// Whether a task of a group must leave a bundle to an earlier one.
     pub(super) fn is_bundle_kept(&self, ticket: u64, pool: Pool) -> bool {
-        let Pool::Group(group, bundle) = pool else { return false };
+        let Pool::Group(group, bundle, _) = pool else { return false };
         let mut kept = self.bundles.range((group, bundle.unwrap_or(0))..=(group, bundle.unwrap_or(u32::MAX)));
         kept.any(|(_, starving)| ticket > *starving)
     }
@@ -92,15 +92,16 @@ impl<T> SchedulerCore<T> {
     fn overtaken_in_bundles(&self) -> BTreeMap<u64, Option<(PlacementGroupId, u32)>> {
         let mut running: BTreeMap<_, Vec<(u64, ResourceSet)>> = BTreeMap::new();
         for (number, granted) in self.grants.iter().rev().take(GRANTS_MAX).filter(|(_, granted)| granted.waiting == 0) {
-            let Pool::Group(group, Some(bundle)) = granted.pool else { continue };
+            let Pool::Group(group, Some(bundle), _) = granted.pool else { continue };
             let mut held = granted.cpu_demand.clone();
             held.add(granted.rest.demand());
             running.entry((group, bundle)).or_default().push((*number, held));
         }
         let mut overtaken = BTreeMap::new();
         for ((group, bundle), running) in running {
+            let pools = |bundle| [Role::Actor, Role::Task, Role::Child].map(|role| Pool::Group(group, bundle, role));
             for (ticket, demand) in
-                [None, Some(bundle)].into_iter().flat_map(|bundle| self.oldest_in(Pool::Group(group, bundle)))
+                [None, Some(bundle)].into_iter().flat_map(pools).flat_map(|pool| self.oldest_in(pool))
             {
                 let fits = || {
                     let mut smaller =
