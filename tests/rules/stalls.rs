@@ -1,8 +1,13 @@
 //! Work that stalls does not keep other work from running.
 
+use std::{
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+};
+
 use actinic::prelude::*;
 
-use crate::{both, result};
+use crate::{both, processes::wait_until, result};
 
 #[remote]
 fn sleep_for(seconds: u64) {
@@ -28,7 +33,65 @@ impl Shelf {
     }
 }
 
+#[remote]
+struct Latch(tokio::sync::Notify);
+
+#[remote]
+impl Latch {
+    fn new() -> Self {
+        Self(tokio::sync::Notify::new())
+    }
+
+    async fn wait(&self) {
+        self.0.notified().await;
+    }
+
+    fn set(&mut self) {
+        self.0.notify_one();
+    }
+}
+
+fn names_calls_and_cure(text: &str) -> bool {
+    ["Latch.set`", "Latch.wait`", "`&mut self`", "keep a `Reply`"].iter().all(|part| text.contains(part))
+}
+
+#[test]
+fn a_change_behind_a_waiting_method_is_logged() {
+    const MODE: &str = "ACTINIC_TEST_BLOCKED_CHANGE";
+    if let Ok(mode) = std::env::var(MODE) {
+        let cluster = (mode == "cluster").then(|| crate::cluster(&[&[("CPU", 1.0)]]));
+        let _rt = cluster.is_none().then(|| crate::embedded().init().unwrap());
+        let latch = Latch::remote();
+        let calls = [latch.wait(), latch.set()];
+        // The test closes the input once it has seen the line.
+        let (closed, on_closed) = std::sync::mpsc::channel();
+        std::thread::spawn(move || closed.send(std::io::stdin().lines().count()));
+        let _ = on_closed.recv_timeout(crate::processes::PATIENCE);
+        return drop(calls);
+    }
+    let programs = ["embedded", "cluster"].map(|mode| {
+        let mut program = Command::new(std::env::current_exe().unwrap());
+        program.args(["--exact", "stalls::a_change_behind_a_waiting_method_is_logged", "--nocapture"]).env(MODE, mode);
+        program.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    });
+    for mut program in programs {
+        let mut log = BufReader::new(program.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let is_logged = log.any(|line| names_calls_and_cure(&line));
+        drop(program.stdin.take());
+        log.for_each(drop);
+        assert!(program.wait().unwrap().success() && is_logged);
+    }
+}
+
 both! {
+    fn a_change_behind_a_waiting_method_is_explained(rt: Runtime) {
+        let latch = Latch::remote();
+        let (wait, set) = (latch.wait(), latch.set());
+        wait_until("it is explained", || names_calls_and_cure(&rt.explain(&set)));
+        rt.cancel(&wait);
+        assert_eq!(result(set), Ok(()));
+    }
+
     fn the_reader_of_a_method_can_change_its_actor(_rt: Runtime) {
         let shelf = Shelf::remote(300_u32);
         let sums = shelf.books().map(|book| result(book).unwrap() + result(shelf.remove_one()).unwrap());

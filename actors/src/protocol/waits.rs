@@ -24,6 +24,8 @@ pub enum Hindrance {
     Mailbox,
     Get,
     Await,
+    /// As `Mailbox`, while a call on `&mut self` waits for an `async` one on `&self`.
+    AsyncRead,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

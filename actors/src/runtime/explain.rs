@@ -116,6 +116,9 @@ fn queued(node: &Arc<Engine>, task: &Arc<dyn Task>, depth: usize) -> String {
 fn mailbox(node: &Arc<Engine>, actor: Arc<dyn AnyActor>, depth: usize) -> String {
     let ((waiting, running), phase) = (actor.load(), actor.phase());
     let mut text = format!("{} ({phase:?}; {running} calls run, {waiting} wait)", actor.label());
+    if let Some(blocked) = actor.blocked_write() {
+        text = format!("{text}; {blocked}");
+    }
     if let Some(failure) = actor.constructor_failure() {
         text = format!("{text}; {failure}");
     }

@@ -15,6 +15,7 @@ use actinic_gcs::{ActorId, TaskId};
 
 use self::core::{cycle_to_break, Chains};
 use super::{
+    actor::cell::long_reads,
     engine::Engine,
     task::{CallsBefore, Object, Task, TaskKind, TaskState},
     wait::{Wait, WaitKind},
@@ -94,8 +95,21 @@ impl Walk<'_> {
             CallsBefore::Each(calls) => (true, calls),
             CallsBefore::Any(calls) => (false, calls),
         };
-        let hindrance = if head.kind() == TaskKind::Function { Hindrance::Resources } else { Hindrance::Mailbox };
-        let next = calls.into_iter().map(|call| self.task(call, None)).collect();
+        let read = match head.kind() {
+            TaskKind::Method(actor) => self.engine.actors.get(actor).and_then(|actor| actor.blocked_write()),
+            _ => None,
+        };
+        let read = read.map(|blocked| blocked.read).filter(|read| calls.contains(&read.head().id));
+        let hindrance = match head.kind() {
+            TaskKind::Function => Hindrance::Resources,
+            _ if read.is_some() => Hindrance::AsyncRead,
+            _ => Hindrance::Mailbox,
+        };
+        // An explanation follows the first edge.
+        let first = read.map(|read| (read.head().id, Some(read)));
+        let first_id = first.as_ref().map(|(id, _)| *id);
+        let others = calls.into_iter().filter(|call| Some(*call) != first_id).map(|call| (call, None));
+        let next = first.into_iter().chain(others).map(|(call, task)| self.task(call, task)).collect();
         WaitVertex { name: head.name().to_owned(), hindrance, needs_all, next }
     }
 
@@ -178,6 +192,10 @@ pub(super) fn describe(engine: &Engine, object: &Arc<dyn Object>) -> Vec<String>
             Hindrance::Arguments => "waits for an argument",
             Hindrance::Resources => "waits for resources",
             Hindrance::Mailbox => "waits in the mailbox",
+            Hindrance::AsyncRead => &format!(
+                "waits in the mailbox, since `&mut self` must wait for an `async` call ({})",
+                long_reads::ADVICE
+            ),
             Hindrance::Get => "waits in a get",
             Hindrance::Await => "waits at an await",
         };

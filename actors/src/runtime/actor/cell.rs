@@ -12,6 +12,7 @@ mod constructor;
 mod hooks;
 mod inline;
 mod life;
+pub(crate) mod long_reads;
 mod prefetch;
 mod running;
 mod saving;
@@ -39,6 +40,7 @@ pub use self::{
     call_log::{is_replaying, replaying},
     hooks::{Companion, Extras, Hooks, OnChildDeath},
     life::life_of,
+    long_reads::BlockedWrite,
     prefetch::PrefetchHint,
 };
 use super::{
@@ -147,6 +149,10 @@ pub trait AnyActor: Send + Sync {
     fn prefetch_hint(&self) -> PrefetchHint;
     /// Whether a call must wait until all running ones have ended.
     fn awaits_all_calls(&self) -> bool;
+    /// The call on `&mut self` that waits for an `async` call on `&self`, if there is one.
+    fn blocked_write(&self) -> Option<BlockedWrite> {
+        None
+    }
     /// The number of the latest call.
     fn latest_call(&self) -> u64;
     /// The number of waiting and of running calls.

@@ -89,6 +89,11 @@ impl Inflight {
         })
     }
 
+    /// `None` after its end.
+    pub(super) fn running_task(&self) -> Option<Arc<dyn Task>> {
+        (!self.has_ended.load(Ordering::Acquire)).then(|| self.task.clone())
+    }
+
     /// Only this arbiter polls the method.
     pub(super) fn bind(&self, arbiter: &Arc<OwnArbiter>) {
         self.arbiter.get_or_init(|| arbiter.clone());

@@ -240,6 +240,12 @@ impl<C> MailboxCore<C> {
             .any(|call| self.exclusive || call.access.is_exclusive())
     }
 
+    /// An exclusive call that waits only for shared ones.
+    pub(super) fn blocked_exclusive(&self) -> Option<&C> {
+        let mut fronts = self.groups.iter().filter_map(|group| group.queue.front());
+        fronts.find(|call| self.shared > 0 && call.access.is_exclusive()).map(|queued| &queued.call)
+    }
+
     // --- calls -----------------------------------------------------------------------------------------------------
 
     /// Offers a call. If its arguments are not `ready`, it keeps its place among the caller's calls.

@@ -45,7 +45,10 @@ pub fn cycle_to_break(chains: Chains, call: WaitPoint) -> Option<Vec<(WaitPoint,
     let chains = stuck(chains);
     let before = reached(&chains, call);
     let last = *before.get(&call)?;
-    let queued = before.keys().map(|at| &chains[at]).filter(|vertex| vertex.hindrance == Hindrance::Mailbox);
+    let queued = before
+        .keys()
+        .map(|at| &chains[at])
+        .filter(|vertex| matches!(vertex.hindrance, Hindrance::Mailbox | Hindrance::AsyncRead));
     let mut blockers: Vec<WaitPoint> = queued.flat_map(|vertex| vertex.next.clone()).collect();
     blockers.sort_unstable();
     blockers.dedup();

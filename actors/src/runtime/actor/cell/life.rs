@@ -490,6 +490,10 @@ impl<A: Send + Sync + 'static> AnyActor for ActorCell<A> {
         self.current_hint()
     }
 
+    fn blocked_write(&self) -> Option<super::BlockedWrite> {
+        self.find_blocked_write()
+    }
+
     fn awaits_all_calls(&self) -> bool {
         self.inner.lock().core.awaits_all_calls()
     }

@@ -12,7 +12,10 @@ use rustc_hash::FxHashMap;
 
 use crate::{
     recent::push_pruned,
-    runtime::actor::{caller_queue::CallerQueue, inflight::Inflight, mailbox::Access},
+    runtime::{
+        actor::{caller_queue::CallerQueue, inflight::Inflight, mailbox::Access},
+        task::Task,
+    },
 };
 
 #[derive(Clone, Copy)]
@@ -107,6 +110,13 @@ impl RunningCalls {
         push_pruned(&mut self.concurrent.get_or_init(Box::default).futures.lock(), Arc::downgrade(future), ended);
     }
 
+    /// The `async` call that has run for the longest time.
+    pub(super) fn oldest_future(&self) -> Option<Arc<dyn Task>> {
+        // A copy, since the drop of a call can run user code.
+        let all = self.concurrent.get()?.futures.lock().clone();
+        all.iter().find_map(|future| future.upgrade()?.running_task())
+    }
+
     /// Ends all `async` calls. Their errors say that they may have run in part.
     pub(super) fn abandon(&self, reason: &str) {
         // Allocated if it is missing, since its lock orders this call and the start of a future.
@@ -133,6 +143,8 @@ pub(super) struct TurnSignals {
     pub(super) has_begun: AtomicBool,
     /// Whether a request for a restart has ended the latest life.
     pub(super) is_restarted: AtomicBool,
+    /// Whether a check for [long reads](super::long_reads) is due.
+    pub(super) has_watched_reads: AtomicBool,
 }
 
 impl TurnSignals {

@@ -341,6 +341,9 @@ impl<A: Send + Sync + 'static> ActorCell<A> {
         self.arbiter().into_iter().for_each(|arbiter| inflight.bind(arbiter));
         call.keep(inflight.clone());
         self.running.add_future(&inflight);
+        if !access.is_exclusive() {
+            self.watch_reads();
+        }
         // The life may have ended between the start of the call and its entry above.
         if let Some(reason) = self.abandons() {
             inflight.abandon(&reason);

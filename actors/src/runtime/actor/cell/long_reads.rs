@@ -1,0 +1,80 @@
+//! Reports a call on `&mut self` that waits for an `async` call on `&self`.
+//!
+//! The reader may wait for exactly that change, through a channel or a `Notify` in the state. It may as well wait for a slow server.
+//! The runtime sees neither, so it fails no call: it explains the wait, and logs a long one.
+
+use std::{
+    sync::{atomic::Ordering, Arc, LazyLock},
+    time::{Duration, Instant},
+};
+
+use actinic_gcs::TaskId;
+
+use super::{ActorCell, AnyActor};
+use crate::{log_rate::LogRateLimit, runtime::task::Task};
+
+/// A wait is logged if two checks in a row find it.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// What the author of an actor can do.
+pub(crate) const ADVICE: &str =
+    "a method that waits for a change must keep a `Reply` instead, or the change must take `&self`";
+
+/// A call on `&mut self`, and a call that keeps it in the mailbox.
+pub struct BlockedWrite {
+    pub write: Arc<dyn Task>,
+    pub read: Arc<dyn Task>,
+}
+
+impl std::fmt::Display for BlockedWrite {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [write, read] = [&self.write, &self.read].map(|call| call.head().name());
+        write!(
+            f,
+            "`{write}` takes `&mut self`, so it starts only after the `async` call `{read}` has returned; {ADVICE}"
+        )
+    }
+}
+
+impl<A: Send + Sync + 'static> ActorCell<A> {
+    pub(super) fn find_blocked_write(&self) -> Option<BlockedWrite> {
+        let write = self.inner.lock().core.blocked_exclusive()?.clone();
+        Some(BlockedWrite { write, read: self.running.oldest_future()? })
+    }
+
+    /// An `async` call on `&self` has started.
+    pub(super) fn watch_reads(self: &Arc<Self>) {
+        if !self.signals.has_watched_reads.swap(true, Ordering::SeqCst) {
+            self.check_reads_later(None, false);
+        }
+    }
+
+    /// `earlier`: the two calls that the last check has found.
+    fn check_reads_later(self: &Arc<Self>, earlier: Option<[TaskId; 2]>, is_logged: bool) {
+        let actor = Arc::downgrade(self);
+        self.node.call_back_after(CHECK_EVERY, "the check for long reads", move |_| {
+            let Some(actor) = actor.upgrade() else { return };
+            let blocked = actor.find_blocked_write();
+            let calls = blocked.as_ref().map(|BlockedWrite { write, read }| [write.head().id, read.head().id]);
+            let lasts = blocked.filter(|_| calls == earlier);
+            lasts.iter().filter(|_| !is_logged).for_each(|blocked| actor.log(blocked));
+            // Reset first, so that a read that starts now is not missed.
+            actor.signals.has_watched_reads.store(false, Ordering::SeqCst);
+            if actor.running.oldest_future().is_some() && !actor.signals.has_watched_reads.swap(true, Ordering::SeqCst)
+            {
+                actor.check_reads_later(calls, lasts.is_some());
+            }
+        });
+    }
+
+    fn log(&self, blocked: &BlockedWrite) {
+        static LINES: LazyLock<LogRateLimit> = LazyLock::new(|| LogRateLimit::new(10, Duration::from_secs(10)));
+        let Some(omitted) = LINES.on_event(Instant::now()) else { return };
+        let text = format!("a call of {} has waited for over {CHECK_EVERY:?}: {blocked}", self.label());
+        tracing::warn!(omitted, "{text}");
+        // The events of a worker have no subscriber, but its error output appears at the driver.
+        if !tracing::dispatcher::has_been_set() {
+            eprintln!("actinic: {text}");
+        }
+    }
+}
