@@ -8,6 +8,8 @@
 
 mod core;
 mod entity;
+mod made_up;
+mod rehearsal;
 mod steps;
 
 use std::{marker::PhantomData, time::Duration};
@@ -71,7 +73,7 @@ impl<I: Data, T: Data> Run<I, T> {
             .map_or_else(fail_message, |input| self.entity.tell().start(input))
     }
 
-    /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it or ends.
+    /// Sends a value to [`Steps::signal`]. It is kept until the run waits for it. If the run ends first or has ended, a warning names it.
     pub fn signal<S: Data>(&self, name: &str, value: S) -> ObjectRef<()> {
         stored(&value).map_or_else(fail_message, |value| self.entity.tell().signal(name, value))
     }

@@ -4,7 +4,10 @@
 //! - A step is found by its name and the number of earlier steps with that name.
 //! - The outcome of a step does not change once a later step was attempted.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +20,7 @@ pub(super) type UnixMs = u64;
 /// The encoded value of a step or signal, `None` at the end of a wait, or the text of an error.
 pub(super) type Outcome = Result<Option<Bytes>, String>;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 enum Step {
     Waits { until: UnixMs, failures: u32, error: Option<String> },
     Ended(Outcome),
@@ -30,13 +33,16 @@ pub(super) enum Next {
     Attempt,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct History {
     steps: BTreeMap<String, Step>,
     /// The signals that no wait has taken, in the order of their arrival.
     signals: Vec<(String, Bytes)>,
     /// The step of the latest attempt, if that has failed.
     failed: Option<String>,
+    /// The steps that a changed function has put before stored ones.
+    #[serde(default)]
+    added: BTreeSet<String>,
 }
 
 fn after(now: UnixMs, delay: Duration) -> UnixMs {
@@ -58,8 +64,29 @@ impl History {
         self.failed.take().and_then(|step| self.steps.remove(&step));
     }
 
-    pub(super) fn steps(&self) -> impl Iterator<Item = &String> {
-        self.steps.keys()
+    pub(super) fn has(&self, step: &str) -> bool {
+        self.steps.contains_key(step)
+    }
+
+    pub(super) fn add(&mut self, step: &str) {
+        self.added.insert(step.to_owned());
+    }
+
+    pub(super) fn is_added(&self, step: &str) -> bool {
+        self.added.contains(step)
+    }
+
+    /// If `step` is new: the steps with effects that are stored, and that a pass has not met before it.
+    pub(super) fn skipped(&self, step: &str, passed: &BTreeSet<String>) -> BTreeSet<String> {
+        if self.has(step) || self.is_added(step) {
+            return BTreeSet::new();
+        }
+        self.steps.keys().filter(|stored| stored.starts_with("run ") && !passed.contains(*stored)).cloned().collect()
+    }
+
+    /// The names of the signals that no wait has taken.
+    pub(super) fn signal_names(&self) -> BTreeSet<&str> {
+        self.signals.iter().map(|(name, _)| &name[..]).collect()
     }
 
     pub(super) fn signal_count(&self) -> usize {
@@ -83,7 +110,9 @@ impl History {
     pub(super) fn on_attempt(&mut self, step: &str, outcome: Outcome, policy: CallPolicy, now: UnixMs) -> UnixMs {
         let failures = if let Some(Step::Waits { failures, .. }) = self.steps.get(step) { failures + 1 } else { 1 };
         let until = policy.pause_after(failures).filter(|_| outcome.is_err()).map(|pause| after(now, pause));
-        self.failed = outcome.is_err().then(|| step.to_owned());
+        // An added step comes before the one that has failed.
+        let later = self.failed.take().filter(|failed| failed != step && self.is_added(step));
+        self.failed = outcome.is_err().then(|| step.to_owned()).or(later);
         let record = match until {
             Some(until) => Step::Waits { until, failures, error: outcome.err() },
             None => Step::Ended(outcome),

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     core::History,
+    rehearsal::missing_step,
     steps::{Pass, Pause, Steps, STEPS_MAX},
     Status,
 };
@@ -30,7 +31,7 @@ use crate::{
 /// The name of the one reminder of a run.
 const WAKE: &str = "wake";
 
-type Started = Result<BoxFuture<'static, Result<Bytes, String>>, TaskError>;
+pub(super) type Started = Result<BoxFuture<'static, Result<Bytes, String>>, TaskError>;
 
 /// A workflow of this program, collected at link time.
 pub struct Definition {
@@ -85,6 +86,10 @@ fn myself() -> RunEntityHandle {
     RunEntityHandle::current().expect("invariant: only the runtime calls the methods of a run")
 }
 
+fn warn_of_run(what: &str) {
+    warn(false, || format!("the run {:?} {what}", myself().key().unwrap_or_default()));
+}
+
 #[remote]
 impl RunEntity {
     fn new(key: (String, String)) -> Self {
@@ -104,10 +109,16 @@ impl RunEntity {
         if self.history.signal_count() >= STEPS_MAX {
             return Err(format!("the signal `{name}` is dropped, since the run has {STEPS_MAX} that it has not taken"));
         }
-        if !matches!(self.status, Status::Done(_)) {
-            self.history.on_signal(name, value);
-            myself().tell().advance();
+        match self.status {
+            Status::Done(_) => {
+                warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
+                return Ok(());
+            }
+            Status::Failed(_) => warn_of_run(&format!("has failed, so its signal `{name}` waits for a `retry`")),
+            Status::NotStarted | Status::Running { .. } => {}
         }
+        self.history.on_signal(name, value);
+        myself().tell().advance();
         Ok(())
     }
 
@@ -119,28 +130,38 @@ impl RunEntity {
             }
             return;
         }
-        let pass = Arc::new(Mutex::new(Pass { history: std::mem::take(&mut self.history), pause: None }));
-        let steps = Steps::new(pass.clone(), self.seed.clone());
-        let started = Definition::named(&self.workflow).and_then(|definition| (definition.start)(steps, &self.input));
+        let pass = Arc::new(Mutex::new(Pass::new(std::mem::take(&mut self.history))));
+        let start = |pass| (Definition::named(&self.workflow)?.start)(Steps::new(pass, self.seed.clone()), &self.input);
         // A panic keeps the message for a mended build.
-        let mut function = started.unwrap_or_else(|error| panic!("{error}"));
+        let mut function = start(pass.clone()).unwrap_or_else(|error| panic!("{error}"));
         let ended = poll_fn(|cx| match function.as_mut().poll(cx) {
             Poll::Ready(result) => Poll::Ready(Ok(result)),
             Poll::Pending => pass.lock().pause.take().map_or(Poll::Pending, |pause| Poll::Ready(Err(pause))),
         });
         match ended.await {
             Ok(Err(error)) => {
-                warn(false, || format!("the run {:?} has failed: {error}", myself().key().unwrap_or_default()));
+                warn_of_run(&format!("has failed: {error}"));
                 (self.status, self.history) = (Status::Failed(error), std::mem::take(&mut pass.lock().history));
                 myself().cancel_reminder(WAKE);
             }
             Ok(Ok(value)) => {
+                for name in pass.lock().history.signal_names() {
+                    warn_of_run(&format!("has ended, so its signal `{name}` is dropped"));
+                }
                 (self.status, self.input) = (Status::Done(value), Bytes::new());
                 myself().cancel_reminder(WAKE);
             }
             Err(Pause { step, error, until }) => {
-                (self.status, self.history) =
-                    (Status::Running { step, error }, std::mem::take(&mut pass.lock().history));
+                drop(function);
+                let Pass { mut history, doubt, .. } =
+                    std::mem::replace(&mut *pass.lock(), Pass::new(History::default()));
+                if let Some((new, skipped)) = doubt {
+                    if let Some(old) = missing_step(&history, skipped, start).await {
+                        panic!("this build reaches `{step}`, and no path to the stored step `{old}` was found; keep the old steps where `Steps::has_run` is true");
+                    }
+                    history.add(&new);
+                }
+                (self.status, self.history) = (Status::Running { step, error }, history);
                 match until.saturating_sub(now_ms()) {
                     0 => myself().tell().advance(),
                     delay => myself().remind(WAKE, Duration::from_millis(delay)).advance(),

@@ -11,7 +11,10 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::core::{History, Next, Outcome, UnixMs};
+use super::{
+    core::{History, Next, Outcome, UnixMs},
+    rehearsal::Rehearsal,
+};
 use crate::{
     entity::{from_stored, identity::hash, now_ms, policy::CallPolicy, stored, warn},
     Data,
@@ -47,6 +50,15 @@ pub(super) struct Pause {
 pub(super) struct Pass {
     pub(super) history: History,
     pub(super) pause: Option<Pause>,
+    /// The new step at which it has paused, and the stored ones that it has not met before.
+    pub(super) doubt: Option<(String, BTreeSet<String>)>,
+    pub(super) rehearsal: Option<Rehearsal>,
+}
+
+impl Pass {
+    pub(super) fn new(history: History) -> Self {
+        Self { history, pause: None, doubt: None, rehearsal: None }
+    }
 }
 
 /// The first parameter of a workflow. A step is known by its name, which a loop can repeat.
@@ -96,7 +108,7 @@ impl Steps {
     /// See [`StepError`].
     ///
     /// # Panics
-    /// If the stored value does not fit `T`, or the function has skipped a step that has run.
+    /// If the stored value does not fit `T`, or the function no longer has a step that has run.
     /// After any panic, a run stays at its step, and a mended build continues it.
     pub async fn run<T: Data, E: Display, F: Future<Output = Result<T, E>>>(
         &mut self,
@@ -104,6 +116,9 @@ impl Steps {
         attempt: impl FnOnce(String) -> F,
     ) -> Result<T, StepError> {
         let step = self.step("run", name)?;
+        if let Some(made_up) = self.rehearse(name, &step).await {
+            return made_up;
+        }
         let next = self.pass.lock().history.next(&step, now_ms());
         let until = match next {
             Next::Return(Err(error)) => return Err(StepError::new(name, error)),
@@ -115,14 +130,10 @@ impl Steps {
             }
             Next::WaitUntil(until) => until,
             Next::Attempt => {
-                if let Some(skipped) = self
-                    .pass
-                    .lock()
-                    .history
-                    .steps()
-                    .find(|step| step.starts_with("run ") && !self.passed.contains(*step))
-                {
-                    panic!("this build reaches `{name}` without the stored step `{skipped}`; keep the old steps where `Steps::has_run` is true");
+                let skipped = self.pass.lock().history.skipped(&step, &self.passed);
+                if !skipped.is_empty() {
+                    self.pass.lock().doubt = Some((step.clone(), skipped));
+                    return self.pause(name, &step, 0).await;
                 }
                 let key = format!("{:032x}", hash(&[self.seed.as_bytes(), step.as_bytes()]));
                 let (outcome, policy) = match tokio::time::timeout(self.time_limit, attempt(key)).await {
@@ -142,8 +153,7 @@ impl Steps {
     /// Whether this run has attempted a step with this name, in any build. A changed function chooses its old steps by that.
     #[must_use]
     pub fn has_run(&self, name: &str) -> bool {
-        let first = format!("run {name} 1");
-        self.pass.lock().history.steps().any(|step| *step == first)
+        self.pass.lock().history.has(&format!("run {name} 1"))
     }
 
     /// Continues after `duration`, also if the service restarts meanwhile.
@@ -152,6 +162,9 @@ impl Steps {
     /// If the run has too many steps.
     pub async fn sleep(&mut self, name: &str, duration: Duration) -> Result<(), StepError> {
         let step = self.step("sleep", name)?;
+        if let Some(made_up) = self.rehearse(name, &step).await {
+            return made_up;
+        }
         decoded::<()>(name, self.wait(name, &step, None, duration).await).map(drop)
     }
 
@@ -162,6 +175,9 @@ impl Steps {
     /// If `T` has changed since the run has taken the value, or the run has too many steps.
     pub async fn signal<T: Data>(&mut self, name: &str, timeout: Duration) -> Result<Option<T>, StepError> {
         let step = self.step("signal", name)?;
+        if let Some(made_up) = self.rehearse(name, &step).await {
+            return made_up;
+        }
         let is_open = !matches!(self.pass.lock().history.next(&step, 0), Next::Return(_));
         if is_open && self.pass.lock().history.drop_signals(name, |value| from_stored::<T>(value).is_ok()) > 0 {
             warn(false, || format!("a signal `{name}` is dropped, since it is no {}", std::any::type_name::<T>()));
@@ -179,8 +195,37 @@ impl Steps {
         (self.passed.len() <= STEPS_MAX).then_some(step).ok_or_else(too_many)
     }
 
+    /// In a rehearsal: the outcome of a step, unless the stored one applies. It never returns `None` for a step without one.
+    async fn rehearse<T: Data>(&self, name: &str, step: &str) -> Option<Result<T, StepError>> {
+        let made_up = {
+            let Pass { history, rehearsal, .. } = &mut *self.pass.lock();
+            let Rehearsal { choices, missing } = rehearsal.as_mut()?;
+            missing.remove(step);
+            let has_ended = matches!(history.next(step, 0), Next::Return(_));
+            // The real outcome of an added step may lead past the stored ones.
+            if has_ended && (!history.is_added(step) || choices.next(2) == 0) {
+                return None;
+            }
+            match step.starts_with("run ") && choices.next(2) == 1 {
+                _ if missing.is_empty() || self.passed.len() == STEPS_MAX => None,
+                true => Some(Err(StepError::new(name, "this error is made up"))),
+                false => choices.value().map(Ok),
+            }
+        };
+        match made_up {
+            Some(outcome) => Some(outcome),
+            None => self.pause(name, step, 0).await,
+        }
+    }
+
     async fn wait(&self, name: &str, step: &str, signal: Option<&str>, timeout: Duration) -> Outcome {
-        let waited = self.pass.lock().history.wait(step, signal, timeout, now_ms());
+        let waited = {
+            let history = &mut self.pass.lock().history;
+            if !history.skipped(step, &self.passed).is_empty() {
+                history.add(step);
+            }
+            history.wait(step, signal, timeout, now_ms())
+        };
         match waited {
             Ok(outcome) => outcome,
             Err(until) => self.pause(name, step, until).await,

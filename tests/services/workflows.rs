@@ -140,3 +140,82 @@ fn a_renamed_step_does_not_run_twice() {
     assert_eq!(block_on(changing("a").result()), Ok(Some(())));
     assert_eq!(requests(log.path()), ["charge 1"]);
 }
+
+#[test]
+fn added_steps_stop_no_run() {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+    static IS_NEW: AtomicBool = AtomicBool::new(false);
+
+    #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    enum Verdict {
+        Refused(String),
+        Passed { score: u32, is_known: bool },
+    }
+
+    /// The stored steps come only after one of the outcomes.
+    async fn screen(steps: &mut Steps, log: &Path, is_fraud: bool) -> Result<bool, StepError> {
+        let verdict = || {
+            if is_fraud {
+                Verdict::Refused("stolen".to_owned())
+            } else {
+                Verdict::Passed { score: 0, is_known: true }
+            }
+        };
+        let verdict = steps.run("screen", |key| async { post(log, "screen", key, 1).await.map(|_| verdict()) }).await?;
+        steps.sleep("cool", Duration::ZERO).await?;
+        Ok(matches!(verdict, Verdict::Passed { score: 0, is_known: true }))
+    }
+
+    #[remote(workflow)]
+    async fn growing(mut steps: Steps, (log, is_fraud): (PathBuf, bool)) -> Result<String, StepError> {
+        let is_new = IS_NEW.load(SeqCst);
+        if is_new && !screen(&mut steps, &log, is_fraud).await? {
+            return steps.run("refuse", |key| post(&log, "refuse", key, 0)).await;
+        }
+        steps.run("charge", |key| post(&log, "charge", key, 0)).await?;
+        if is_new {
+            let id = steps.run("mail", |key| post(&log, "mail", key, 0)).await?;
+            assert!(!id.is_empty());
+        }
+        steps.run("pack", |key| post(&log, "pack", key, 0)).await?;
+        steps.signal::<()>("go", Duration::MAX).await?;
+        steps.run("ship", |key| post(&log, "ship", key, 0)).await
+    }
+
+    let (_rt, folder) = (crate::embedded(), tempfile::tempdir().unwrap());
+    let log = |id: &str| folder.path().join(id);
+    for id in ["good", "fraud"] {
+        growing(id).start((log(id), id == "fraud"));
+        wait_until("it waits", || {
+            block_on(growing(id).status()) == Ok(Status::Running { step: "go".to_owned(), error: None })
+        });
+    }
+    IS_NEW.store(true, SeqCst);
+    for (id, expected) in [("good", "screen 2, mail 1, ship 1"), ("fraud", "screen 2, refuse 1")] {
+        growing(id).signal("go", ());
+        wait_until("it ends", || matches!(block_on(growing(id).status()), Ok(Status::Done(_))));
+        assert_eq!(requests(&log(id)).join(", "), format!("charge 1, pack 1, {expected}"));
+    }
+}
+
+#[test]
+fn a_signal_that_no_run_takes_is_logged() {
+    const LOG: &str = "ACTINIC_TEST_LATE_SIGNAL";
+    if let Ok(log) = std::env::var(LOG) {
+        let (rt, run) = (crate::embedded(), order("a"));
+        rt.get([run.signal("early", ()), run.start((log.into(), Duration::ZERO, 0))]).unwrap();
+        block_on(run.result()).unwrap();
+        rt.get(run.signal("address", "harbour".to_owned())).unwrap();
+        return assert!(rt.drain(crate::processes::PATIENCE));
+    }
+    let (mut program, log) =
+        (std::process::Command::new(std::env::current_exe().unwrap()), tempfile::NamedTempFile::new().unwrap());
+    program.args(["--exact", "workflows::a_signal_that_no_run_takes_is_logged", "--nocapture"]);
+    let printed = String::from_utf8(program.env(LOG, log.path()).output().unwrap().stderr).unwrap();
+    for name in ["early", "address"] {
+        assert!(
+            printed.contains(&format!(r#"("order", "a") has ended, so its signal `{name}` is dropped"#)),
+            "{printed}"
+        );
+    }
+}

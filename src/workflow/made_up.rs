@@ -1,0 +1,192 @@
+//! Makes up values of any type, for a [rehearsal](super::rehearsal). Each value follows from a list of choices.
+
+use serde::de::{self, value::Error, DeserializeSeed, IntoDeserializer, Visitor};
+
+/// The number of parts after which a value fails. Its type may be recursive.
+const PARTS_MAX: usize = 256;
+/// Some types parse a text.
+const TEXTS: [&str; 4] = ["1", "", "2000-01-01T00:00:00Z", "http://localhost/"];
+/// Small ones, since a function may allocate or loop by them.
+const NUMBERS: [u8; 3] = [1, 0, 200];
+
+/// The choices of one rehearsal.
+#[derive(Default)]
+pub(super) struct Choices {
+    /// The first choices. All later ones are zero.
+    pub(super) given: Vec<usize>,
+    /// The number of alternatives at each choice so far.
+    pub(super) met: Vec<usize>,
+}
+
+impl Choices {
+    /// A number below `alternatives`.
+    pub(super) fn next(&mut self, alternatives: usize) -> usize {
+        let choice = self.given.get(self.met.len()).filter(|choice| **choice < alternatives);
+        self.met.push(alternatives);
+        choice.copied().unwrap_or(0)
+    }
+
+    /// `None` if the type refuses the value.
+    pub(super) fn value<T: de::DeserializeOwned>(&mut self) -> Option<T> {
+        T::deserialize(&mut MadeUp { choices: self, parts: 0 }).ok()
+    }
+}
+
+struct MadeUp<'a> {
+    choices: &'a mut Choices,
+    parts: usize,
+}
+
+impl<'a> MadeUp<'a> {
+    fn one_of<T: Copy>(&mut self, all: &[T]) -> Result<T, Error> {
+        all.get(self.choices.next(all.len())).copied().ok_or_else(|| de::Error::custom("the type has no value"))
+    }
+
+    fn part(&mut self) -> Result<&mut Self, Error> {
+        self.parts += 1;
+        (self.parts <= PARTS_MAX).then_some(self).ok_or_else(|| de::Error::custom("the value is too large"))
+    }
+
+    fn parts(&mut self, left: usize) -> Parts<'_, 'a> {
+        Parts { source: self, left, names: &[] }
+    }
+}
+
+macro_rules! make {
+    ($($($method:ident)+ => |$own:ident, $visitor:ident| $value:expr;)+) => {
+        $($(fn $method<V: Visitor<'de>>(self, $visitor: V) -> Result<V::Value, Error> {
+            let $own = self;
+            $value
+        })+)+
+    };
+}
+
+impl<'de> de::Deserializer<'de> for &mut MadeUp<'_> {
+    type Error = Error;
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    make! {
+        deserialize_bool => |own, visitor| visitor.visit_bool(own.one_of(&[true, false])?);
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
+        deserialize_f32 deserialize_f64 => |own, visitor| visitor.visit_u8(own.one_of(&NUMBERS)?);
+        deserialize_char deserialize_str deserialize_string deserialize_identifier => |own, visitor| visitor.visit_str(own.one_of(&TEXTS)?);
+        deserialize_bytes deserialize_byte_buf => |_own, visitor| visitor.visit_bytes(&[0; 16]);
+        deserialize_unit deserialize_ignored_any => |_own, visitor| visitor.visit_unit();
+        deserialize_option => |own, visitor| match own.choices.next(2) {
+            0 => visitor.visit_none(),
+            _ => visitor.visit_some(own.part()?),
+        };
+        deserialize_seq => |own, visitor| { let len = own.choices.next(2); visitor.visit_seq(own.parts(len)) };
+        deserialize_map => |own, visitor| { let len = own.choices.next(2); visitor.visit_map(own.parts(len)) };
+        deserialize_any => |own, visitor| match own.choices.next(5) {
+            0 => own.deserialize_unit(visitor),
+            1 => own.deserialize_bool(visitor),
+            2 => own.deserialize_u8(visitor),
+            3 => own.deserialize_str(visitor),
+            _ => own.deserialize_map(visitor),
+        };
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self.part()?)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(self.parts(len))
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        len: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(len, visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_tuple(fields.len(), visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_enum(Parts { names, ..self.parts(0) })
+    }
+}
+
+/// The elements of a collection, or a variant.
+struct Parts<'s, 'a> {
+    source: &'s mut MadeUp<'a>,
+    left: usize,
+    /// Those of the variants.
+    names: &'static [&'static str],
+}
+
+impl<'de> de::SeqAccess<'de> for Parts<'_, '_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        self.left = left;
+        seed.deserialize(self.source.part()?).map(Some)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Parts<'_, '_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.source.part()?)
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for Parts<'_, '_> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        let name: de::value::StrDeserializer<'_, Error> = self.source.one_of(self.names)?.into_deserializer();
+        Ok((seed.deserialize(name)?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Parts<'_, '_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.source.part()?)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(self.source.parts(len))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error> {
+        self.tuple_variant(fields.len(), visitor)
+    }
+}
