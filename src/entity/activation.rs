@@ -35,7 +35,7 @@ use xxhash_rust::xxh3::xxh3_128;
 pub(super) use self::attempt::{Attempt, Skipped};
 use super::{
     address::Address,
-    class::{Durability, EntityType},
+    class::{Durability, EntityType, Unknown},
     host::Host,
     identity::CallId,
     rows::{self, Change, STATE},
@@ -84,6 +84,8 @@ struct Saved {
     ticket: u64,
     /// The size and the hash of the snapshot. `None` if there is none of the current version.
     snapshot: Option<(usize, u128)>,
+    /// The fields of the snapshot that a newer build has written.
+    unknown: Unknown,
     events: u64,
     event_bytes: usize,
     effects: Vec<(TaskId, Effects)>,
@@ -347,8 +349,9 @@ impl Activation {
             }
             return Ok(state);
         };
-        let (mut state, is_current) =
+        let (mut state, is_current, unknown) =
             self.class.load_snapshot(durability, snapshot).map_err(|why| self.unloadable(&why))?;
+        saved.unknown = unknown;
         // A replay would lack the changes of the hook, so the first write is a snapshot.
         saved.snapshot = (is_current && !self.class.has_started_hook).then(|| (snapshot.len(), xxh3_128(snapshot)));
         for (key, event) in events {
@@ -371,6 +374,7 @@ impl Activation {
         let mut snapshot = Vec::with_capacity(128);
         snapshot.extend(durability.version.to_be_bytes());
         (durability.save)(state, &mut snapshot)?;
+        self.add_unknown_fields(durability, state, &mut snapshot);
         let (summary, mut saved) = (Some((snapshot.len(), xxh3_128(&snapshot))), saved.lock());
         if saved.events > 0 {
             changes.push(Change::Delete(rows::range(STATE, address.as_bytes(), 1..saved.events + 1)));
@@ -380,6 +384,26 @@ impl Activation {
         }
         (saved.snapshot, saved.events, saved.event_bytes) = (summary, 0, 0);
         Ok(())
+    }
+
+    /// Runs user code.
+    fn add_unknown_fields(&self, durability: &Durability, state: &dyn Any, snapshot: &mut Vec<u8>) {
+        const START: usize = size_of::<u32>();
+        let mut saved = self.saved.lock();
+        let Some(unknown) = saved.unknown.take() else { return };
+        let has_events = saved.events > 0;
+        drop(saved);
+        let Some((merged, unknown)) = (durability.add_unknown)(&unknown, state, &snapshot[START..], has_events) else {
+            let text = || {
+                format!(
+                    "{} drops the stored fields that this build lacks, since it would not load with them",
+                    self.address
+                )
+            };
+            return warn(self.host.is_on_cluster(), text);
+        };
+        snapshot.splice(START.., merged);
+        self.saved.lock().unknown = unknown;
     }
 
     /// Queues a snapshot outside of calls.

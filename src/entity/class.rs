@@ -9,6 +9,7 @@ use std::{
 
 use actinic_actors::{
     core_worker::ReceivedTask,
+    data::codec::unknown_fields::UnknownFields,
     error::{sentence, TaskError, TaskErrorKind},
     options::{ActorOptions, RestartOptions},
     protocol::RunTask,
@@ -94,6 +95,9 @@ pub struct UsedClass(pub fn() -> &'static EntityType);
 inventory::collect!(UsedClass);
 
 type AnyState = Box<dyn Any>;
+/// The stored fields of a state that this build does not have.
+pub(super) type Unknown = Option<Box<UnknownFields>>;
+type AddUnknown = fn(&UnknownFields, &dyn Any, &[u8], bool) -> Option<(Vec<u8>, Unknown)>;
 type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
 type CreateCell = fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell;
 type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
@@ -102,7 +106,9 @@ type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + 
 pub(crate) struct Durability {
     pub(super) version: u32,
     pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
-    load: fn(&[u8]) -> Result<AnyState, TaskError>,
+    /// See [`UnknownFields::add_to`].
+    pub(super) add_unknown: AddUnknown,
+    load: fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>,
     fields: fn() -> &'static [&'static str],
     upcast: Option<UpcastState>,
     upcast_event: Option<UpcastEvent>,
@@ -138,7 +144,10 @@ impl EntitySettings {
         let durability = Durability {
             version: 1,
             save: |state, into| to_stored(state.downcast_ref::<A>().expect(OWN_STATE), into),
-            load: |bytes| Ok(Box::new(from_stored::<A>(bytes)?)),
+            add_unknown: |unknown, state, written, has_gap| {
+                unknown.add_to(state.downcast_ref::<A>().expect(OWN_STATE), written, has_gap)
+            },
+            load: load::<A>,
             fields: fields_of::<A>,
             upcast: None,
             upcast_event: None,
@@ -353,16 +362,22 @@ impl EntityType {
         }
     }
 
-    /// Decodes a snapshot. Also returns whether it has the current version.
-    pub(super) fn load_snapshot(&self, durability: &Durability, value: &[u8]) -> Result<(AnyState, bool), String> {
+    /// Decodes a snapshot. Also returns whether it has the current version. Only then does it keep its unknown fields.
+    pub(super) fn load_snapshot(
+        &self,
+        durability: &Durability,
+        value: &[u8],
+    ) -> Result<(AnyState, bool, Unknown), String> {
         let (version, bytes) = self.versioned(durability, value)?;
         let state = match durability.upcast.as_ref().filter(|_| version < durability.version) {
             Some(upcast) => upcast(Stored { version, method: "", bytes })
+                .map(|state| (state, None))
                 .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error))),
             None => (durability.load)(bytes)
                 .map_err(|error| format!("{error}; if the type has changed, raise `version` and give `upcast`")),
         };
-        Ok((state?, version == durability.version))
+        let is_current = version == durability.version;
+        state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))
     }
 
     /// Applies a stored event to a state. Runs within the constructor's task.
@@ -398,6 +413,13 @@ impl EntityType {
         };
         applied.map_err(|why| format!("`{method}` of version {version}: {why}; {HINT}"))
     }
+}
+
+fn load<A: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Result<(AnyState, Unknown), TaskError> {
+    let (state, unknown) = UnknownFields::read::<A>(bytes, fields_of::<A>().is_empty()).map_err(|error| {
+        TaskErrorKind::codec(std::any::type_name::<A>(), format!("the stored value does not fit: {error}"))
+    })?;
+    Ok((Box::new(state), unknown))
 }
 
 fn construct<A: EntityClass>(key: &[u8]) -> Result<AnyState, TaskError> {

@@ -1,6 +1,6 @@
 //! The start of a build with changed classes, on the storage of an earlier one.
 
-use std::{os::unix::fs::FileExt, path::Path, process::Command};
+use std::{collections::BTreeMap, os::unix::fs::FileExt, path::Path, process::Command};
 
 use actinic::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -47,19 +47,41 @@ stay!(
 );
 stay!(Raised("stay-of-build-6", version = 2), remark, reserve(guests, nights), 5);
 
-/// Starts a copy of this executable in which the class with this digit has swapped names with `Stay`. Returns its error.
-fn start(copy: &Path, names: &[(u64, u8)], digit: u8, storage: &Path) -> Option<String> {
-    let file = std::fs::File::options().write(true).open(copy).unwrap();
-    for (at, own) in names.iter().copied() {
-        let swapped =
-            [(b'0', digit), (digit, b'0')].into_iter().find(|(from, _)| *from == own).map_or(own, |(_, to)| to);
-        file.write_all_at(&[swapped], at).unwrap();
+/// A copy of this executable, in which classes can swap their names.
+struct OtherBuild {
+    folder: tempfile::TempDir,
+    /// The place and the value of the last digit of each name.
+    names: Vec<(u64, u8)>,
+}
+
+impl OtherBuild {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let copy = folder.path().join("build");
+        std::fs::copy(std::env::current_exe().unwrap(), &copy).unwrap();
+        let mut grep = Command::new("grep");
+        let found =
+            grep.args(["-abo", "[a-z]\\{4\\}-of-build-[0-9]"]).arg(&copy).env("LC_ALL", "C").output().unwrap().stdout;
+        let digit = |(at, name): (&str, &str)| (at.parse::<u64>().unwrap() + 14, name.as_bytes()[14]);
+        let names = std::str::from_utf8(&found).unwrap().lines().filter_map(|line| line.split_once(':')).map(digit);
+        Self { folder, names: names.collect() }
     }
-    drop(file);
-    let mut build = Command::new(copy);
-    build.args(["--exact", "changed_builds::a_start_names_a_change_that_affects_stored_rows", "--nocapture"]);
-    let output = build.env(STORAGE, folder_url(storage)).output().unwrap();
-    (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+
+    /// Runs a test of this file while the classes with this digit have the names with a zero. Returns its error.
+    fn start(&self, test: &str, digit: u8, storage: &Path) -> Option<String> {
+        let copy = self.folder.path().join("build");
+        let file = std::fs::File::options().write(true).open(&copy).unwrap();
+        for (at, own) in self.names.iter().copied() {
+            let swapped =
+                [(b'0', digit), (digit, b'0')].into_iter().find(|(from, _)| *from == own).map_or(own, |(_, to)| to);
+            file.write_all_at(&[swapped], at).unwrap();
+        }
+        drop(file);
+        let mut build = Command::new(copy);
+        build.args(["--exact", &format!("changed_builds::{test}"), "--nocapture"]);
+        let output = build.env(STORAGE, folder_url(storage)).output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+    }
 }
 
 #[test]
@@ -67,19 +89,7 @@ fn a_start_names_a_change_that_affects_stored_rows() {
     if let Ok(url) = std::env::var(STORAGE) {
         return Runtime::builder().storage(url).init().unwrap().shutdown();
     }
-    let folder = tempfile::tempdir().unwrap();
-    let copy = folder.path().join("build");
-    std::fs::copy(std::env::current_exe().unwrap(), &copy).unwrap();
-    let found = Command::new("grep")
-        .args(["-abo", "stay-of-build-[0-9]"])
-        .arg(&copy)
-        .env("LC_ALL", "C")
-        .output()
-        .unwrap()
-        .stdout;
-    let digit = |(at, name): (&str, &str)| (at.parse::<u64>().unwrap() + 14, name.as_bytes()[14]);
-    let names: Vec<_> =
-        std::str::from_utf8(&found).unwrap().lines().filter_map(|line| line.split_once(':')).map(digit).collect();
+    let build = OtherBuild::new();
     for (digit, end, expected) in [
         (b'1', "shutdown", Some("`book` has other code")),
         (b'1', "reminder", None),
@@ -102,7 +112,7 @@ fn a_start_names_a_change_that_affects_stored_rows() {
         } else {
             assert!(rt.drain(PATIENCE))
         }
-        let error = start(&copy, &names, digit, storage.path());
+        let error = build.start("a_start_names_a_change_that_affects_stored_rows", digit, storage.path());
         let is_expected = error
             .as_ref()
             .zip(expected)
@@ -110,4 +120,123 @@ fn a_start_names_a_change_that_affects_stored_rows() {
         assert!(is_expected, "build {} after a {end}: {error:?}", char::from(digit));
         in_folder(storage.path()).get(Stay::of(1).book(1, 1)).unwrap();
     }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Item {
+    count: u32,
+    #[serde(default)]
+    is_gift: bool,
+}
+
+/// The newer build. It has added `coupon` and `is_gift`.
+#[remote(durable, entity_name = "cart-of-build-0")]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Cart {
+    visits: u32,
+    items: BTreeMap<u32, Item>,
+    #[serde(default)]
+    coupon: Option<String>,
+}
+
+#[remote]
+impl Cart {
+    fn new(_key: u32) -> Self {
+        Self::default()
+    }
+
+    fn set(&mut self, cart: Cart) {
+        *self = cart;
+    }
+
+    fn read(&self) -> Cart {
+        self.clone()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct OldItem {
+    count: u32,
+}
+
+macro_rules! old_cart {
+    ($name:ident($($option:tt)+)) => {
+        #[remote(durable, entity_name = $($option)+)]
+        #[derive(Default, Serialize, Deserialize)]
+        struct $name {
+            visits: u32,
+            items: BTreeMap<u32, OldItem>,
+        }
+
+        #[remote]
+        impl $name {
+            fn new(_key: u32) -> Self {
+                Self::default()
+            }
+
+            #[remote(event)]
+            fn visit(&mut self) {
+                self.visits += 1;
+            }
+
+            fn set_count(&mut self, item: u32, count: Option<u32>) {
+                self.items.remove(&item);
+                self.items.extend(count.map(|count| (item, OldItem { count })));
+            }
+
+            fn delete(&mut self) {
+                actinic::entity::delete_state();
+            }
+        }
+    };
+}
+
+old_cart!(OldCart("cart-of-build-1"));
+old_cart!(RaisedCart("cart-of-build-2", version = 2));
+
+#[test]
+fn a_rollback_loses_no_field() {
+    if let Ok(url) = std::env::var(STORAGE) {
+        // The second runtime loads what the first one has written.
+        for _ in 0..2 {
+            let rt = Runtime::builder().storage(&url).init().unwrap();
+            let (cart, deleted) = (OldCart::of(1), OldCart::of(2));
+            rt.get([cart.set_count(1, Some(5)), cart.set_count(2, None), cart.set_count(2, Some(1)), cart.visit()])
+                .unwrap();
+            rt.get([deleted.delete(), deleted.set_count(1, Some(1))]).unwrap();
+            assert!(rt.drain(PATIENCE));
+        }
+        return;
+    }
+    let storage = tempfile::tempdir().unwrap();
+    let item = |count, is_gift| Item { count, is_gift };
+    let cart =
+        Cart { visits: 0, items: [(1, item(1, true)), (2, item(1, true))].into(), coupon: Some("spring".to_owned()) };
+    let rt = in_folder(storage.path());
+    rt.get([1, 2].map(|key| Cart::of(key).set(cart.clone()))).unwrap();
+    assert!(rt.drain(PATIENCE));
+
+    assert_eq!(OtherBuild::new().start("a_rollback_loses_no_field", b'1', storage.path()), None);
+
+    let rt = in_folder(storage.path());
+    let changed = Cart { visits: 2, items: [(1, item(5, true)), (2, item(1, false))].into(), ..cart };
+    let deleted = Cart { items: [(1, item(1, false))].into(), ..Cart::default() };
+    assert_eq!(rt.get([1, 2].map(|key| Cart::of(key).read())).unwrap(), [changed, deleted]);
+}
+
+#[test]
+fn a_new_version_drops_unknown_fields() {
+    if let Ok(url) = std::env::var(STORAGE) {
+        let rt = Runtime::builder().storage(url).init().unwrap();
+        return rt.get(RaisedCart::of(1).set_count(7, Some(1))).unwrap();
+    }
+    let storage = tempfile::tempdir().unwrap();
+    let rt = in_folder(storage.path());
+    rt.get(Cart::of(1).set(Cart { coupon: Some("spring".to_owned()), ..Cart::default() })).unwrap();
+    assert!(rt.drain(PATIENCE));
+    assert_eq!(OtherBuild::new().start("a_new_version_drops_unknown_fields", b'2', storage.path()), None);
+    let rt = in_folder(storage.path());
+    let stored = actinic::entity::Store::of(&rt).unwrap().entities(Some("cart-of-build-0")).next().unwrap().unwrap();
+    let stored = format!("{stored:?}");
+    assert!(stored.contains("count") && !stored.contains("spring"), "{stored}");
 }

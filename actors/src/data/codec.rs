@@ -27,6 +27,8 @@ mod ref_index;
 pub mod stored;
 #[cfg(test)]
 mod tests;
+mod tree;
+pub mod unknown_fields;
 mod writer;
 
 pub use gather::decode_all;

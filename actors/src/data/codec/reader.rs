@@ -2,7 +2,7 @@
 //!
 //! Invariant: it accepts the conversions that `rmp_serde` accepts, such as bytes for a sequence. Stored values of changed types need them.
 
-use std::{any::type_name, io::ErrorKind::UnexpectedEof};
+use std::{any::type_name, collections::BTreeSet, io::ErrorKind::UnexpectedEof};
 
 use rmp::{decode, Marker};
 use rmp_serde::decode::Error;
@@ -14,10 +14,20 @@ use serde::{
 use super::writer::{MARK, NIL};
 
 /// The depth at which arrays and maps are refused.
-const DEPTH_MAX: u16 = 1_024;
+pub(super) const DEPTH_MAX: u16 = 1_024;
 
 /// Takes a value from the start of the bytes, if it is to be presented as this text.
 type TakeAsText = fn(&mut &[u8]) -> Option<String>;
+
+/// How a type has read values. A place is the number of bytes from the start of a value to the end of the input.
+#[derive(Default)]
+pub(super) struct Places {
+    pub(super) ignored: BTreeSet<usize>,
+    /// Within a `Some`.
+    pub(super) optional: BTreeSet<usize>,
+    /// Maps and enums. Unlike those of a struct, their keys come and go.
+    pub(super) keyed: BTreeSet<usize>,
+}
 
 pub(super) struct Reader<'de> {
     /// The bytes that are not read yet.
@@ -29,6 +39,8 @@ pub(super) struct Reader<'de> {
     pub(super) has_untyped: bool,
     /// Whether the type has ignored a value.
     pub(super) has_ignored: bool,
+    /// Filled if it is set.
+    pub(super) places: Option<Box<Places>>,
     is_human_readable: bool,
     /// The visitors that get one `Some` less than a mark has; see [`Reader::run`].
     adding_some: Vec<&'static str>,
@@ -45,6 +57,7 @@ impl<'de> Reader<'de> {
             take_as_text: None,
             has_untyped: false,
             has_ignored: false,
+            places: None,
             is_human_readable,
             adding_some: Vec::new(),
             suspect: None,
@@ -70,6 +83,13 @@ impl<'de> Reader<'de> {
                 _ => return result,
             }
             self.bytes = bytes;
+        }
+    }
+
+    #[inline]
+    fn note(&mut self, kind: fn(&mut Places) -> &mut BTreeSet<usize>) {
+        if let Some(places) = &mut self.places {
+            kind(places).insert(self.bytes.len());
         }
     }
 
@@ -237,7 +257,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
     read_by! { value:
         deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
-        deserialize_bytes() deserialize_byte_buf() deserialize_unit() deserialize_map()
+        deserialize_bytes() deserialize_byte_buf() deserialize_unit()
     }
     read_by! { sequence:
         deserialize_seq() deserialize_tuple(usize) deserialize_tuple_struct(&'static str, usize)
@@ -257,7 +277,14 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    #[inline]
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.note(|places| &mut places.keyed);
+        self.value(visitor)
+    }
+
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.note(|places| &mut places.ignored);
         self.has_ignored = true;
         self.value(visitor)
     }
@@ -266,6 +293,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         if self.take_prefix([NIL]) {
             return visitor.visit_none();
         }
+        self.note(|places| &mut places.optional);
         match self.take_mark(type_name::<V>())? {
             Some(somes) => somes.deserialize_option(visitor).inspect_err(|_| self.suspect = Some(type_name::<V>())),
             None => visitor.visit_some(self),
@@ -302,6 +330,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.note(|places| &mut places.keyed);
         let has_content = self.take_prefix([Marker::FixMap(1).to_u8()]);
         visitor.visit_enum(Variant { reader: self, has_content })
     }

@@ -7,6 +7,7 @@
 //!
 //! Invariants:
 //! - A value is written in the lowest version from which it reads back unchanged. One that does not load, or loses data, is refused.
+//! - A state with [unknown fields](super::unknown_fields) keeps their version instead, even with marks in version 1.
 //! - A key always has version 1, since its bytes identify its entity.
 
 use std::{
@@ -25,6 +26,7 @@ use serde::{
 use super::{
     raw::RAW_MARKER,
     reader::Reader,
+    unknown_fields::without_duplicate,
     writer::{shape_of, Writer},
 };
 
@@ -127,19 +129,58 @@ fn loads_unchanged<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8]) -> 
 /// # Errors
 /// `Decode` or `Version`.
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoredValueError> {
-    reader_of(bytes)?.read().or_else(|error| {
+    load(bytes).map(|(value, _)| value)
+}
+
+/// What a read has found besides the value. See the fields of [`Reader`].
+pub(super) struct Loaded {
+    pub(super) has_ignored: bool,
+    pub(super) has_untyped: bool,
+    /// The bytes that were read in place of the stored ones.
+    pub(super) mended: Option<Vec<u8>>,
+}
+
+pub(super) fn load<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Loaded), StoredValueError> {
+    let mut mended: Option<Vec<u8>> = None;
+    loop {
+        let bytes = mended.as_deref().unwrap_or(bytes);
+        match read_with(bytes, false)? {
+            (Ok(value), Reader { has_ignored, has_untyped, .. }) => {
+                return Ok((value, Loaded { has_ignored, has_untyped, mended }))
+            }
+            (Err(error), reader) => mended = Some(without_duplicate(bytes, &error, &reader).ok_or(error)?),
+        }
+    }
+}
+
+/// Also returns the reader, where it has stopped.
+pub(super) fn read_with<T: DeserializeOwned>(
+    bytes: &[u8],
+    notes_places: bool,
+) -> Result<(Result<T, decode::Error>, Reader<'_>), StoredValueError> {
+    let read = |take_as_text| {
         let mut reader = reader_of(bytes)?;
-        reader.take_as_text = Some(take_address);
-        reader.read().map_err(|_| error.into())
-    })
+        reader.take_as_text = take_as_text;
+        reader.places = notes_places.then(Box::default);
+        Ok((reader.read(), reader))
+    };
+    match read(None)? {
+        first @ (Ok(_), _) => Ok(first),
+        first => read(Some(take_address)).map(|second| if second.0.is_ok() { second } else { first }),
+    }
+}
+
+/// The mark of the version, and the value.
+pub(super) fn split(bytes: &[u8]) -> Result<(&'static [u8], &[u8]), StoredValueError> {
+    match bytes {
+        [RAW_MARKER, VERSION, value @ ..] => Ok((&[RAW_MARKER, VERSION], value)),
+        [RAW_MARKER, version, ..] => Err(StoredValueError::Version(*version)),
+        _ => Ok((&[], bytes)),
+    }
 }
 
 fn reader_of(bytes: &[u8]) -> Result<Reader<'_>, StoredValueError> {
-    match bytes {
-        [RAW_MARKER, VERSION, value @ ..] => Ok(Reader::new(value, true)),
-        [RAW_MARKER, version, ..] => Err(StoredValueError::Version(*version)),
-        _ => Ok(Reader::new(bytes, false)),
-    }
+    split(bytes).map(|(prefix, value)| Reader::new(value, !prefix.is_empty()))
 }
 
 /// Version 1 has addresses in their compact form. Within tagged, untagged and flattened types, serde reads only their text.

@@ -1,0 +1,119 @@
+//! `Node`: an encoded value as a tree, without its Rust type. The [unknown fields](super::unknown_fields) of a state are edited in it.
+
+use rmp::{decode, encode, Marker};
+use serde::de::IgnoredAny;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::reader::{Reader, DEPTH_MAX};
+
+pub(super) struct Node<'a> {
+    /// Its bytes when it was parsed.
+    pub(super) bytes: &'a [u8],
+    /// The number of bytes from its start to the end of the input.
+    pub(super) place: usize,
+    pub(super) content: Content<'a>,
+}
+
+pub(super) enum Content<'a> {
+    Leaf,
+    Array(Vec<Node<'a>>),
+    /// With the bytes of each key.
+    Map(Vec<(&'a [u8], Node<'a>)>),
+}
+
+impl<'a> Node<'a> {
+    /// A value that is written as it is.
+    pub(super) fn leaf(bytes: &'a [u8]) -> Self {
+        Self { bytes, place: 0, content: Content::Leaf }
+    }
+
+    /// `None` if the bytes are damaged.
+    pub(super) fn parse(mut bytes: &'a [u8]) -> Option<Self> {
+        Self::take(&mut bytes, DEPTH_MAX)
+    }
+
+    fn take(rest: &mut &'a [u8], depth_left: u16) -> Option<Self> {
+        let (start, depth_left) = (*rest, depth_left.checked_sub(1)?);
+        let content = match Marker::from_u8(*rest.first()?) {
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                let mut items = Vec::new();
+                for _ in 0..decode::read_array_len(rest).ok()? {
+                    items.push(Self::take(rest, depth_left)?);
+                }
+                Content::Array(items)
+            }
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                let mut entries = Vec::new();
+                for _ in 0..decode::read_map_len(rest).ok()? {
+                    entries.push((Self::take(rest, depth_left)?.bytes, Self::take(rest, depth_left)?));
+                }
+                Content::Map(entries)
+            }
+            _ => {
+                let mut reader = Reader::new(rest, false);
+                reader.read::<IgnoredAny>().ok()?;
+                *rest = reader.bytes;
+                Content::Leaf
+            }
+        };
+        Some(Self { bytes: &start[..start.len() - rest.len()], place: start.len(), content })
+    }
+
+    /// Appends its present content.
+    pub(super) fn write(&self, into: &mut Vec<u8>) {
+        // A write to a vector cannot fail.
+        match &self.content {
+            Content::Leaf => into.extend(self.bytes),
+            Content::Array(items) => {
+                let _ = encode::write_array_len(into, items.len() as u32);
+                items.iter().for_each(|item| item.write(into));
+            }
+            Content::Map(entries) => {
+                let _ = encode::write_map_len(into, entries.len() as u32);
+                for (key, value) in entries {
+                    into.extend(*key);
+                    value.write(into);
+                }
+            }
+        }
+    }
+
+    /// A hash of its present content. It ignores the order within maps, which a `HashMap` does not keep.
+    pub(super) fn hash(&self) -> u64 {
+        let mix = |bytes: &[u8], node: &Self| xxh3_64_with_seed(bytes, node.hash());
+        match &self.content {
+            Content::Leaf => xxh3_64(self.bytes),
+            Content::Array(items) => items.iter().fold(0, |hash, item| mix(&hash.to_le_bytes(), item)),
+            Content::Map(entries) => entries.iter().fold(1, |hash, (key, value)| hash.wrapping_add(mix(key, value))),
+        }
+    }
+
+    /// Whether it is `nil`, `false`, zero, or has no elements.
+    pub(super) fn is_empty(&self) -> bool {
+        match self.bytes {
+            [0xC0 | 0xC2 | 0x00 | 0x80 | 0x90 | 0xA0] | [0xC4, 0] => true,
+            [0xCA | 0xCB, float @ ..] => float.iter().all(|byte| *byte == 0),
+            _ => false,
+        }
+    }
+
+    /// Empty unless it is a map.
+    pub(super) fn entries(&self) -> &[(&'a [u8], Self)] {
+        match &self.content {
+            Content::Map(entries) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Calls `visit` with the entries and the depth of each map.
+    pub(super) fn each_map(&mut self, depth: usize, visit: &mut impl FnMut(&mut Vec<(&'a [u8], Self)>, usize)) {
+        match &mut self.content {
+            Content::Leaf => {}
+            Content::Array(items) => items.iter_mut().for_each(|item| item.each_map(depth + 1, visit)),
+            Content::Map(entries) => {
+                visit(entries, depth);
+                entries.iter_mut().for_each(|(_, value)| value.each_map(depth + 1, visit));
+            }
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! `UnknownFields`: the fields of a [stored](super::stored) state that its type ignores. They pass through the writes of an older build.
+//!
+//! A field is unknown only if the reader has seen the type ignore it. So nothing that the type has read can return.
+//!
+//! Invariants:
+//! - A field stays with its struct, which is found by the field names, map keys and variants above it.
+//! - An element of a sequence has no such name. It is found by its content, so a changed one loses its unknown fields.
+//! - The fields of a struct that a write lacks are gone for good.
+//! - If an unknown field turns out to be another name of a known one, the first of both counts. Empty fields are written last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rmp_serde::decode::Error;
+use serde::{de::DeserializeOwned, Serialize};
+
+use super::{
+    reader::{Places, Reader},
+    stored::{self, StoredValueError},
+    tree::{Content, Node},
+    writer::{shape_of, Writer},
+};
+
+/// An extension that no ordinary type accepts.
+const UNREADABLE: &[u8] = &[0xD4, b'?', 0];
+
+/// The unknown fields of a state.
+#[derive(Clone)]
+pub struct UnknownFields {
+    root: Kept,
+    /// The bytes of a field can be read only in the encoding in which they were written.
+    prefix: &'static [u8],
+}
+
+/// The unknown fields within one value.
+#[derive(Clone, Default)]
+struct Kept {
+    /// Its own, as encoded keys and values.
+    fields: Vec<(Bytes, Bytes)>,
+    entries: BTreeMap<Bytes, Kept>,
+    /// All elements with the same known content, by its hash.
+    items: BTreeMap<u64, Vec<Kept>>,
+    /// The hash of its known content, if a program can remove the value and add another one in its place.
+    removable: Option<u64>,
+}
+
+impl UnknownFields {
+    /// As [`stored::read`]. `is_flattened`: `T` has a field with `#[serde(flatten)]`.
+    ///
+    /// # Errors
+    /// See [`stored::read`].
+    pub fn read<T: Serialize + DeserializeOwned>(
+        bytes: &[u8],
+        is_flattened: bool,
+    ) -> Result<(T, Option<Box<Self>>), StoredValueError> {
+        let (value, loaded) = stored::load::<T>(bytes)?;
+        let is_buffered = is_flattened && loaded.has_untyped;
+        let find = || Self::find(&value, loaded.mended.as_deref().unwrap_or(bytes), is_buffered);
+        let unknown = (loaded.has_ignored || is_buffered).then(find).flatten();
+        Ok((value, unknown))
+    }
+
+    #[cold]
+    fn find<T: Serialize + DeserializeOwned>(value: &T, bytes: &[u8], is_buffered: bool) -> Option<Box<Self>> {
+        let (prefix, body) = stored::split(bytes).ok()?;
+        let mut root = Node::parse(body)?;
+        let mut places = *stored::read_with::<T>(bytes, true).ok()?.1.places?;
+        if is_buffered {
+            places.ignored.extend(ignored_in_buffer(value, prefix, &root)?);
+        }
+        let root = Kept::take(&mut root, &places);
+        (!root.is_empty()).then(|| Box::new(Self { root, prefix }))
+    }
+
+    /// Adds the fields to `written`, the stored form of `value`. Returns the new bytes, and the fields that remain.
+    /// `has_gap`: the state has changed several times since the last write, so a removal may not be visible.
+    ///
+    /// `None` if the result would not load as the same value.
+    #[must_use]
+    pub fn add_to<T: Serialize + DeserializeOwned>(
+        &self,
+        value: &T,
+        written: &[u8],
+        has_gap: bool,
+    ) -> Option<(Vec<u8>, Option<Box<Self>>)> {
+        let (prefix, body) = stored::split(written).ok()?;
+        let converted = if prefix == self.prefix { None } else { Some(body_of(value, self.prefix)?) };
+        let mut root = Node::parse(converted.as_deref().unwrap_or(body))?;
+        let kept = self.root.add_to(&mut root, has_gap);
+        if kept.is_empty() {
+            return Some((written.to_vec(), None));
+        }
+        let mut merged = self.prefix.to_vec();
+        root.write(&mut merged);
+        let shape = |bytes| shape_of(&stored::read::<T>(bytes).ok()?);
+        let is_same = shape(&merged)? == shape(written)?;
+        is_same.then(|| (merged, Some(Box::new(Self { root: kept, prefix: self.prefix }))))
+    }
+}
+
+impl Kept {
+    fn is_empty(&self) -> bool {
+        self.fields.is_empty() && self.entries.is_empty() && self.items.is_empty()
+    }
+
+    /// Removes the ignored fields from `node`.
+    fn take(node: &mut Node<'_>, places: &Places) -> Self {
+        let mut kept = Self::default();
+        if places.ignored.range(node.place + 1 - node.bytes.len()..node.place).next().is_none() {
+            return kept;
+        }
+        match &mut node.content {
+            Content::Leaf => {}
+            Content::Array(items) => {
+                for item in items {
+                    let inner = Self::take(item, places);
+                    kept.items.entry(item.hash()).or_default().push(inner);
+                }
+                kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
+            }
+            Content::Map(entries) => {
+                for (key, value) in entries.extract_if(.., |(_, value)| places.ignored.contains(&value.place)) {
+                    kept.fields.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value.bytes)));
+                }
+                for (key, value) in entries {
+                    let inner = Self::take(value, places);
+                    if !inner.is_empty() {
+                        let is_removable = places.keyed.contains(&node.place) || places.optional.contains(&value.place);
+                        let removable = is_removable.then(|| value.hash());
+                        kept.entries.insert(Bytes::copy_from_slice(key), Self { removable, ..inner });
+                    }
+                }
+            }
+        }
+        kept
+    }
+
+    /// Returns the fields that have found their struct.
+    fn add_to<'a>(&'a self, node: &mut Node<'a>, has_gap: bool) -> Self {
+        let mut kept = Self { removable: self.removable.map(|_| node.hash()), ..Self::default() };
+        if has_gap && kept.removable != self.removable {
+            return kept;
+        }
+        match &mut node.content {
+            Content::Leaf => {}
+            Content::Array(items) => {
+                let mut by_hash: BTreeMap<u64, Vec<&mut Node<'a>>> = BTreeMap::new();
+                for item in items.iter_mut().filter(|_| !self.items.is_empty()) {
+                    by_hash.entry(item.hash()).or_default().push(item);
+                }
+                for (hash, before) in &self.items {
+                    // If one of several equal elements is gone, it could be any of them.
+                    let Some(equal) = by_hash.remove(hash).filter(|equal| equal.len() >= before.len()) else {
+                        continue;
+                    };
+                    let add =
+                        |(at, item)| before.get(at).map_or_else(Self::default, |of: &'a Self| of.add_to(item, has_gap));
+                    kept.items.insert(*hash, equal.into_iter().enumerate().map(add).collect());
+                }
+                kept.items.retain(|_, equal| !equal.iter().all(Self::is_empty));
+            }
+            Content::Map(entries) => {
+                for (key, value) in entries.iter_mut() {
+                    let inner =
+                        self.entries.get_key_value(*key).map(|(key, of)| (key.clone(), of.add_to(value, has_gap)));
+                    kept.entries.extend(inner.filter(|(_, inner)| !inner.is_empty()));
+                }
+                // A field with `skip_deserializing` is ignored, and yet written.
+                let missing: Vec<_> =
+                    self.fields.iter().filter(|(key, _)| entries.iter().all(|(own, _)| key != own)).collect();
+                if !missing.is_empty() {
+                    let empty: Vec<_> = entries.extract_if(.., |(_, value)| value.is_empty()).collect();
+                    entries.extend(missing.iter().map(|(key, value)| (&key[..], Node::leaf(value))).chain(empty));
+                }
+                kept.fields = missing.into_iter().cloned().collect();
+            }
+        }
+        kept
+    }
+}
+
+/// The value in the encoding that begins with `prefix`, without that.
+fn body_of<T: Serialize>(value: &T, prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    value.serialize(&mut Writer::new(&mut body, !prefix.is_empty())).ok()?;
+    Some(body)
+}
+
+/// The places of the unknown fields of a flattened type. Serde ignores them in its own buffer, where the reader does not see it.
+/// So each field that `value` does not write is tested: it is unknown if its content does not matter.
+fn ignored_in_buffer<T: Serialize + DeserializeOwned>(value: &T, prefix: &[u8], root: &Node<'_>) -> Option<Vec<usize>> {
+    let body = body_of(value, prefix)?;
+    let written: BTreeSet<&[u8]> = Node::parse(&body)?.entries().iter().map(|(key, _)| *key).collect();
+    let is_ignored = |tested: &[u8]| {
+        let entries = root.entries().iter();
+        let entries = entries
+            .map(|(key, node)| (*key, Node::leaf(if *key == tested { UNREADABLE } else { node.bytes })))
+            .collect();
+        let mut bytes = prefix.to_vec();
+        Node { content: Content::Map(entries), ..Node::leaf(&[]) }.write(&mut bytes);
+        stored::read::<T>(&bytes).is_ok_and(|loaded| shape_of(&loaded) == shape_of(value))
+    };
+    let ignored = root.entries().iter().filter(|(key, _)| !written.contains(key) && is_ignored(key));
+    Some(ignored.map(|(_, node)| node.place).collect())
+}
+
+/// Removes the second name of a field, at which `reader` has failed. `None` for any other error.
+///
+/// An older build does not know that a field is the renamed form of one of its own. So it stores both.
+#[cold]
+pub(super) fn without_duplicate(bytes: &[u8], error: &Error, reader: &Reader<'_>) -> Option<Vec<u8>> {
+    let Error::Syntax(message) = error else { return None };
+    let name = message.strip_prefix("duplicate field `")?.strip_suffix('`')?;
+    let (prefix, body) = stored::split(bytes).ok()?;
+    let mut root = Node::parse(body)?;
+    let keys_of = |entries: &[(&[u8], Node<'_>)]| entries.iter().map(|(key, _)| key.to_vec()).collect::<Vec<_>>();
+    // A flattened type fails only after its last field.
+    let named = rmp_serde::to_vec(name).ok()?;
+    let mut found = root.entries().iter().position(|(key, _)| *key == named).map(|at| (0, keys_of(root.entries()), at));
+    root.each_map(0, &mut |entries, depth| {
+        if let Some(at) = entries.iter().position(|(_, value)| value.place == reader.bytes.len()) {
+            found = Some((depth, keys_of(entries), at));
+        }
+    });
+    let (of_depth, keys, at) = found?;
+    // All structs of a collection at once, since each failure costs a whole read.
+    root.each_map(0, &mut |entries, depth| {
+        if depth == of_depth && entries.iter().map(|(key, _)| *key).eq(keys.iter().map(Vec::as_slice)) {
+            entries.remove(at);
+        }
+    });
+    let mut mended = prefix.to_vec();
+    root.write(&mut mended);
+    Some(mended)
+}
+
+#[cfg(test)]
+mod tests;
