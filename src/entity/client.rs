@@ -21,6 +21,7 @@ use actinic_actors::{
         context::{self, Frame},
         engine::Engine,
         slot::{Dependent, Waiter},
+        task::Task,
     },
 };
 use actinic_gcs::{ActorId, TaskId};
@@ -30,7 +31,7 @@ use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
     host_actor::EntityHostHandle,
     ledger::core::{Floor, Receipt},
-    member::Request,
+    member::{Request, RequestId},
     pace,
     remote_call::{EncodedCall, StalledCall},
     replica::{exchange::Packet, Replica},
@@ -73,7 +74,7 @@ struct Lane {
 }
 
 pub(super) struct Client {
-    node: Weak<Engine>,
+    pub(super) node: Weak<Engine>,
     /// The id of this process in receipts.
     session: u128,
     lanes: Box<[Lane]>,
@@ -394,6 +395,14 @@ impl Client {
         let sent: Vec<_> = self.in_frame(&mut frame, || calls.into_iter().map(send).collect()).unwrap_or_default();
         drop(frame);
         sent.into_iter().for_each(|(number, outcome)| self.watch(partition, number, outcome));
+    }
+
+    /// The partition and the id of the sent request for which `call` waits.
+    pub(super) fn request_of(&self, call: &dyn Task) -> Option<(u16, RequestId)> {
+        (0..).zip(&self.lanes).find_map(|(partition, lane)| {
+            let number = lane.core.lock().find_sent(|request| request.1.is_awaited_by(call))?;
+            Some((partition, (self.session, number)))
+        })
     }
 
     /// Whether a request has no outcome.

@@ -143,6 +143,18 @@ impl Member {
         self.bell.ring();
     }
 
+    pub(super) fn has_mover(&self) -> bool {
+        self.bell.is_served()
+    }
+
+    /// The call of an open request.
+    pub(super) fn find_call(&self, is_meant: impl Fn(u16, RequestId) -> bool) -> Option<Arc<dyn Task>> {
+        let find = |(partition, open): (u16, &Mutex<OpenRequests>)| {
+            open.lock().iter().find(|(id, _)| is_meant(partition, **id)).map(|(_, delivery)| delivery.clone())
+        };
+        (0..).zip(&self.open).find_map(find)?.upgrade()?.task.get()?.upgrade()
+    }
+
     pub(super) fn close_gates(&self) {
         (0..PARTITIONS).for_each(|partition| self.set_generation(partition, None));
     }

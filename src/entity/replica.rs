@@ -6,6 +6,7 @@
 pub(super) mod exchange;
 mod presence;
 pub(crate) mod roster;
+mod waits;
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -100,6 +101,7 @@ pub(crate) struct Replica {
     pub(super) job: JobId,
     pub(super) roster: Arc<StoredRoster>,
     pub(super) exchange: Exchange,
+    questions: waits::Questions,
     url: StorageUrl,
     release: String,
     member: Mutex<Option<Arc<Member>>>,
@@ -135,8 +137,8 @@ impl Replica {
         };
         let roster = StoredRoster::open(url, &node.config.kv_namespace, Role::Driver)?;
         let others = roster.read()?;
-        rows::check_format(&*roster.storage, url)?;
-        schema::check(&roster.storage, url, !others.members.is_empty())?;
+        rows::check_format(&*roster.storage()?, url)?;
+        schema::check(&roster.storage()?, url, !others.members.is_empty())?;
         let arbiter = Services::of(node).entities.components()?.arbiter();
         let listen = |on_event| {
             let service = (xxh3_128(node.config.kv_namespace.as_bytes()), settings.secret.clone());
@@ -169,6 +171,7 @@ impl Replica {
             job,
             roster: Arc::new(roster),
             exchange: Exchange::new(listen)?,
+            questions: waits::Questions::default(),
             url: url.clone(),
             release,
             member: Mutex::default(),
@@ -225,5 +228,7 @@ impl Replica {
         let member = self.member.lock().take();
         member.iter().for_each(|member| member.end(reason, until));
         self.exchange.close();
+        wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));
+        self.roster.close();
     }
 }

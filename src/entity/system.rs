@@ -229,6 +229,11 @@ impl EntitySystem {
         client.replica.as_ref()
     }
 
+    pub(crate) fn as_replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
+        let Ok(Access::Routed(client)) = self.access.get()? else { return None };
+        client.replica.is_some().then_some(&**client)
+    }
+
     pub(super) fn become_replica(&self, url: StorageUrl, client: Arc<Client>) {
         self.url.get_or_init(|| url);
         self.access.get_or_init(|| Ok(Access::Routed(client)));

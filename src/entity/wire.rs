@@ -182,6 +182,10 @@ impl Delivery {
         let _ = self.waiter.set(call);
     }
 
+    pub(super) fn is_awaited_by(&self, call: &dyn Task) -> bool {
+        self.waiter.get().is_some_and(|waiter| std::ptr::addr_eq(waiter.as_ptr(), call))
+    }
+
     /// This call carries the message on, or runs it. The search for deadlocks follows it.
     pub(super) fn continue_in(&self, call: Weak<dyn Task>) {
         if let Some(waiter) = self.waiter.get().and_then(Weak::upgrade) {

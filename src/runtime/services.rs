@@ -212,6 +212,10 @@ impl services::Services for Services {
         self.node.upgrade().iter().for_each(|node| system::each_entity(node, visit));
     }
 
+    fn replicas(&self) -> Option<&dyn actinic_actors::runtime::wait_chain::Replicas> {
+        self.entities.as_replicas()
+    }
+
     fn shut_down(&self, until: Instant) {
         self.has_ended.send_replace(true);
         self.entities.shut_down(until);

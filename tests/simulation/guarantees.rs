@@ -7,6 +7,7 @@ use actinic::{
     simulation::{shared, Simulation},
     topic::DurableTopic,
     workflow::Status,
+    TaskErrorKind,
 };
 use futures::{future::join_all, join, StreamExt};
 use tokio::time::sleep;
@@ -159,4 +160,17 @@ async fn a_single_replica_keeps_the_books(sim: Simulation) {
     sim.heal().await;
     let state = |id| sim.until_ok(move || async move { Account::of(id).state().await });
     check_transfers(&join_all((0..ACCOUNTS).map(state)).await);
+}
+
+#[actinic::test(seeds = 10)]
+async fn entities_that_await_each_other_get_a_deadlock(sim: Simulation) {
+    sim.heal().await;
+    let (ids, start) = ([0; 3].map(|_| sim.random(0..1 << 40)), sim.elapsed());
+    let ask = |at: usize| sim.request(async move { Account::of(ids[at]).ask(ids[(at + 1) % 3]).await });
+    let errors: Vec<_> = join_all((0..3).map(ask)).await.into_iter().filter_map(|asked| asked.unwrap().err()).collect();
+    assert!(
+        matches!(&errors[..], [only] if matches!(only.origin().kind(), TaskErrorKind::Deadlock { .. })),
+        "{errors:?}"
+    );
+    assert!(sim.elapsed() - start < Duration::from_secs(10));
 }

@@ -92,6 +92,12 @@ impl Account {
         Ok(())
     }
 
+    /// Waits for another account, which can be waiting for this one.
+    pub(crate) async fn ask(&mut self, other: u64) -> Result<i64, TaskError> {
+        sleep(Duration::from_millis(500)).await;
+        Ok(Account::of(other).state().await?.balance)
+    }
+
     pub(crate) fn state(&self) -> Account {
         self.clone()
     }

@@ -34,6 +34,8 @@ pub trait Services: Any + Send + Sync {
     fn on_drain_step(&self, step: DrainStep) -> bool;
     /// Visits the entities that are in the memory of this process.
     fn each_entity(&self, visit: &mut dyn FnMut(EntityRow));
+    /// The other processes, if this one is a replica of a service.
+    fn replicas(&self) -> Option<&dyn super::wait_chain::Replicas>;
     /// The engine ends, and its actors are gone. Ends all threads of the services.
     fn shut_down(&self, until: Instant);
 }

@@ -38,6 +38,20 @@ const REQUESTS_MAX: usize = 64;
 /// The maximum number of tasks in an explanation.
 const EXPLAINED_MAX: usize = 16;
 
+/// The calls to entities between the replicas of a service. Their requests have ids of tasks here.
+pub trait Replicas {
+    /// The request for which a call of this replica waits, at its host.
+    fn request_of(&self, call: &dyn Task) -> Option<WaitPoint>;
+    /// The call that runs a received request.
+    fn call_of(&self, request: TaskId) -> Option<Arc<dyn Task>>;
+    /// The [`local_chains`] of another replica. It blocks.
+    fn chains_at(&self, start: WaitPoint) -> Option<Chains>;
+}
+
+fn replicas(engine: &Engine) -> Option<&dyn Replicas> {
+    engine.actors.port.services.get()?.replicas()
+}
+
 /// Collects the vertices of this process.
 struct Walk<'a> {
     engine: &'a Engine,
@@ -63,6 +77,11 @@ impl Walk<'_> {
 
     fn at_runner(&mut self, task: Arc<dyn Task>) -> WaitPoint {
         let id = task.head().id;
+        match replicas(self.engine).and_then(|replicas| replicas.request_of(&*task)) {
+            Some((Awaited::Task(request), host)) if host == self.engine.process() => return self.task(request, None),
+            Some(request) => return request,
+            None => {}
+        }
         match self.engine.config.cluster.as_ref().and_then(|cluster| cluster.runner_of(&*task)) {
             Some(runner) if runner != self.engine.process() => (Awaited::Task(id), runner),
             Some(_) => self.task(id, None),
@@ -115,7 +134,8 @@ impl Walk<'_> {
 
     fn vertex(&mut self, id: TaskId, task: Option<Arc<dyn Task>>) -> WaitVertex {
         let task = task.or_else(|| self.engine.config.cluster.as_ref()?.received(id));
-        if let Some(stand_in) = task.as_ref().and_then(|task| task.head().stand_in()) {
+        let of_request = || replicas(self.engine)?.call_of(id);
+        if let Some(stand_in) = task.as_ref().map_or_else(of_request, |task| task.head().stand_in()) {
             let next = vec![self.at_runner(stand_in)];
             return WaitVertex { name: String::new(), hindrance: Hindrance::None, needs_all: true, next };
         }
@@ -163,15 +183,18 @@ pub fn local_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Obje
     chains
 }
 
-/// As [`local_chains`], in all processes of the job. It blocks.
+/// As [`local_chains`], in all processes of the job or service. It blocks.
 fn all_chains(engine: &Engine, start: Awaited, object: Option<Arc<dyn Object>>) -> Chains {
     let mut chains = local_chains(engine, start, object);
-    let Some(cluster) = &engine.config.cluster else { return chains };
+    let chains_at = |start| match &engine.config.cluster {
+        Some(cluster) => cluster.clone().chains_at(start),
+        None => replicas(engine)?.chains_at(start),
+    };
     let mut silent = BTreeSet::new();
     for _ in 0..REQUESTS_MAX {
         let mut edges = chains.values().flat_map(|vertex| &vertex.next);
         let Some(&next) = edges.find(|next| !chains.contains_key(next) && !silent.contains(&next.1)) else { break };
-        match cluster.clone().chains_at(next) {
+        match chains_at(next) {
             // The owner of an unsent task knows more about it than a lookup by its id.
             Some(more) => more.into_iter().for_each(|(at, vertex)| _ = chains.entry(at).or_insert(vertex)),
             None => _ = silent.insert(next.1),

@@ -88,6 +88,11 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         self.route.as_ref()
     }
 
+    /// The number of a sent request.
+    pub(crate) fn find_sent(&self, is_meant: impl Fn(&C) -> bool) -> Option<u64> {
+        self.calls.iter().find(|(_, entry)| entry.is_sent && is_meant(&entry.call)).map(|(number, _)| *number)
+    }
+
     /// The floor to send with a request.
     pub(crate) fn floor(&self, number: u64) -> Floor {
         Floor::of(number, self.repeatable.iter().map(|open| (*open, open + STUCK_AFTER < number)))

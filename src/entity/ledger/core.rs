@@ -497,7 +497,9 @@ impl LedgerCore {
         let earliest = if self.has_backlog() { now + BACKLOG_MS } else { 0 };
         let reminder = self.due.first().map(|(due, _)| earliest.max(*due));
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
-        reminder.into_iter().chain(retry).fold(self.next_expiry, u64::min)
+        let has_callers = self.senders.last_key_value().is_some_and(|(id, _)| *id >= PARTITIONS.into());
+        let expiry = if has_callers { self.next_expiry } else { UnixMs::MAX };
+        reminder.into_iter().chain(retry).fold(expiry, u64::min)
     }
 
     fn has_backlog(&self) -> bool {

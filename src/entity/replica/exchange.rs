@@ -20,7 +20,8 @@ use actinic_actors::{
         links::{Endpoint, LinkEvent, LinkId, Network, OnLinkEvent, PACKET_BYTES_MAX},
     },
     error::{TaskError, TaskErrorKind},
-    runtime::{cancel, engine::Engine},
+    protocol::waits::{Awaited, WaitPoint, WaitVertex},
+    runtime::{cancel, engine::Engine, wait_chain::local_chains},
 };
 use actinic_gcs::{ActorId, JobId};
 use bytes::Bytes;
@@ -52,6 +53,9 @@ pub(in crate::entity) enum Packet {
     Withdraw(u16, RequestId),
     /// With the partition and the number of its request.
     Outcome((u16, u64), Outcome),
+    /// For the search for deadlocks: a numbered question, and its answer.
+    AskWaits(u64, Awaited),
+    Waits(u64, Vec<(WaitPoint, WaitVertex)>),
 }
 
 enum Event {
@@ -218,7 +222,7 @@ impl Dispatch {
         }
     }
 
-    fn on_packet(&mut self, link: LinkId, packet: Packet) {
+    fn on_packet(&mut self, node: &Engine, link: LinkId, packet: Packet) {
         let member = self.replica.member();
         match packet {
             Packet::Call(request) => {
@@ -234,6 +238,15 @@ impl Dispatch {
                     received.push(delivery);
                 }
             }
+            Packet::AskWaits(number, start) => {
+                let replica = self.replica.clone();
+                // The walk can drop the last reference to a call, which runs user code.
+                node.call_back("the search for deadlocks", move |node| {
+                    let waits = local_chains(node, start, None).into_iter().collect();
+                    replica.exchange.send(link, &Packet::Waits(number, waits));
+                });
+            }
+            Packet::Waits(number, waits) => self.replica.questions.on_answer(number, waits),
             Packet::Cancel(partition, id) => member.iter().for_each(|member| member.cancel(partition, id)),
             Packet::Withdraw(partition, id) => {
                 member.and_then(|member| member.recall(partition, id)).iter().for_each(cancel::on_caller_left);
@@ -281,7 +294,7 @@ impl Component for Dispatch {
             match event {
                 Event::OfLink(link, LinkEvent::Opened) => self.on_opened(link),
                 Event::OfLink(link, LinkEvent::Packet(bytes)) => match from_stored(&bytes) {
-                    Ok(packet) => self.on_packet(link, packet),
+                    Ok(packet) => self.on_packet(node, link, packet),
                     Err(error) => {
                         warn(false, || format!("a replica has sent a packet that this build cannot read: {error}"));
                         self.replica.exchange.network.close(link);

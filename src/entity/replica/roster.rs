@@ -28,7 +28,8 @@ pub(crate) struct Counts {
 }
 
 pub(crate) struct StoredRoster {
-    pub(super) storage: Arc<dyn Storage>,
+    /// `None` after its close.
+    storage: Mutex<Option<Arc<dyn Storage>>>,
     url: StorageUrl,
     /// The latest read, with its bytes.
     latest: Mutex<(Vec<u8>, Arc<Directory>)>,
@@ -38,7 +39,7 @@ pub(crate) struct StoredRoster {
 
 impl StoredRoster {
     pub(crate) fn open(url: &StorageUrl, namespace: &str, role: Role) -> Result<Self, StorageError> {
-        let storage = url.open_namespace(None, namespace, role)?.into();
+        let storage = Mutex::new(Some(url.open_namespace(None, namespace, role)?.into()));
         Ok(Self { storage, url: url.clone(), latest: Mutex::default(), changing: Mutex::default() })
     }
 
@@ -46,8 +47,18 @@ impl StoredRoster {
         StorageError::new(&self.url, message)
     }
 
+    pub(super) fn storage(&self) -> Result<Arc<dyn Storage>, StorageError> {
+        self.storage.lock().clone().ok_or_else(|| self.error("the runtime was shut down"))
+    }
+
+    /// Handles to entities can keep the roster, and must not keep the storage open.
+    pub(super) fn close(&self) {
+        let storage = self.storage.lock().take();
+        panics::contain_drop(storage);
+    }
+
     fn ask<T>(&self, request: impl FnOnce(&dyn Storage) -> Result<T, StorageError>) -> Result<T, StorageError> {
-        panics::catch(|| request(&*self.storage)).unwrap_or_else(|panic| Err(self.error(panic.message)))
+        panics::catch(|| request(&*self.storage()?)).unwrap_or_else(|panic| Err(self.error(panic.message)))
     }
 
     fn claim(&self, partition: u16) -> Result<u64, StorageError> {
