@@ -1,3 +1,5 @@
+//! Writes of an older build, on the states of a newer one.
+
 use std::net::IpAddr;
 
 use serde::Deserialize;
