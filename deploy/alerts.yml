@@ -50,6 +50,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Actors of {{ $labels.class }} restart often. Run `actinic list events`."
+      - alert: ActinicMessagesStuck
+        expr: actinic_messages{state="SET_ASIDE"} > 0 or actinic_message_age_seconds > 600
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages of entities do not take effect. `actinic store messages` has their errors."
       - alert: ActinicObjectsSpill
         expr: actinic_object_store_spilled_bytes > 0
         for: 15m

@@ -69,6 +69,7 @@ mod clock;
 pub(crate) mod describe;
 pub(crate) mod direct;
 pub(crate) mod directory;
+mod gauges;
 mod host;
 mod host_actor;
 pub(crate) mod identity;

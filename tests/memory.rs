@@ -82,3 +82,35 @@ fn actors_with_alternating_options_share_them() {
     });
     assert!(alternating < equal + 100, "{alternating} and {equal} bytes");
 }
+
+#[remote(entity)]
+struct Subscription;
+
+#[remote]
+impl Subscription {
+    fn new(_customer: usize) -> Self {
+        Self
+    }
+
+    fn renew(&self) {}
+}
+
+#[cfg(feature = "sqlite")]
+#[test]
+fn reminders_that_are_due_in_a_year_take_no_memory() {
+    const COUNT: usize = 20_000;
+    let (_serial, folder) = (SERIAL.lock(), tempfile::tempdir().unwrap());
+    let builder =
+        || Runtime::builder().num_cpus(2).task_events(0).storage(format!("folder:{}", folder.path().display()));
+    let (rt, at_start) = (builder().init().unwrap(), allocated_bytes());
+    for first in (0..COUNT).step_by(BATCH) {
+        let remind = |customer| Subscription::of(customer).remind("renew", Duration::from_secs(365 * 86_400)).renew();
+        rt.get((first..first + BATCH).map(remind).collect::<Vec<_>>()).unwrap();
+    }
+    let when_set = allocated_bytes();
+    drop(rt);
+    let _rt = builder().init().unwrap();
+    let added = [when_set, allocated_bytes()].map(|bytes| bytes.saturating_sub(at_start));
+    println!("{COUNT} reminders add {added:?} bytes, when they are set and after a restart");
+    assert!(added.iter().all(|bytes| bytes / COUNT < 40), "{added:?} bytes");
+}

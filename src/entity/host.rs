@@ -349,7 +349,7 @@ impl Host {
         }
     }
 
-    /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage.
+    /// Carries out a message for an owned partition. It runs no user code, and blocks only to open the storage or to read a reminder.
     pub(super) fn accept(self: &Arc<Self>, message: Message, delivery: Arc<Delivery>) {
         let accepted = context::with_thread(|thread| match message.action {
             Action::Call { method, .. } if method == WATCH => {
@@ -474,6 +474,7 @@ impl Host {
         let result =
             panics::catch(request).unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)));
         let Some(error) = result.as_ref().err().filter(|_| !self.is_closed()) else { return Ok(result) };
+        super::gauges::count_storage_error();
         if !patience.has_failed() {
             tracing::warn!(%error, "a request to the storage has failed and is repeated");
         }
@@ -512,6 +513,7 @@ impl Host {
         }
         let opened = panics::catch(|| self.open_tenures(&mut store));
         let opened = opened.unwrap_or_else(|panic| Err(StorageError::new(&store.url, panic.message)));
+        let opened = opened.inspect_err(|_| super::gauges::count_storage_error());
         store.failure = opened.as_ref().err().map(|error| (pace::instant(), error.clone()));
         drop(store);
         // The clock sends the loaded messages.

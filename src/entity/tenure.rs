@@ -1,6 +1,8 @@
 //! `Tenure`: the use of one partition's rows by one host, from its claim until its release or loss. The shell of the [ledger](super::ledger).
 
 use std::{
+    collections::BTreeMap,
+    ops::Range,
     sync::{
         atomic::{AtomicBool, AtomicU64, Ordering},
         Arc, LazyLock, OnceLock, Weak,
@@ -18,20 +20,26 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     class,
+    gauges::{self, Share},
     host::Host,
-    ledger::core::{Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs},
+    ledger::core::{
+        reminders::{self, Read, Schedule},
+        Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs,
+    },
     policy::CallPolicy,
-    rows::{self, Change},
+    rows::{self, Change, REMINDER},
     trial::is_verdict,
     wire::{from_stored, stored_record, Action, Message, Outcome},
 };
-use crate::storage::{each_row, Storage, StorageError};
+use crate::storage::{each_row, successor, Page, Storage, StorageError};
 
 /// The reason for [`Seen::Early`].
 pub(super) const EARLY: &str = "an earlier message of its sender has not run";
 
 /// The maximum number of undelivered messages of a partition.
 const OUTBOX_LEN_MAX: usize = 1_000_000;
+/// The rows that a sweep reads between two checks of the due reminders.
+const SWEEP_PAGE_LEN: usize = 256;
 
 pub(super) fn unix_ms(time: SystemTime) -> UnixMs {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
@@ -78,6 +86,13 @@ fn policy(message: &[u8], error: &TaskError) -> CallPolicy {
     class::named(to.class_name()).map(|class| class.policy(&method)).unwrap_or_default()
 }
 
+fn damaged(partition: u16, key: &[u8]) -> StorageError {
+    StorageError::new(
+        format!("partition {partition}"),
+        format!("the row {key:02x?} is damaged; restore it from a backup"),
+    )
+}
+
 /// The effects of one call, which are written together.
 #[derive(Default)]
 pub(super) struct Transaction {
@@ -94,6 +109,8 @@ pub(super) struct Tenure {
     storage: Weak<dyn Storage>,
     pub(super) write_bytes_max: usize,
     ledger: Mutex<LedgerCore>,
+    /// `None` once the tenure has ended.
+    metrics: Mutex<Option<Share>>,
     /// Messages that the ledger has released.
     unsent: Mutex<Vec<Outgoing>>,
     /// Held while they are sent, so that they keep their order.
@@ -115,13 +132,7 @@ impl Tenure {
         let now = now_ms();
         let mut ledger = LedgerCore::new(partition, epoch, now, addressee);
         each_row(&**storage, partition, rows::ledger(), |(key, value)| {
-            let damaged = || {
-                StorageError::new(
-                    format!("partition {partition}"),
-                    format!("the row {key:02x?} is damaged; restore it from a backup"),
-                )
-            };
-            ledger.load(&key, &value, now).ok_or_else(damaged)
+            ledger.load(&key, &value, now).ok_or_else(|| damaged(partition, &key))
         })?;
         let (appended, stored) = (AtomicU64::new(0), AtomicU64::new(0));
         Ok(Arc::new(Self {
@@ -130,6 +141,7 @@ impl Tenure {
             storage: Arc::downgrade(storage),
             write_bytes_max: storage.write_bytes_max(),
             loaded_end: ledger.outbox_end(),
+            metrics: Mutex::new(Some(Share::new(ledger.backlog()))),
             ledger: Mutex::new(ledger),
             unsent: Mutex::default(),
             sending: Mutex::new(()),
@@ -156,6 +168,7 @@ impl Tenure {
 
     /// Ends the tenure. Returns `false` if it had ended.
     pub(super) fn end(&self, reason: &str) -> bool {
+        *self.metrics.lock() = None;
         self.lost.set(reason.to_owned()).is_ok()
     }
 
@@ -201,11 +214,67 @@ impl Tenure {
         change(&mut ledger, &mut changes);
         if !changes.is_empty() {
             self.appended.store(host.journal.append(self.clone(), changes, ledger.outbox_end()), Ordering::Release);
+            ledger.reminders.on_queued(self.last_ticket());
         }
+        self.metrics.lock().iter_mut().for_each(|share| share.set(ledger.backlog()));
         self.last_ticket()
     }
 
-    /// Queues the effects of a call. Returns their ticket.
+    /// Reads rows of reminders. The caller must not hold the lock of the ledger.
+    fn scan(&self, keys: Range<Vec<u8>>, limit: usize) -> Result<Page, StorageError> {
+        let storage = self.storage()?;
+        let page = panics::catch(|| storage.scan(self.partition, &keys.start[..]..&keys.end[..], limit));
+        page.unwrap_or_else(|panic| Err(StorageError::new("of the program", panic.message)))
+            .inspect_err(|_| gauges::count_storage_error())
+    }
+
+    /// The schedules of the reminders on which steps depend, with the read that keeps them valid. A failure ends the tenure, as
+    /// that of a write does.
+    fn look_up(self: &Arc<Self>, host: &Host, steps: &[Step]) -> (Option<Read>, BTreeMap<Bytes, Schedule>) {
+        let (names, mut schedules): (Vec<_>, _) =
+            (steps.iter().filter_map(Step::depends_on).collect(), BTreeMap::new());
+        if names.is_empty() {
+            return (None, schedules);
+        }
+        let mut ledger = self.ledger.lock();
+        let (far, known): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| ledger.reminders.needs_read(name));
+        schedules.extend(
+            known.into_iter().filter_map(|name| Some((name.clone(), ledger.reminders.schedule_of(name, None)?))),
+        );
+        let read = ledger.reminders.begin_read();
+        drop(ledger);
+        let looked_up = far.into_iter().try_for_each(|name| {
+            let key = [REMINDER, name].concat();
+            for (_, value) in self.scan(key.clone()..successor(&key), 1)?.rows {
+                let (schedule, _) = reminders::split_row(&value).ok_or_else(|| damaged(self.partition, &key))?;
+                schedules.insert(name.clone(), schedule);
+            }
+            Ok::<(), StorageError>(())
+        });
+        looked_up.unwrap_or_else(|error| host.lose(self, &error.to_string()));
+        (Some(read), schedules)
+    }
+
+    /// Loads a page of the reminders that have come near, if a sweep is due.
+    fn sweep(&self, host: &Host, now: UnixMs) {
+        let Some((read, keys)) = self.ledger.lock().reminders.begin_page(now) else { return };
+        let page = self.scan(keys, SWEEP_PAGE_LEN);
+        let mut ledger = self.ledger.lock();
+        let loaded = page.and_then(|Page { rows, has_more }| {
+            for (key, value) in &rows {
+                ledger.reminders.load(key, value, now).ok_or_else(|| damaged(self.partition, key))?;
+            }
+            ledger.reminders.end_page(rows.last().filter(|_| has_more).map(|(key, _)| successor(key)), now);
+            Ok(())
+        });
+        ledger.reminders.end_read(read, now);
+        drop(ledger);
+        if let Err(error) = loaded {
+            warn(host.is_on_cluster(), || format!("reminders cannot be read, and may fire late: {error}"));
+        }
+    }
+
+    /// Queues the effects of a call. Returns their ticket. It may block to read a far reminder.
     ///
     /// # Errors
     /// If they exceed a limit. Nothing is queued then.
@@ -228,13 +297,14 @@ impl Tenure {
         }
         let due =
             steps.iter().filter_map(|step| if let Step::Remind { due, .. } = step { Some(*due) } else { None }).min();
+        let (read, schedules) = self.look_up(host, &steps);
         let ticket = self.change(host, |ledger, changes| {
             *changes = own;
             for step in steps {
                 match step {
-                    Step::Post(partition, message) => ledger.post(partition, message, changes),
+                    Step::Post(partition, message) => ledger.post(partition, message, now_ms(), changes),
                     Step::Remind { name, due, period_ms, message, keeps_ticks, if_absent } => {
-                        let due = match ledger.schedule_of(&name) {
+                        let due = match ledger.reminders.schedule_of(&name, schedules.get(&name).copied()) {
                             Some(_) if if_absent => continue,
                             Some((due, period)) if keeps_ticks && period == period_ms && period > 0 => due,
                             _ => due,
@@ -246,10 +316,11 @@ impl Tenure {
                     }
                     Step::Cancel(name) => {
                         ledger.withdraw_ticks(&name, now_ms(), changes);
-                        ledger.cancel_reminder(&name, changes);
+                        ledger.cancel_reminder(name, changes);
                     }
                 }
             }
+            read.into_iter().for_each(|read| ledger.reminders.end_read(read, now_ms()));
             if let Some((receipt, answer)) = receipt {
                 ledger.record(&receipt, answer, changes);
             }
@@ -269,7 +340,11 @@ impl Tenure {
     /// Sends the messages before `outbox_end` that were not sent.
     pub(super) fn send_stored(self: &Arc<Self>, host: &Arc<Host>, outbox_end: u64) {
         if !self.is_lost() {
-            self.queue(self.ledger.lock(), |ledger| ledger.release(outbox_end));
+            let mut ledger = self.ledger.lock();
+            ledger.reminders.on_stored(self.stored.load(Ordering::Acquire), now_ms());
+            let sweep = ledger.reminders.next_sweep();
+            self.queue(ledger, |ledger| ledger.release(outbox_end));
+            sweep.into_iter().for_each(|at| host.clock.wake_at(at));
             self.send_queued(host);
         }
     }
@@ -281,8 +356,11 @@ impl Tenure {
         }
     }
 
-    /// Fires due reminders, and repeats failed messages. Returns the time of the next call.
+    /// Fires due reminders, and repeats failed messages. Returns the time of the next call. It may block to read far reminders.
     pub(super) fn on_time(self: &Arc<Self>, host: &Arc<Host>, now: UnixMs) -> UnixMs {
+        if !host.is_closed() {
+            self.sweep(host, now);
+        }
         let mut next = 0;
         self.change(host, |ledger, changes| {
             if ledger.next_due(now) <= now {
@@ -396,6 +474,15 @@ impl Step {
             Action::CancelReminder { name } if partition == own_partition => Self::Cancel(name_of(name)),
             _ => Self::Post(partition, stored_record(&message)?),
         })
+    }
+
+    /// The reminder on the schedule of which its effect depends.
+    fn depends_on(&self) -> Option<&Bytes> {
+        match self {
+            Self::Remind { name, if_absent: true, .. }
+            | Self::Remind { name, keeps_ticks: true, period_ms: 1.., .. } => Some(name),
+            _ => None,
+        }
     }
 
     fn size_bytes(&self) -> usize {

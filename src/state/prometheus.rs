@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actinic_actors::state::metrics::{MetricType, Sample, Series};
+use actinic_actors::state::{
+    metrics::{MetricType, Sample, Series},
+    now_us,
+};
 use prometheus::{proto, TextEncoder};
 
 use super::{ActorState, Result, State, StateSnapshot};
@@ -141,6 +144,15 @@ impl Exposition {
     }
 }
 
+/// A gauge of the runtime that ends in `_since_ms` is a time, or zero. It appears as the seconds since then.
+fn as_age((mut series, mut sample): (Series, Sample)) -> (Series, Sample) {
+    if let Some(name) = series.name.strip_suffix("_since_ms").filter(|name| name.starts_with("actinic_")) {
+        let age_ms = if sample.value > 0.0 { (now_us() / 1_000) as f64 - sample.value } else { 0.0 };
+        (series.name, sample.value) = (format!("{name}_seconds"), age_ms.max(0.0) / 1e3);
+    }
+    (series, sample)
+}
+
 fn metric_of(series: &Series, sample: &Sample) -> (proto::MetricType, proto::Metric) {
     let labels = series.labels.iter().map(|(name, value)| {
         let mut label = proto::LabelPair::default();
@@ -187,7 +199,7 @@ impl State {
     /// If no node answers.
     pub fn prometheus(&self) -> Result<String> {
         let mut all = self.snapshot()?;
-        let mut exposition = Exposition(std::mem::take(&mut all.metrics).into_iter().collect());
+        let mut exposition = Exposition(std::mem::take(&mut all.metrics).into_iter().map(as_age).collect());
         exposition.add_nodes(&all);
         exposition.add_work(&all);
         Ok(exposition.text())

@@ -21,6 +21,7 @@
 mod failures;
 mod floor;
 mod order;
+pub(crate) mod reminders;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +33,12 @@ pub(crate) use self::{
     floor::Floor,
     order::{Addressee, Lane},
 };
-use self::{failures::Failures, order::Order};
-use crate::entity::rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, PARTITIONS, RECEIPT, REMINDER};
+use self::{
+    failures::Failures,
+    order::Order,
+    reminders::{Reminder, Reminders},
+};
+use crate::entity::rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, PARTITIONS, RECEIPT};
 
 /// Milliseconds since 1970.
 pub(crate) type UnixMs = u64;
@@ -54,6 +59,22 @@ const FIRED_MAX: usize = 512;
 const BACKLOG_MAX: usize = 4_096;
 /// The time until they are checked again.
 const BACKLOG_MS: u64 = 10;
+/// A reminder that fires with a longer delay counts as late.
+const LATE_MS: u64 = 1_000;
+
+/// The figures of a ledger for its metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    /// The messages that are not set aside.
+    pub(crate) waiting: usize,
+    pub(crate) set_aside: usize,
+    /// When the oldest waiting message was added or loaded.
+    pub(crate) waiting_since: Option<UnixMs>,
+    /// The due time of the earliest near reminder.
+    pub(crate) first_reminder: Option<UnixMs>,
+    /// The reminders that have fired late in this epoch.
+    pub(crate) late_reminders: u64,
+}
 
 /// The identity of a message, by which its receiver recognises a repetition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +96,17 @@ impl Receipt {
     pub(crate) fn is_of_outbox(&self) -> bool {
         self.sender < PARTITIONS.into()
     }
+}
+
+/// For the key of a row about a message of an outbox: the partition of that outbox, and the epoch in which it was stored.
+pub(crate) fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
+    let sender = match key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL)) {
+        Some(key) => {
+            u16::try_from(u128::from_be_bytes(*key.first_chunk()?)).ok().filter(|sender| *sender < PARTITIONS)?
+        }
+        None => (key.starts_with(OUTBOX) || key.starts_with(FAILURES)).then_some(partition)?,
+    };
+    Some((sender, rows::number_of(key)? >> NUMBER_BITS))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +148,8 @@ struct Message {
     message: Bytes,
     /// The reminder of which it is a tick. Empty for other messages.
     reminder: Bytes,
+    /// When it was added or loaded.
+    since: UnixMs,
     attempts: u32,
     /// Whether it has failed, or waits behind one that has.
     is_delayed: bool,
@@ -153,6 +187,10 @@ struct Outbox {
     order: Order,
     /// The ticks that can be withdrawn, by their reminder.
     ticks: BTreeSet<(Bytes, u64)>,
+    /// The undelivered last tick of each repeating reminder, unless that was set anew since.
+    last_ticks: BTreeMap<Bytes, u64>,
+    /// The messages that are not set aside, the oldest first.
+    waiting: BTreeSet<(UnixMs, u64)>,
     retries: BTreeSet<(UnixMs, u64)>,
     /// The number of delayed messages.
     delayed: usize,
@@ -161,24 +199,14 @@ struct Outbox {
     has_drain_begun: bool,
 }
 
-struct Reminder {
-    due: UnixMs,
-    /// Zero if it fires once.
-    period_ms: u64,
-    message: Bytes,
-    /// The number of the message of its last tick in this epoch, or zero.
-    last_tick: u64,
-}
-
 pub(crate) struct LedgerCore {
     partition: u16,
     receiver_of: ReceiverOf,
     senders: BTreeMap<u128, Sender>,
     next_expiry: UnixMs,
     outbox: Outbox,
-    /// By the address of the entity and the name.
-    reminders: BTreeMap<Bytes, Reminder>,
-    due: BTreeSet<(UnixMs, Bytes)>,
+    pub(crate) reminders: Reminders,
+    late_reminders: u64,
 }
 
 impl LedgerCore {
@@ -189,8 +217,8 @@ impl LedgerCore {
             senders: BTreeMap::new(),
             next_expiry: now + SESSION_MS,
             outbox: Outbox { next: epoch << NUMBER_BITS, ..Outbox::default() },
-            reminders: BTreeMap::new(),
-            due: BTreeSet::new(),
+            reminders: Reminders::default(),
+            late_reminders: 0,
         }
     }
 
@@ -207,19 +235,14 @@ impl LedgerCore {
             let (reminder, number) = key.split_last_chunk()?;
             let (partition, message) = value.split_first_chunk()?;
             let [reminder, message] = [reminder, message].map(Bytes::copy_from_slice);
-            self.outbox
-                .insert(u64::from_be_bytes(*number), self.message(u16::from_be_bytes(*partition), reminder, message));
+            self.outbox.insert(
+                u64::from_be_bytes(*number),
+                self.message(u16::from_be_bytes(*partition), reminder, message, now),
+            );
         } else if key.starts_with(FAILURES) {
             self.load_failures(rows::number_of(key)?, value)?;
         } else if key != FORMAT_MARK {
-            let (due, value) = value.split_first_chunk()?;
-            let (period, message) = value.split_first_chunk()?;
-            let (due, period_ms) = (u64::from_be_bytes(*due), u64::from_be_bytes(*period));
-            let name = Bytes::copy_from_slice(key.strip_prefix(REMINDER)?);
-            self.insert_reminder(
-                name,
-                Reminder { due, period_ms, message: Bytes::copy_from_slice(message), last_tick: 0 },
-            );
+            self.reminders.load(key, value, now)?;
         }
         Some(())
     }
@@ -277,16 +300,17 @@ impl LedgerCore {
     // --- outbox ----------------------------------------------------------------------------------------------------
 
     /// Adds a message for an entity of `partition`.
-    pub(crate) fn post(&mut self, partition: u16, message: Bytes, changes: &mut Vec<Change>) {
-        self.outbox.post(self.message(partition, Bytes::new(), message), changes);
+    pub(crate) fn post(&mut self, partition: u16, message: Bytes, now: UnixMs, changes: &mut Vec<Change>) {
+        self.outbox.post(self.message(partition, Bytes::new(), message, now), changes);
     }
 
-    fn message(&self, partition: u16, reminder: Bytes, message: Bytes) -> Message {
+    fn message(&self, partition: u16, reminder: Bytes, message: Bytes, since: UnixMs) -> Message {
         Message {
             partition,
             receiver: (self.receiver_of)(&message),
             message,
             reminder,
+            since,
             attempts: 0,
             is_delayed: false,
             failures: None,
@@ -300,6 +324,17 @@ impl LedgerCore {
 
     pub(crate) fn outbox_len(&self) -> usize {
         self.outbox.messages.len()
+    }
+
+    pub(crate) fn backlog(&self) -> Backlog {
+        let Outbox { messages, waiting, .. } = &self.outbox;
+        Backlog {
+            waiting: waiting.len(),
+            set_aside: messages.len() - waiting.len(),
+            waiting_since: waiting.first().map(|(since, _)| *since),
+            first_reminder: self.reminders.first_due(),
+            late_reminders: self.late_reminders,
+        }
     }
 
     /// Whether a message has no outcome of its first attempt, or a drain waits for its retry.
@@ -382,6 +417,10 @@ impl LedgerCore {
             self.outbox.delayed -= usize::from(message.is_delayed);
             changes.push(Change::delete(rows::numbered(OUTBOX, &message.reminder, number)));
             changes.extend(message.failures.map(|_| Change::delete(failures::key_of(number))));
+            self.outbox.waiting.remove(&(message.since, number));
+            if self.outbox.last_ticks.get(&message.reminder) == Some(&number) {
+                self.outbox.last_ticks.remove(&message.reminder);
+            }
             self.outbox.ticks.remove(&(message.reminder, number));
         }
         released.into_iter().filter_map(|number| self.outgoing(number)).collect()
@@ -424,6 +463,7 @@ impl LedgerCore {
                 failures.count = failures.count.saturating_add(1);
                 let pause = failures.policy.pause_after(failures.count);
                 failures.is_set_aside = pause.is_none();
+                self.outbox.update_waiting(number);
                 pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX))
             }
         };
@@ -442,32 +482,12 @@ impl LedgerCore {
         message: Bytes,
         changes: &mut Vec<Change>,
     ) {
-        let value = [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), &message].concat();
-        changes.push(Change::Put([REMINDER, &name].concat(), value));
-        self.insert_reminder(name, Reminder { due, period_ms, message, last_tick: 0 });
+        self.outbox.last_ticks.remove(&name);
+        self.reminders.set(name, Reminder { due, period_ms, message }, changes);
     }
 
-    /// The due time and the period of a reminder.
-    pub(crate) fn schedule_of(&self, name: &[u8]) -> Option<(UnixMs, u64)> {
-        self.reminders.get(name).map(|reminder| (reminder.due, reminder.period_ms))
-    }
-
-    fn insert_reminder(&mut self, name: Bytes, reminder: Reminder) {
-        self.remove_reminder(&name);
-        self.due.insert((reminder.due, name.clone()));
-        self.reminders.insert(name, reminder);
-    }
-
-    fn remove_reminder(&mut self, name: &[u8]) -> Option<Reminder> {
-        let (name, reminder) = self.reminders.remove_entry(name)?;
-        self.due.remove(&(reminder.due, name));
-        Some(reminder)
-    }
-
-    pub(crate) fn cancel_reminder(&mut self, name: &[u8], changes: &mut Vec<Change>) {
-        if self.remove_reminder(name).is_some() {
-            changes.push(Change::delete([REMINDER, name].concat()));
-        }
+    pub(crate) fn cancel_reminder(&mut self, name: Bytes, changes: &mut Vec<Change>) {
+        self.reminders.delete(name, changes);
     }
 
     /// The ticks of a reminder that have not begun to run never do so.
@@ -492,14 +512,14 @@ impl LedgerCore {
 
     // --- time ------------------------------------------------------------------------------------------------------
 
-    /// The time of the next [`LedgerCore::on_time`].
+    /// The time of the next [`LedgerCore::on_time`] or [`Reminders::begin_page`].
     pub(crate) fn next_due(&self, now: UnixMs) -> UnixMs {
         let earliest = if self.has_backlog() { now + BACKLOG_MS } else { 0 };
-        let reminder = self.due.first().map(|(due, _)| earliest.max(*due));
+        let reminder = self.reminders.first_due().map(|due| earliest.max(due));
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
         let has_callers = self.senders.last_key_value().is_some_and(|(id, _)| *id >= PARTITIONS.into());
         let expiry = if has_callers { self.next_expiry } else { UnixMs::MAX };
-        reminder.into_iter().chain(retry).fold(expiry, u64::min)
+        reminder.into_iter().chain(retry).chain(self.reminders.next_sweep()).fold(expiry, u64::min)
     }
 
     fn has_backlog(&self) -> bool {
@@ -509,26 +529,24 @@ impl LedgerCore {
     /// Moves due reminders into the outbox, and deletes the receipts of silent callers. Returns the messages to send again.
     pub(crate) fn on_time(&mut self, now: UnixMs, changes: &mut Vec<Change>) -> Vec<Outgoing> {
         for _ in 0..FIRED_MAX {
-            let first = self.due.first().filter(|(due, _)| *due <= now && !self.has_backlog());
-            let Some(name) = first.map(|(_, name)| name.clone()) else { break };
-            let Some(Reminder { due, period_ms, message, mut last_tick }) = self.remove_reminder(&name) else { break };
-            // A tick is skipped while the last one is not delivered.
-            if self.outbox.messages.get(&last_tick).is_none_or(Message::is_set_aside) {
-                last_tick = self.outbox.next;
-                self.outbox.post(self.message(self.partition, name.clone(), message.clone()), changes);
-            }
-            let Some(missed) = (now - due).checked_div(period_ms) else {
-                changes.push(Change::delete([REMINDER, &name].concat()));
-                continue;
+            let Some((name, reminder)) = self.reminders.first_if_due(now).filter(|_| !self.has_backlog()) else {
+                break;
             };
-            self.remind(
-                name.clone(),
-                due.saturating_add((missed + 1).saturating_mul(period_ms)),
-                period_ms,
-                message,
-                changes,
-            );
-            self.reminders.entry(name).and_modify(|reminder| reminder.last_tick = last_tick);
+            let (name, message, &Reminder { due, period_ms, .. }) = (name.clone(), reminder.message.clone(), reminder);
+            self.late_reminders += u64::from(now - due > LATE_MS);
+            let last_tick = self.outbox.last_ticks.get(&name).and_then(|number| self.outbox.messages.get(number));
+            // A tick is skipped while the last one is not delivered.
+            if last_tick.is_none_or(Message::is_set_aside) {
+                self.outbox.last_ticks.extend((period_ms > 0).then(|| (name.clone(), self.outbox.next)));
+                self.outbox.post(self.message(self.partition, name.clone(), message.clone(), now), changes);
+            }
+            match (now - due).checked_div(period_ms) {
+                Some(missed) => {
+                    let due = due.saturating_add((missed + 1).saturating_mul(period_ms));
+                    self.reminders.set(name, Reminder { due, period_ms, message }, changes);
+                }
+                None => self.reminders.delete(name, changes),
+            }
         }
         if now >= self.next_expiry {
             self.next_expiry = now + SESSION_MS;
@@ -563,7 +581,17 @@ impl Outbox {
             false => _ = self.ticks.insert((message.reminder.clone(), number)),
         }
         self.by_partition.insert((message.partition, number));
+        self.waiting.insert((message.since, number));
         self.messages.insert(number, message);
+    }
+
+    /// Must follow each change of whether a message is set aside.
+    fn update_waiting(&mut self, number: u64) {
+        let Some(message) = self.messages.get(&number) else { return };
+        match message.is_set_aside() {
+            true => self.waiting.remove(&(message.since, number)),
+            false => self.waiting.insert((message.since, number)),
+        };
     }
 
     fn set_delayed(&mut self, number: u64, is_delayed: bool) {

@@ -43,6 +43,7 @@ impl LedgerCore {
             (failures.count, failures.is_set_aside) = (record.count, record.is_set_aside);
             self.outbox.order.remove(message.receiver, number);
             self.outbox.set_delayed(number, record.is_set_aside);
+            self.outbox.update_waiting(number);
         }
         Some(())
     }
@@ -76,6 +77,7 @@ impl LedgerCore {
         if retries {
             (message.failures, message.attempts) = (None, 0);
             changes.push(Change::delete(key_of(number)));
+            self.outbox.update_waiting(number);
             self.outbox.retries.insert((0, number));
         } else {
             self.on_delivered(number, changes);

@@ -125,6 +125,7 @@ impl World {
                 self.nodes[at].core.post(
                     to.into(),
                     [&[to, at as u8, random.u8(..5)][..], &step.to_be_bytes()].concat().into(),
+                    self.now,
                     &mut changes,
                 );
                 self.append(at, changes, None, None);
@@ -231,9 +232,51 @@ fn a_repeating_reminder_skips_missed_ticks_and_keeps_its_phase() {
 }
 
 #[test]
+fn a_far_reminder_skips_a_tick_while_the_last_one_waits() {
+    const DAY_MS: u64 = 86_400_000;
+    let (mut core, mut disk, mut changes) = (loaded(0, 1, &Rows::new()), Rows::new(), Vec::new());
+    core.remind("a".into(), DAY_MS, DAY_MS, "tick".into(), &mut changes);
+    for day in 1..4 {
+        apply(&mut disk, std::mem::take(&mut changes));
+        core.reminders.on_queued(day);
+        core.reminders.on_stored(day, (day - 1) * DAY_MS);
+        assert_eq!(core.backlog().first_reminder, None);
+        let (read, keys) = core.reminders.begin_page(day * DAY_MS).unwrap();
+        disk.range(keys).for_each(|(key, value)| core.reminders.load(key, value, day * DAY_MS).unwrap());
+        core.reminders.end_page(None, day * DAY_MS);
+        core.reminders.end_read(read, day * DAY_MS);
+        core.on_time(day * DAY_MS, &mut changes);
+        assert_eq!((core.outbox_len(), core.backlog().first_reminder), (1, Some((day + 1) * DAY_MS)));
+    }
+}
+
+#[test]
+fn the_backlog_follows_failures_retries_and_late_reminders() {
+    let (mut core, mut changes) = (loaded(0, 1, &Rows::new()), Vec::new());
+    let figures = |core: &LedgerCore| (core.backlog().waiting, core.backlog().set_aside, core.backlog().waiting_since);
+    [10, 20].into_iter().for_each(|now| core.post(1, "a".into(), now, &mut changes));
+    let first = core.release(core.outbox_end())[0].receipt.number;
+    assert_eq!(figures(&core), (2, 0, Some(10)));
+    core.on_own_failure(first, crate::entity::policy::CallPolicy::default().max_attempts(1), "no", 30, &mut changes);
+    assert_eq!(figures(&core), (1, 1, Some(20)));
+    let mut disk = Rows::new();
+    apply(&mut disk, std::mem::take(&mut changes));
+    assert_eq!(figures(&loaded(0, 2, &disk)), (1, 1, Some(0)));
+    core.resolve(first, true, &mut changes);
+    assert_eq!(figures(&core), (2, 0, Some(10)));
+    [first, first + 1].into_iter().for_each(|number| drop(core.on_delivered(number, &mut changes)));
+    assert_eq!(core.backlog(), Backlog::default());
+    [("late", 50), ("timely", 60)]
+        .into_iter()
+        .for_each(|(name, due)| core.remind(name.into(), due, 0, "a".into(), &mut changes));
+    core.on_time(60 + LATE_MS, &mut changes);
+    assert_eq!(core.backlog().late_reminders, 1);
+}
+
+#[test]
 fn a_failing_message_is_retried_a_bounded_number_of_times() {
     let mut core = loaded(0, 1, &Rows::new());
-    core.post(1, "poison".into(), &mut Vec::new());
+    core.post(1, "poison".into(), 0, &mut Vec::new());
     let (number, mut now, mut attempts) = (core.release(core.outbox_end())[0].receipt.number, 0, 1);
     while core.on_failed(number, Failure::OfMessage, now).0 {
         now += RETRY_MS.1;
@@ -246,10 +289,10 @@ fn a_failing_message_is_retried_a_bounded_number_of_times() {
 fn messages_wait_in_order_for_an_unavailable_entity() {
     let mut core = loaded(0, 1, &Rows::new());
     let texts = |sent: &[Outgoing]| sent.iter().map(|outgoing| outgoing.message.clone()).collect::<Vec<_>>();
-    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
     let first = core.release(core.outbox_end());
     first.iter().rev().for_each(|sent| assert!(core.on_failed(sent.receipt.number, Failure::Unavailable, 0).0));
-    ["a3", "b1"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    ["a3", "b1"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
     assert_eq!(texts(&core.release(core.outbox_end())), ["b1"]);
     assert_eq!(texts(&core.on_time(RETRY_MS.1, &mut Vec::new())), ["a1"]);
     assert_eq!(texts(&core.on_delivered(first[0].receipt.number, &mut Vec::new())), ["a2", "a3"]);
@@ -258,7 +301,7 @@ fn messages_wait_in_order_for_an_unavailable_entity() {
 #[test]
 fn a_message_overtakes_only_one_that_has_failed_by_itself() {
     let [mut sender, mut receiver] = [0, 1].map(|partition| loaded(partition, 1, &Rows::new()));
-    ["a1", "a2", "b1", "b2"].into_iter().for_each(|message| sender.post(1, message.into(), &mut Vec::new()));
+    ["a1", "a2", "b1", "b2"].into_iter().for_each(|message| sender.post(1, message.into(), 0, &mut Vec::new()));
     let sent: Vec<_> = sender.release(sender.outbox_end()).into_iter().map(|outgoing| outgoing.receipt).collect();
     // The method of `a1` is interrupted. In its second attempt, it panics.
     assert_eq!(receiver.begin(&sent[0], 0), Seen::Never);
@@ -276,7 +319,7 @@ fn a_message_overtakes_only_one_that_has_failed_by_itself() {
 #[test]
 fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
     let (mut core, mut now) = (loaded(0, 1, &Rows::new()), 0);
-    ["a1\0", "a2\0", "a3\0"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    ["a1\0", "a2\0", "a3\0"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
     let numbers = |sent: Vec<Outgoing>| sent.iter().map(|sent| sent.receipt.number).collect::<Vec<_>>();
     let all = numbers(core.release(core.outbox_end()));
     for expected in [&all[..], &all[..], &all[1..]] {
@@ -290,7 +333,7 @@ fn an_interrupted_reader_is_sent_early_and_with_its_followers() {
 #[test]
 fn a_drain_waits_for_a_bounded_number_of_retries() {
     let mut core = loaded(0, 1, &Rows::new());
-    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), &mut Vec::new()));
+    ["a1", "a2"].into_iter().for_each(|message| core.post(1, message.into(), 0, &mut Vec::new()));
     let (mut sent, mut now, mut attempts) = (core.release(core.outbox_end()), 0, 0);
     let first = sent[0].receipt.number;
     while !sent.is_empty() {

@@ -1,0 +1,96 @@
+//! The metrics of the ledgers in this process. `docs/reference/metrics.md` lists them.
+//!
+//! They change only with a ledger. A gauge for an age has its start, which a scrape converts. So it grows even in a stalled host.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use actinic_actors::state::metrics::{register, Sample, Series};
+use parking_lot::Mutex;
+
+use super::ledger::core::{Backlog, UnixMs};
+
+struct Metric(Arc<Mutex<Sample>>);
+
+impl Metric {
+    fn new(name: &str, help: &str, labels: &[(&str, &str)]) -> Self {
+        let (series, empty) = Series::of_runtime(name, help, labels, 0.0);
+        Self(register(&series, &empty))
+    }
+
+    fn add(&self, amount: f64) {
+        self.0.lock().value += amount;
+    }
+}
+
+/// The earliest of the times of all ledgers, or zero.
+struct Earliest(Metric, BTreeMap<UnixMs, usize>);
+
+impl Earliest {
+    fn replace(&mut self, old: Option<UnixMs>, new: Option<UnixMs>) {
+        let Self(metric, counts) = self;
+        new.into_iter().for_each(|new| *counts.entry(new).or_default() += 1);
+        if let Some((old, count @ 1..)) = old.and_then(|old| Some((old, counts.remove(&old)? - 1))) {
+            counts.insert(old, count);
+        }
+        metric.0.lock().value = counts.keys().next().map_or(0.0, |first| *first as f64);
+    }
+}
+
+struct Metrics {
+    waiting: Metric,
+    set_aside: Metric,
+    oldest_message: Earliest,
+    first_reminder: Earliest,
+    late_reminders: Metric,
+    storage_errors: Metric,
+}
+
+static METRICS: LazyLock<Mutex<Metrics>> = LazyLock::new(|| {
+    let messages = |state| Metric::new("messages", "Stored messages that have not taken effect.", &[("state", state)]);
+    let earliest = |name, help| Earliest(Metric::new(name, help, &[]), BTreeMap::new());
+    Mutex::new(Metrics {
+        waiting: messages("WAITING"),
+        set_aside: messages("SET_ASIDE"),
+        oldest_message: earliest("message_age_since_ms", "The age of the oldest waiting message."),
+        first_reminder: earliest("reminder_delay_since_ms", "How long the earliest reminder is overdue."),
+        late_reminders: Metric::new("reminders_late_total", "Reminders that have fired over a second late.", &[]),
+        storage_errors: Metric::new("storage_errors_total", "Failed requests to the storage of entities.", &[]),
+    })
+});
+
+pub(super) fn count_storage_error() {
+    METRICS.lock().storage_errors.add(1.0);
+}
+
+/// The part that one ledger adds to the metrics, until it is dropped.
+pub(super) struct Share(Backlog);
+
+impl Share {
+    pub(super) fn new(backlog: Backlog) -> Self {
+        LazyLock::force(&METRICS);
+        let mut share = Self(Backlog::default());
+        share.set(backlog);
+        share
+    }
+
+    pub(super) fn set(&mut self, new: Backlog) {
+        let old = std::mem::replace(&mut self.0, new);
+        if old != new {
+            let mut metrics = METRICS.lock();
+            metrics.waiting.add(new.waiting as f64 - old.waiting as f64);
+            metrics.set_aside.add(new.set_aside as f64 - old.set_aside as f64);
+            metrics.oldest_message.replace(old.waiting_since, new.waiting_since);
+            metrics.first_reminder.replace(old.first_reminder, new.first_reminder);
+            metrics.late_reminders.add(new.late_reminders.saturating_sub(old.late_reminders) as f64);
+        }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(Backlog::default());
+    }
+}

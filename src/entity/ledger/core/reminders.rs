@@ -1,0 +1,346 @@
+//! The reminders of a partition. Only the *near* ones are held in memory. The others are *far*, and only in the storage.
+//!
+//! A *sweep* reads the rows of all reminders, shortly before the first far one is due. So sweeps are at least an hour apart.
+//! The shell reads without the lock of the ledger, between a [`Read`]'s begin and end.
+//!
+//! Invariants:
+//! - A changed reminder is *unsettled* until its row is written, and each open read has begun after that. Rows that are read
+//!   meanwhile are ignored, and it stays in memory even if it is far.
+//! - No far reminder is due before `far_due`, except those that the running sweep has not reached.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use bytes::Bytes;
+
+use super::UnixMs;
+use crate::entity::rows::{Change, REMINDER};
+
+/// The time before the first far reminder at which a sweep begins.
+const LEAD_MS: u64 = 300_000;
+/// A reminder that is due within this time is near.
+const NEAR_MS: u64 = 3_600_000 + LEAD_MS;
+/// The pause of a sweep after a failed read.
+const RETRY_MS: u64 = 5_000;
+
+/// The due time and the period of a reminder. The period is zero if it fires once.
+pub(crate) type Schedule = (UnixMs, u64);
+
+pub(super) struct Reminder {
+    pub(super) due: UnixMs,
+    pub(super) period_ms: u64,
+    pub(super) message: Bytes,
+}
+
+/// The schedule and the message in the value of a reminder's row. `None` if it is damaged.
+pub(crate) fn split_row(value: &[u8]) -> Option<(Schedule, &[u8])> {
+    let (due, value) = value.split_first_chunk()?;
+    let (period, message) = value.split_first_chunk()?;
+    Some(((u64::from_be_bytes(*due), u64::from_be_bytes(*period)), message))
+}
+
+/// The inverse of [`split_row`].
+pub(crate) fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
+    [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), message].concat()
+}
+
+/// An open read of the storage, with the ticket that was written at its begin.
+#[must_use]
+pub(crate) struct Read(u64);
+
+struct Sweep {
+    /// The key at which it continues.
+    next: Vec<u8>,
+    not_before: UnixMs,
+}
+
+#[derive(Default)]
+pub(crate) struct Reminders {
+    /// By the address of the entity and the name.
+    held: BTreeMap<Bytes, Reminder>,
+    due: BTreeSet<(UnixMs, Bytes)>,
+    /// `None` if no reminder is far.
+    far_due: Option<UnixMs>,
+    sweep: Option<Sweep>,
+    /// Each with the last ticket before its change.
+    unsettled: BTreeMap<Bytes, u64>,
+    by_ticket: BTreeSet<(u64, Bytes)>,
+    /// The tickets of the last queued and of the last written change.
+    queued: u64,
+    stored: u64,
+    /// The number of open reads for each ticket.
+    reads: BTreeMap<u64, usize>,
+}
+
+impl Reminders {
+    /// Adds a stored row, unless memory has a later version. `None` if it is damaged.
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
+        let (name, ((due, period_ms), message)) = (key.strip_prefix(REMINDER)?, split_row(value)?);
+        if !self.is_in_memory(name) && !self.note_if_far(due, now) {
+            self.hold(
+                Bytes::copy_from_slice(name),
+                Reminder { due, period_ms, message: Bytes::copy_from_slice(message) },
+            );
+        }
+        Some(())
+    }
+
+    fn is_in_memory(&self, name: &[u8]) -> bool {
+        self.held.contains_key(name) || self.unsettled.contains_key(name)
+    }
+
+    fn note_if_far(&mut self, due: UnixMs, now: UnixMs) -> bool {
+        let is_far = due > now.saturating_add(NEAR_MS);
+        if is_far {
+            self.far_due = Some(self.far_due.map_or(due, |first| first.min(due)));
+        }
+        is_far
+    }
+
+    fn hold(&mut self, name: Bytes, reminder: Reminder) {
+        self.release(&name);
+        self.due.insert((reminder.due, name.clone()));
+        self.held.insert(name, reminder);
+    }
+
+    fn release(&mut self, name: &[u8]) {
+        if let Some((name, reminder)) = self.held.remove_entry(name) {
+            self.due.remove(&(reminder.due, name));
+        }
+    }
+
+    /// Whether only the storage can tell if this reminder exists.
+    pub(crate) fn needs_read(&self, name: &[u8]) -> bool {
+        (self.far_due.is_some() || self.sweep.is_some()) && !self.is_in_memory(name)
+    }
+
+    /// The schedule of a reminder. `earlier` is its schedule at any time since the begin of an open read.
+    pub(crate) fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
+        match self.is_in_memory(name) {
+            true => self.held.get(name).map(|reminder| (reminder.due, reminder.period_ms)),
+            false => earlier,
+        }
+    }
+
+    pub(super) fn set(&mut self, name: Bytes, reminder: Reminder, changes: &mut Vec<Change>) {
+        let value = join_row((reminder.due, reminder.period_ms), &reminder.message);
+        changes.push(Change::Put([REMINDER, &name].concat(), value));
+        self.unsettle(name.clone());
+        self.hold(name, reminder);
+    }
+
+    pub(super) fn delete(&mut self, name: Bytes, changes: &mut Vec<Change>) {
+        if self.held.contains_key(&name) || self.needs_read(&name) {
+            changes.push(Change::delete([REMINDER, &name].concat()));
+            self.release(&name);
+            self.unsettle(name);
+        }
+    }
+
+    fn unsettle(&mut self, name: Bytes) {
+        if let Some(former) = self.unsettled.insert(name.clone(), self.queued) {
+            self.by_ticket.remove(&(former, name.clone()));
+        }
+        self.by_ticket.insert((self.queued, name));
+    }
+
+    /// The changes so far are queued with this ticket. Tickets grow.
+    pub(crate) fn on_queued(&mut self, ticket: u64) {
+        self.queued = ticket;
+    }
+
+    /// The changes up to a ticket of [`Reminders::on_queued`] are written. Far reminders among them leave the memory.
+    pub(crate) fn on_stored(&mut self, ticket: u64, now: UnixMs) {
+        self.stored = self.stored.max(ticket);
+        let settled = self.reads.keys().next().copied().unwrap_or(self.stored);
+        while self.by_ticket.first().is_some_and(|(before, _)| *before < settled) {
+            let Some((_, name)) = self.by_ticket.pop_first() else { break };
+            self.unsettled.remove(&name);
+            if self.held.get(&name).map(|reminder| reminder.due).is_some_and(|due| self.note_if_far(due, now)) {
+                self.release(&name);
+            }
+        }
+    }
+
+    pub(crate) fn begin_read(&mut self) -> Read {
+        *self.reads.entry(self.stored).or_default() += 1;
+        Read(self.stored)
+    }
+
+    pub(crate) fn end_read(&mut self, Read(ticket): Read, now: UnixMs) {
+        self.reads.entry(ticket).and_modify(|open| *open -= 1);
+        self.reads.retain(|_, open| *open > 0);
+        self.on_stored(self.stored, now);
+    }
+
+    /// The earliest due time in memory.
+    pub(super) fn first_due(&self) -> Option<UnixMs> {
+        self.due.first().map(|(due, _)| *due)
+    }
+
+    /// The earliest reminder, if it is due.
+    pub(super) fn first_if_due(&self, now: UnixMs) -> Option<(&Bytes, &Reminder)> {
+        self.held.get_key_value(&self.due.first().filter(|(due, _)| *due <= now)?.1)
+    }
+
+    /// The time of the next [`Reminders::begin_page`].
+    pub(crate) fn next_sweep(&self) -> Option<UnixMs> {
+        self.sweep.as_ref().map(|sweep| sweep.not_before).or(self.far_due.map(|due| due.saturating_sub(LEAD_MS)))
+    }
+
+    /// If a sweep is due: the keys of which the shell must [load](Reminders::load) the first rows, before [`Reminders::end_page`].
+    pub(crate) fn begin_page(&mut self, now: UnixMs) -> Option<(Read, Range<Vec<u8>>)> {
+        self.next_sweep().filter(|at| *at <= now)?;
+        let sweep = self.sweep.get_or_insert_with(|| {
+            self.far_due = None;
+            Sweep { next: REMINDER.to_vec(), not_before: now }
+        });
+        // It stays so if the read fails.
+        sweep.not_before = now.saturating_add(RETRY_MS);
+        let keys = sweep.next.clone()..vec![REMINDER[0], REMINDER[1] + 1];
+        Some((self.begin_read(), keys))
+    }
+
+    /// The rows before the key `next` are loaded, or all of them.
+    pub(crate) fn end_page(&mut self, next: Option<Vec<u8>>, now: UnixMs) {
+        self.sweep = next.map(|next| Sweep { next, not_before: now });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+    /// A read with its first key, and with what it has found once it has reached the disk.
+    type Page = (Read, Vec<u8>, Option<Vec<(Vec<u8>, Vec<u8>)>>);
+
+    /// A core with a slow disk and slow reads, beside a model that holds each reminder.
+    #[derive(Default)]
+    struct World {
+        core: Reminders,
+        model: BTreeMap<Bytes, Schedule>,
+        disk: Rows,
+        unwritten: Vec<Change>,
+        ticket: u64,
+        page: Option<Page>,
+        lookups: Vec<(Read, Bytes, Option<Schedule>)>,
+        sweeps: Vec<UnixMs>,
+        now: UnixMs,
+    }
+
+    impl World {
+        fn change(&mut self, name: Bytes, due: Option<UnixMs>) {
+            match due {
+                Some(due) => {
+                    let reminder = Reminder { due, period_ms: 0, message: Bytes::new() };
+                    self.core.set(name.clone(), reminder, &mut self.unwritten);
+                    self.model.insert(name, (due, 0));
+                }
+                None => {
+                    self.model.remove(&name);
+                    self.core.delete(name, &mut self.unwritten);
+                }
+            }
+            self.ticket += 1;
+            self.core.on_queued(self.ticket);
+        }
+
+        fn write(&mut self) {
+            for change in self.unwritten.drain(..) {
+                match change {
+                    Change::Put(key, value) => drop(self.disk.insert(key, value)),
+                    Change::Delete(keys) => self.disk.retain(|key, _| !keys.contains(key)),
+                }
+            }
+            self.core.on_stored(self.ticket, self.now);
+        }
+
+        /// One of the three steps of a page with two rows.
+        fn sweep(&mut self, fails: bool) {
+            self.page = match self.page.take() {
+                None => {
+                    let is_new = self.core.sweep.is_none();
+                    let page = self.core.begin_page(self.now).map(|(read, keys)| (read, keys.start, None));
+                    self.sweeps.extend((is_new && page.is_some()).then_some(self.now));
+                    page
+                }
+                Some((read, start, None)) => {
+                    let rows =
+                        self.disk.range(start.clone()..).take(2).map(|(key, value)| (key.clone(), value.clone()));
+                    Some((read, start, Some(rows.collect())))
+                }
+                Some((read, _, Some(rows))) => {
+                    if !fails {
+                        rows.iter().for_each(|(key, value)| self.core.load(key, value, self.now).unwrap());
+                        self.core.end_page(rows.get(1).map(|(key, _)| [key, &[0][..]].concat()), self.now);
+                    }
+                    self.core.end_read(read, self.now);
+                    None
+                }
+            };
+        }
+
+        fn begin_lookup(&mut self, name: Bytes) {
+            let earlier = match self.core.needs_read(&name) {
+                true => self.disk.get(&[REMINDER, &name].concat()).map(|value| split_row(value).unwrap().0),
+                false => self.core.schedule_of(&name, None),
+            };
+            self.lookups.push((self.core.begin_read(), name, earlier));
+        }
+
+        fn end_lookup(&mut self, at: usize, seed: u64) {
+            let (read, name, earlier) = self.lookups.swap_remove(at);
+            assert_eq!(self.core.schedule_of(&name, earlier), self.model.get(&name).copied(), "seed {seed}");
+            self.core.end_read(read, self.now);
+        }
+
+        fn fire(&mut self, seed: u64) {
+            while let Some((name, due)) = self.core.first_if_due(self.now).map(|(name, it)| (name.clone(), it.due)) {
+                assert_eq!(self.model.get(&name), Some(&(due, 0)), "seed {seed}");
+                self.change(name, None);
+            }
+            let is_sweeping = self.core.sweep.is_some() || self.core.next_sweep().is_some_and(|at| at <= self.now);
+            assert!(is_sweeping || self.model.values().all(|(due, _)| *due > self.now), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn reads_that_race_with_changes_agree_with_a_model() {
+        for seed in 0..200 {
+            let (mut world, mut random) = (World::default(), fastrand::Rng::with_seed(seed));
+            for _ in 0..1_000 {
+                let name = Bytes::from(vec![random.u8(..8)]);
+                match random.u8(..20) {
+                    0..2 => world.change(name, Some(world.now + random.u64(..4 * HOUR_MS))),
+                    2 => world.change(name, None),
+                    3..5 => world.write(),
+                    5 => world.begin_lookup(name),
+                    6..8 if !world.lookups.is_empty() => world.end_lookup(random.usize(..world.lookups.len()), seed),
+                    8..10 => world.now += random.u64(..HOUR_MS / 3),
+                    10 => world.fire(seed),
+                    _ => world.sweep(random.u8(..8) == 0),
+                }
+            }
+            assert!(world.sweeps.len() > 1, "seed {seed}");
+            assert!(world.sweeps.windows(2).all(|pair| pair[1] - pair[0] >= HOUR_MS), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_far_reminder_leaves_the_memory_and_returns_in_time() {
+        let (mut world, due) = (World::default(), 365 * 24 * HOUR_MS);
+        (0..9).for_each(|name| world.change(vec![name].into(), Some(due + u64::from(name) * HOUR_MS)));
+        world.write();
+        assert_eq!((world.core.held.len(), world.core.unsettled.len()), (0, 0));
+        world.now = world.core.next_sweep().unwrap();
+        assert_eq!(world.now, due - LEAD_MS);
+        (0..15).for_each(|_| world.sweep(false));
+        assert_eq!((world.core.held.len(), world.core.first_due()), (2, Some(due)));
+        assert_eq!(world.core.next_sweep(), Some(due + 2 * HOUR_MS - LEAD_MS));
+    }
+}
