@@ -122,7 +122,10 @@ use self::{
 };
 pub use self::{
     identity::call_id,
-    store::{drop_message, retry_message, Store, StoredCall, StoredEntity, StoredMessage, StoredReminder},
+    store::{
+        drop_message, retry_message, ImportError, Imported, Store, StoredAddress, StoredCall, StoredEntity,
+        StoredMessage, StoredReminder,
+    },
 };
 use crate::{
     actor::method::Method,

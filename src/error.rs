@@ -78,6 +78,9 @@ pub enum Error {
     /// The storage of durable entities cannot be used.
     #[error(transparent)]
     Storage(#[from] crate::storage::StorageError),
+    /// The input of [`Store::import`](crate::entity::Store::import) is invalid.
+    #[error(transparent)]
+    Import(#[from] crate::entity::ImportError),
     /// A subscription to a topic has no next message.
     #[cfg(feature = "topics")]
     #[error(transparent)]

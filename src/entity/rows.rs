@@ -29,7 +29,6 @@ use crate::storage::{each_row, successor, Batch, Storage, StorageError, StorageU
 /// The version of the keys and values in every kind of store.
 const FORMAT: FormatVersion = FormatVersion(1);
 
-#[cfg(feature = "topics")]
 pub(crate) const LOG: &[u8] = &[0];
 pub(crate) const STATE: &[u8] = &[1];
 pub(crate) const RECEIPT: &[u8] = &[2, 1];
@@ -41,14 +40,14 @@ pub(crate) const ANSWER: &[u8] = &[5];
 pub(crate) const SCHEMA: &[u8] = &[6];
 pub(crate) const TRIAL: &[u8] = &[7];
 
-/// The value of [`FORMAT_MARK`] while the store is the target of a copy.
+/// The value of [`FORMAT_MARK`] while the store is the target of a copy or an import.
 pub(crate) const INCOMPLETE: &[u8] = b"incomplete";
 
 /// Refuses a store with rows of a newer format. It only reads.
 pub(crate) fn check_format(storage: &dyn Storage, url: &StorageUrl) -> Result<(), StorageError> {
     each_row(storage, 0, FORMAT_MARK.to_vec()..successor(FORMAT_MARK), |(_, mark)| {
         if mark == INCOMPLETE {
-            return Err(StorageError::new(url, "a copy to it was interrupted; run that again"));
+            return Err(StorageError::new(url, "a copy or an import to it was interrupted; run that again"));
         }
         FORMAT.check_mark(&mark).map_err(|error| StorageError::new(url, error))
     })
@@ -67,6 +66,26 @@ pub(crate) fn numbered(table: &[u8], owner: &[u8], number: u64) -> Vec<u8> {
 /// The keys of the rows of `owner` with these numbers.
 pub(crate) fn range(table: &[u8], owner: &[u8], numbers: Range<u64>) -> Range<Vec<u8>> {
     numbered(table, owner, numbers.start)..numbered(table, owner, numbers.end)
+}
+
+/// The keys that begin with `prefix`, which has a byte below 255.
+pub(crate) fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
+    let mut end = prefix[..prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1)].to_vec();
+    end.last_mut().into_iter().for_each(|last| *last += 1);
+    prefix.to_vec()..end
+}
+
+/// The version, the method and the arguments in the row of an event.
+pub(crate) fn split_event(event: &[u8]) -> Option<(u32, &[u8], &[u8])> {
+    let (version, rest) = event.split_first_chunk()?;
+    let (len, rest) = rest.split_first()?;
+    let (method, arguments) = rest.split_at_checked((*len).into())?;
+    Some((u32::from_be_bytes(*version), method, arguments))
+}
+
+/// A key without the number at its end.
+pub(crate) fn owner_of(key: &[u8]) -> &[u8] {
+    key.split_last_chunk::<8>().map_or(key, |(owner, _)| owner)
 }
 
 /// The number at the end of a key.

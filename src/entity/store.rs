@@ -1,19 +1,32 @@
-//! `Store`: shows the stored states, messages and reminders of a namespace.
+//! `Store`: shows and changes the stored states, messages and reminders of a namespace.
+//!
+//! Invariant: it writes only while it holds the namespace as an embedded runtime does, and with epochs of its own.
 
 mod copy;
+mod export;
+mod import;
+mod json;
+mod lines;
 mod records;
+mod repair;
+mod values;
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use actinic_actors::error::TaskError;
+use actinic_actors::{error::TaskError, runtime::engine::Engine};
 use serde::Serialize;
+use serde_json::Value;
 
 pub(super) use self::records::json;
-pub use self::records::{StoredCall, StoredEntity, StoredMessage, StoredReminder};
+pub use self::{
+    import::{ImportError, Imported},
+    records::{StoredCall, StoredEntity, StoredMessage, StoredReminder},
+};
 use super::{
     address::Address,
     class::EntityClass,
-    rows::{self, FAILURES, OUTBOX, PARTITIONS, REMINDER, STATE},
+    ledger::core::FailureRecord,
+    rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
     system,
     wire::{from_stored, to_stored_key, Action, Message},
 };
@@ -25,24 +38,54 @@ use crate::{
 };
 
 const PAGE_LEN: usize = 256;
+/// The tables with keys that continue with the address of an entity.
+const TABLES_OF_ENTITIES: [&[u8]; 3] = [STATE, REMINDER, LOG];
 
-/// Reads the storage of entities, also while a service runs. Its methods block.
+/// Reads the storage of entities, also while a service runs. Only that of a [stopped](Store::open_stopped) one can be changed.
+/// Its methods block.
 ///
 /// A list has no order, and is read page by page. So it can miss what changes meanwhile.
 pub struct Store {
-    pub(super) storage: Arc<dyn Storage>,
+    storage: Arc<dyn Storage>,
+    /// Its URL, if it keeps runtimes out of the namespace.
+    stopped: Option<StorageUrl>,
 }
 
-/// The keys that begin with `prefix`, the last byte of which is not 255.
-fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
-    let mut end = prefix.to_vec();
-    end.last_mut().into_iter().for_each(|last| *last += 1);
-    prefix.to_vec()..end
+/// The class and the key of an entity, as they are stored.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoredAddress(Address);
+
+impl StoredAddress {
+    /// `class` is the `entity_name`.
+    ///
+    /// # Errors
+    /// If the key cannot be encoded.
+    pub fn new(class: &str, key: &impl Serialize) -> Result<Self> {
+        Ok(Self(Address::new(class, |bytes| to_stored_key(key, bytes))?))
+    }
+
+    fn partitions(&self) -> Range<u16> {
+        self.0.partition()..self.0.partition() + 1
+    }
+
+    fn keys_in(&self, table: &[u8]) -> Range<Vec<u8>> {
+        starting_with(&[table, self.0.as_bytes()].concat())
+    }
 }
 
-/// The start of the keys of a class's states.
-fn states_of(class: &str) -> Vec<u8> {
-    [STATE, &[u8::try_from(class.len()).unwrap_or(u8::MAX)], class.as_bytes()].concat()
+impl std::fmt::Debug for StoredAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
+fn all_keys() -> Range<Vec<u8>> {
+    vec![0]..vec![u8::MAX]
+}
+
+/// The start of the keys of a class in a table.
+fn of_class(table: &[u8], class: &str) -> Vec<u8> {
+    [table, &[u8::try_from(class.len()).unwrap_or(u8::MAX)], class.as_bytes()].concat()
 }
 
 fn damaged(partition: u16, key: &[u8]) -> crate::Error {
@@ -55,7 +98,21 @@ impl Store {
     /// # Errors
     /// If it cannot be opened.
     pub fn of(rt: &Runtime) -> Result<Self> {
-        Ok(Self { storage: Services::of(&rt.node).entities.url(&rt.node).open(&rt.node, Role::Reader)?.into() })
+        Self::of_node(&rt.node)
+    }
+
+    fn of_node(node: &Arc<Engine>) -> Result<Self> {
+        Ok(Self::reading(Services::of(node).entities.url(node).open(node, Role::Reader)?.into()))
+    }
+
+    /// As [`Store::of`]. `None` if a program without durable classes has not created a storage.
+    pub(crate) fn if_used(node: &Arc<Engine>) -> Result<Option<Self>> {
+        let is_needed = super::class::of_program().any(|class| class.is_durable());
+        Self::of_node(node).map(Some).or_else(|error| if is_needed { Err(error) } else { Ok(None) })
+    }
+
+    pub(super) fn reading(storage: Arc<dyn Storage>) -> Self {
+        Self { storage, stopped: None }
     }
 
     /// A namespace of the [storage](crate::storage) with this URL. It needs no runtime.
@@ -66,11 +123,28 @@ impl Store {
         Self::open_as(url, namespace, Role::Reader)
     }
 
+    /// As [`Store::open`], for changes. No runtime can use the namespace until the result is dropped.
+    ///
+    /// A [`Storage`] of the program must refuse [`Role::Embedded`] while a runtime has it open.
+    ///
+    /// # Errors
+    /// As [`Store::open`], and if a runtime or a host of a cluster uses the namespace.
+    pub fn open_stopped(url: &str, namespace: &str) -> Result<Self> {
+        // Only a reader does not create a missing storage.
+        Self::open(url, namespace)?;
+        Self::open_as(url, namespace, Role::Embedded)
+    }
+
+    fn stopped_url(&self) -> Result<&StorageUrl> {
+        let hint = "this needs a stopped service; open its storage with `Store::open_stopped`";
+        self.stopped.as_ref().ok_or_else(|| crate::Error::Unsupported(hint.to_owned()))
+    }
+
     fn open_as(url: &str, namespace: &str, role: Role) -> Result<Self> {
         let url = StorageUrl::from(url.to_owned());
         let storage = url.open_namespace(None, namespace, role)?;
         rows::check_format(&*storage, &url)?;
-        Ok(Self { storage: storage.into() })
+        Ok(Self { storage: storage.into(), stopped: (role == Role::Embedded).then_some(url) })
     }
 
     /// It ends after an error.
@@ -96,7 +170,7 @@ impl Store {
 
     /// The keys of the entities of a class that have a stored state.
     pub fn keys<A: EntityClass>(&self) -> impl Iterator<Item = Result<A::Key>> + '_ {
-        let rows = self.rows(0..PARTITIONS, starting_with(&states_of(A::entity_type().name)));
+        let rows = self.rows(0..PARTITIONS, starting_with(&of_class(STATE, A::entity_type().name)));
         rows.filter(|row| !is_event(row)).map(|row| {
             let (partition, (key, _)) = row?;
             let (address, _) = Address::split(&key[STATE.len()..]).ok_or_else(|| damaged(partition, &key))?;
@@ -106,7 +180,7 @@ impl Store {
 
     /// The entities of the class with this `entity_name`, or of all classes.
     pub fn entities(&self, class: Option<&str>) -> impl Iterator<Item = Result<StoredEntity>> + '_ {
-        self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), states_of)))
+        self.entities_in(0..PARTITIONS, starting_with(&class.map_or(STATE.to_vec(), |class| of_class(STATE, class))))
     }
 
     /// One entity, if it has a stored state.
@@ -114,9 +188,48 @@ impl Store {
     /// # Errors
     /// If the key cannot be encoded, or the storage cannot be read.
     pub fn entity(&self, class: &str, key: &impl Serialize) -> Result<Option<StoredEntity>> {
-        let address = Address::new(class, |bytes| to_stored_key(key, bytes))?;
-        let (partition, keys) = (address.partition(), rows::range(STATE, address.as_bytes(), 0..u64::MAX));
-        self.entities_in(partition..partition + 1, keys).next().transpose()
+        self.entity_at(&StoredAddress::new(class, key)?)
+    }
+
+    /// As [`Store::entity`].
+    ///
+    /// # Errors
+    /// If the storage cannot be read.
+    pub fn entity_at(&self, entity: &StoredAddress) -> Result<Option<StoredEntity>> {
+        self.entities_in(entity.partitions(), entity.keys_in(STATE)).next().transpose()
+    }
+
+    /// The entity with a state or a reminder that has a typed key: a text, or else JSON as in a list or an export.
+    ///
+    /// # Errors
+    /// If the storage cannot be read.
+    pub fn find(&self, class: &str, key: &str) -> Result<Option<StoredAddress>> {
+        let listed = serde_json::from_str::<Value>(key).ok();
+        let exported =
+            listed.as_ref().and_then(|_| values::to_stored(&json::Parser::new(key).ok()?.value(0).ok()?).ok());
+        let exported = exported.and_then(|key| address_of(class, &key).ok()).map(StoredAddress);
+        for entity in StoredAddress::new(class, &key).into_iter().chain(exported) {
+            if self.has_rows(&entity)? {
+                return Ok(Some(entity));
+            }
+        }
+        // The stored bytes of such a key depend on its Rust type.
+        let Some(listed) = listed.filter(|key| key.is_array() || key.is_object()) else { return Ok(None) };
+        for table in TABLES_OF_ENTITIES {
+            for row in self.rows(0..PARTITIONS, starting_with(&of_class(table, class))) {
+                let found = Address::split(&row?.1 .0[table.len()..]).map(|(address, _)| address);
+                if let Some(address) = found.filter(|address| records::json(address.key()).as_ref() == Some(&listed)) {
+                    return Ok(Some(StoredAddress(address)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn has_rows(&self, entity: &StoredAddress) -> Result<bool> {
+        let mut all =
+            TABLES_OF_ENTITIES.into_iter().flat_map(|table| self.rows(entity.partitions(), entity.keys_in(table)));
+        Ok(all.next().transpose()?.is_some())
     }
 
     fn entities_in(
@@ -136,16 +249,38 @@ impl Store {
 
     /// The messages that have not taken effect, with their failures.
     pub fn messages(&self) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
-        self.rows(0..PARTITIONS, starting_with(OUTBOX)).map(|row| {
-            let (partition, (key, value)) = row?;
+        self.messages_if(|_| true)
+    }
+
+    /// As [`Store::messages`], for a reader that stops early.
+    pub(crate) fn messages_failed_first(&self) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
+        self.messages_if(|has_failed| has_failed).chain(self.messages_if(|has_failed| !has_failed))
+    }
+
+    fn messages_if(&self, is_wanted: fn(bool) -> bool) -> impl Iterator<Item = Result<StoredMessage>> + '_ {
+        // Those of the partition of the last row.
+        let mut failures = (None, BTreeMap::new());
+        let mut message = move |(partition, (key, value)): (u16, Row)| {
+            if failures.0 != Some(partition) {
+                failures = (Some(partition), self.failures(partition)?);
+            }
             let number = rows::number_of(&key).ok_or_else(|| damaged(partition, &key))?;
-            let failures = self
-                .rows(partition..partition + 1, rows::range(FAILURES, &[], number..number + 1))
-                .next()
-                .transpose()?;
-            let failures = failures.map(|(_, (_, record))| from_stored(&record)).transpose()?.unwrap_or_default();
-            StoredMessage::of(format!("{partition}-{number}"), &value, failures).ok_or_else(|| damaged(partition, &key))
+            let own = failures.1.remove(&number);
+            let read = is_wanted(own.is_some())
+                .then(|| StoredMessage::of(format!("{partition}-{number}"), &value, own.unwrap_or_default()));
+            read.map(|read| read.ok_or_else(|| damaged(partition, &key))).transpose()
+        };
+        self.rows(0..PARTITIONS, starting_with(OUTBOX)).filter_map(move |row| row.and_then(&mut message).transpose())
+    }
+
+    /// By the numbers of their messages.
+    fn failures(&self, partition: u16) -> Result<BTreeMap<u64, FailureRecord>> {
+        let rows = self.rows(partition..partition + 1, starting_with(FAILURES));
+        rows.map(|row| {
+            let (_, (key, record)) = row?;
+            Ok((rows::number_of(&key).ok_or_else(|| damaged(partition, &key))?, from_stored(&record)?))
         })
+        .collect()
     }
 
     /// The reminders that have not fired, or repeat.
@@ -171,13 +306,27 @@ pub fn drop_message(id: &str) -> ObjectRef<bool> {
     resolve(id, false).unwrap_or_else(ObjectRef::failed)
 }
 
+/// `key` is encoded.
+fn address_of(class: &str, key: &[u8]) -> Result<Address, TaskError> {
+    Address::new(class, |bytes| {
+        bytes.extend(key);
+        Ok(())
+    })
+}
+
+/// The partition and the number of a message.
+fn parse_id(id: &str) -> Option<(u16, u64)> {
+    let (partition, number) = id.split_once('-')?;
+    Some((partition.parse().ok().filter(|partition| *partition < PARTITIONS)?, number.parse().ok()?))
+}
+
+fn invalid_id() -> TaskError {
+    crate::TaskErrorKind::codec("the id of a message", "it has a form such as 17-1099511627776".to_owned())
+}
+
 fn resolve(id: &str, retries: bool) -> Result<ObjectRef<bool>, TaskError> {
-    let parsed = id
-        .split_once('-')
-        .and_then(|(partition, number)| Some((Address::within(partition.parse().ok()?)?, number.parse().ok()?)));
-    let invalid =
-        || crate::TaskErrorKind::codec("the id of a message", "it has a form such as 17-1099511627776".to_owned());
-    let (to, number) = parsed.ok_or_else(invalid)?;
+    let parsed = parse_id(id).and_then(|(partition, number)| Some((Address::within(partition)?, number)));
+    let (to, number) = parsed.ok_or_else(invalid_id)?;
     let request = Message { to, action: Action::Resolve { number, retries } };
     Ok(system::request_with(request, "a message", |found| {
         found.first().is_some_and(|found| found.decode() == Ok(true))

@@ -21,6 +21,7 @@ mod drains;
 mod durable;
 mod ends;
 mod entities;
+mod exports;
 mod faults;
 mod held_resources;
 mod hook_order;

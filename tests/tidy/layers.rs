@@ -22,12 +22,13 @@ const ENGINE: [&[&str]; 13] = [
 ];
 
 /// The same for `src`.
-const API: [&[&str]; 14] = [
+const API: [&[&str]; 15] = [
     &["bin", "web", "collective", "metrics", "service", "simulation"],
     &["builder"],
     &["dashboard"],
     &["cluster", "topic", "workflow"],
-    &["state", "entity", "message"],
+    &["state"],
+    &["entity", "message"],
     &["storage"],
     &["util", "options"],
     &["actor", "stream"],
@@ -53,7 +54,7 @@ const API_EXCEPTIONS: &[(&str, &[&str])] = &[
     ("src/runtime.rs", &["builder", "dashboard"]),
     ("src/runtime/services.rs", &["entity", "message"]),
     // `Error` has a variant for each of their errors.
-    ("src/error.rs", &["cluster", "collective", "message", "state", "storage", "topic", "util"]),
+    ("src/error.rs", &["cluster", "collective", "entity", "message", "state", "storage", "topic", "util"]),
     // Wrappers of a body, and errors that contain a `TaskError`.
     ("src/task/task_cell.rs", &["chaos", "telemetry", "topic", "util"]),
     ("src/task/trace.rs", &["telemetry"]),

@@ -1,13 +1,16 @@
 //! `actinic store`.
 
-use std::io::{BufWriter, Write as _};
+use std::{
+    fs::File,
+    io::{stdin, stdout, BufWriter, Write as _},
+    path::PathBuf,
+};
 
-use actinic::entity::Store;
+use actinic::entity::{Store, StoredAddress};
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use serde_json::Value;
 
-use crate::{status::plain, Outcome};
+use crate::{status::plain, Fallible, Outcome};
 
 #[derive(Args)]
 pub(crate) struct StoreCommand {
@@ -39,6 +42,35 @@ enum What {
     Messages,
     /// Prints the reminders.
     Reminders,
+    /// Prints a class, an entity, or the whole namespace of a stopped service, in the exact form that `import` reads.
+    Export {
+        class: Option<String>,
+        /// A text, or JSON such as 7 or ["north",7].
+        #[arg(allow_negative_numbers = true)]
+        key: Option<String>,
+    },
+    /// Writes an export into the storage of a stopped service. An invalid file changes nothing.
+    Import {
+        /// The file, or - for the standard input.
+        file: PathBuf,
+    },
+    /// Deletes the state and the reminders of an entity of a stopped service.
+    Delete {
+        class: String,
+        /// A text, or JSON such as 7 or ["north",7].
+        #[arg(allow_negative_numbers = true)]
+        key: String,
+    },
+    /// Gives a message that a stopped service has set aside all its attempts again.
+    Retry {
+        /// Its id in `actinic store messages`.
+        id: String,
+    },
+    /// Deletes a message that a stopped service has set aside.
+    Drop {
+        /// Its id in `actinic store messages`.
+        id: String,
+    },
     /// Copies the namespace of a stopped service to an empty storage.
     Copy {
         /// The URL of that storage.
@@ -47,7 +79,7 @@ enum What {
 }
 
 fn print_lines(records: impl Iterator<Item = actinic::Result<impl Serialize>>) -> Outcome {
-    let mut output = BufWriter::new(std::io::stdout().lock());
+    let mut output = BufWriter::new(stdout().lock());
     for record in records {
         for letter in serde_json::to_string(&record?)?.chars() {
             // JSON leaves some characters as they are that steer a terminal.
@@ -61,28 +93,61 @@ fn print_lines(records: impl Iterator<Item = actinic::Result<impl Serialize>>) -
     Ok(output.flush()?)
 }
 
-fn get(store: &Store, class: &str, key: &str) -> Outcome {
-    let found = match (store.entity(class, &key)?, serde_json::from_str::<Value>(key)) {
-        // The stored bytes of such a key depend on its Rust type.
-        (None, Ok(key)) if key.is_array() || key.is_object() => store
-            .entities(Some(class))
-            .find(|entity| !entity.as_ref().is_ok_and(|entity| entity.key != key))
-            .transpose()?,
-        (None, Ok(key)) => store.entity(class, &key)?,
-        (found, _) => found,
+const NO_ENTITY: &str = "no such entity has a stored state; `actinic store entities` lists them";
+const NO_MESSAGE: &str = "no message with this id is set aside; `actinic store messages` lists them";
+
+fn find(store: &Store, class: &str, key: &str) -> Fallible<StoredAddress> {
+    Ok(store.find(class, key)?.ok_or(NO_ENTITY)?)
+}
+
+fn report(is_found: bool, done: &str, missing: &'static str) -> Outcome {
+    is_found.then_some(()).ok_or(missing)?;
+    say!("{done}");
+    Ok(())
+}
+
+fn import(command: &StoreCommand, file: &std::path::Path) -> Outcome {
+    let imported = match file.to_str() {
+        Some("-") => Store::import(&command.storage, &command.namespace, stdin().lock())?,
+        _ => {
+            let input = File::open(file).map_err(|error| format!("cannot open {}: {error}", file.display()))?;
+            Store::import(&command.storage, &command.namespace, input)?
+        }
     };
-    let found = found.ok_or("no such entity has a stored state; `actinic store entities` lists them")?;
-    print_lines(std::iter::once(Ok(found)))
+    say!("imported records: {}; entities that had no state: {}", imported.records, imported.new_entities);
+    Ok(())
 }
 
 pub(crate) fn run(command: &StoreCommand) -> Outcome {
     let StoreCommand { storage, namespace, what } = command;
     let open = || Store::open(storage, namespace);
+    let stopped = || Store::open_stopped(storage, namespace);
     match what {
         What::Entities { class } => print_lines(open()?.entities(class.as_deref())),
-        What::Get { class, key } => get(&open()?, class, key),
+        What::Get { class, key } => {
+            let store = open()?;
+            print_lines(std::iter::once(Ok(store.entity_at(&find(&store, class, key)?)?.ok_or(NO_ENTITY)?)))
+        }
         What::Messages => print_lines(open()?.messages()),
         What::Reminders => print_lines(open()?.reminders()),
+        What::Export { class: None, .. } => Ok(stopped()?.export(stdout().lock()).map(drop)?),
+        What::Export { class: Some(class), key: None } => match open()?.export_class(class, stdout().lock())? {
+            0 => Err(NO_ENTITY.into()),
+            _ => Ok(()),
+        },
+        What::Export { class: Some(class), key: Some(key) } => {
+            let store = open()?;
+            Ok(store.export_entity(&find(&store, class, key)?, stdout().lock()).map(drop)?)
+        }
+        What::Import { file } => import(command, file),
+        What::Delete { class, key } => {
+            let store = stopped()?;
+            report(store.delete(&find(&store, class, key)?)?, "deleted the entity", NO_ENTITY)
+        }
+        What::Retry { id } => {
+            report(stopped()?.retry_message(id)?, "the next start sends the message again", NO_MESSAGE)
+        }
+        What::Drop { id } => report(stopped()?.drop_message(id)?, "dropped the message", NO_MESSAGE),
         What::Copy { to } => {
             say!("copied {} rows", Store::copy(storage, to, namespace)?);
             Ok(())

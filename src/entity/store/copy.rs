@@ -1,40 +1,86 @@
-//! Copies a namespace from one storage to another.
+//! Writes to the namespace of a stopped service, and copies one to another storage.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
 
-use super::Store;
+use super::{all_keys, Store};
 use crate::{
-    entity::rows::{FORMAT_MARK, INCOMPLETE, PARTITIONS, SCHEMA},
+    entity::rows::{self, Change, FORMAT_MARK, INCOMPLETE, PARTITIONS, SCHEMA},
     error::Result,
-    storage::{successor, Batch, Role, Row, Storage, StorageError, StorageUrl},
+    storage::{successor, Role, Row, Storage, StorageError, StorageUrl},
 };
 
 /// The size after which a commit takes no further row.
 const COMMIT_BYTES: usize = 1 << 20;
 
-fn all_keys() -> Range<Vec<u8>> {
-    vec![0]..vec![u8::MAX]
-}
-
-/// The claimed partitions of the storage that gets the copy.
-struct Target<'a> {
+/// The claimed partitions of a stopped service. A former host can no longer write to them.
+pub(super) struct Target<'a> {
     url: &'a StorageUrl,
     storage: &'a dyn Storage,
     epochs: Vec<u64>,
 }
 
-impl Target<'_> {
-    fn write(&self, partition: u16, delete: Option<Range<Vec<u8>>>, puts: Vec<Row>) -> Result<(), StorageError> {
-        let batch =
-            Batch { partition, epoch: self.epochs[usize::from(partition)], deletes: Vec::from_iter(delete), puts };
-        let is_written = self.storage.commit(&[batch])? == [true];
-        is_written
-            .then_some(())
-            .ok_or_else(|| StorageError::new(self.url, "another process has claimed it during the copy"))
+impl<'a> Target<'a> {
+    /// `used` has the epochs of the rows that it gets. The numbers of messages derive from the epoch, and a receiver ignores one that is
+    /// not new.
+    pub(super) fn claim(store: &'a Store, used: &[u64]) -> Result<Self> {
+        let (url, partitions) = (store.stopped_url()?, Vec::from_iter(0..PARTITIONS));
+        loop {
+            let epochs = store.storage.claim(&partitions)?;
+            if epochs.iter().zip(used).all(|(epoch, used)| epoch >= used) {
+                return Ok(Self { url, storage: &*store.storage, epochs });
+            }
+        }
+    }
+
+    /// Writes changes of any partitions in one commit.
+    pub(super) fn write(&self, changes: impl IntoIterator<Item = (u16, Change)>) -> Result<()> {
+        let mut parts = BTreeMap::<u16, Vec<Change>>::new();
+        changes.into_iter().for_each(|(partition, change)| parts.entry(partition).or_default().push(change));
+        let batch = |(partition, changes)| rows::batch_of(partition, self.epochs[usize::from(partition)], changes);
+        let batches: Vec<_> = parts.into_iter().map(batch).collect();
+        if batches.is_empty() || self.storage.commit(&batches)? == vec![true; batches.len()] {
+            return Ok(());
+        }
+        Err(StorageError::new(self.url, "another process has claimed it during the change").into())
+    }
+
+    /// Replaces all rows, and returns their number. Runtimes refuse the namespace until that is complete.
+    pub(super) fn fill(&self, rows: impl Iterator<Item = Result<(u16, Row)>>) -> Result<u64> {
+        let clear = |partition| (partition, Change::Delete(all_keys()));
+        self.write([clear(0), (0, Change::Put(FORMAT_MARK.to_vec(), INCOMPLETE.to_vec()))])?;
+        (1..PARTITIONS).try_for_each(|partition| self.write([clear(partition)]))?;
+        let (mut puts, mut mark) = (Vec::new(), Change::delete(FORMAT_MARK.to_vec()));
+        let (mut count, mut bytes) = (0, 0);
+        for row in rows {
+            let (partition, (key, value)) = row?;
+            (count, bytes) = (count + 1, bytes + key.len() + value.len());
+            match key == FORMAT_MARK {
+                true => mark = Change::Put(key, value),
+                false => puts.push((partition, Change::Put(key, value))),
+            }
+            if bytes >= COMMIT_BYTES {
+                self.write(std::mem::take(&mut puts))?;
+                bytes = 0;
+            }
+        }
+        self.write(puts)?;
+        self.write([(0, mark)]).map(|()| count)
     }
 }
 
 impl Store {
+    /// As [`Store::open_stopped`], but it creates the storage, and accepts one that is incomplete.
+    pub(super) fn open_target(url: &StorageUrl, namespace: &str) -> Result<Self> {
+        Ok(Self { storage: url.open_namespace(None, namespace, Role::Embedded)?.into(), stopped: Some(url.clone()) })
+    }
+
+    /// Whether it has no data, or only that of an interrupted [`Target::fill`].
+    pub(super) fn is_vacant(&self) -> Result<bool> {
+        let mark = self.rows(0..1, FORMAT_MARK.to_vec()..successor(FORMAT_MARK)).next().transpose()?;
+        Ok(mark.is_some_and(|(_, (_, mark))| mark == INCOMPLETE)
+            || self.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?.is_none())
+    }
+
     /// Copies all states, messages, reminders and topics of a namespace to another storage. Returns the number of rows.
     ///
     /// If it is interrupted, runtimes refuse the target. Run it again then.
@@ -42,40 +88,15 @@ impl Store {
     /// # Errors
     /// If a runtime uses one of the two, the source is empty, the target is not, or a storage fails.
     pub fn copy(from: &str, to: &str, namespace: &str) -> Result<u64> {
-        if Self::open(from, namespace)?.rows(0..PARTITIONS, all_keys()).next().is_none() {
-            return Err(StorageError::new(StorageUrl::from(from.to_owned()), "it has no rows in this namespace").into());
+        let (source, url) = (Self::open_stopped(from, namespace)?, StorageUrl::from(to.to_owned()));
+        if source.rows(0..PARTITIONS, all_keys()).next().is_none() {
+            return Err(StorageError::new(source.stopped_url()?, "it has no rows in this namespace").into());
         }
-        let (source, url) = (Self::open_as(from, namespace, Role::Embedded)?, StorageUrl::from(to.to_owned()));
-        let copy = Self { storage: url.open_namespace(None, namespace, Role::Embedded)?.into() };
-        let mark = FORMAT_MARK.to_vec()..successor(FORMAT_MARK);
-        let is_incomplete =
-            copy.rows(0..1, mark.clone()).next().transpose()?.is_some_and(|(_, (_, mark))| mark == INCOMPLETE);
-        if !is_incomplete && copy.rows(0..PARTITIONS, vec![0]..SCHEMA.to_vec()).next().transpose()?.is_some() {
+        let copy = Self::open_target(&url, namespace)?;
+        if !copy.is_vacant()? {
             return Err(StorageError::new(url, "it has rows in this namespace; copy to an empty one").into());
         }
-        let partitions = Vec::from_iter(0..PARTITIONS);
-        let (used, mut epochs) = (source.storage.claim(&partitions)?, copy.storage.claim(&partitions)?);
-        // The numbers of messages derive from the epoch, and a receiver ignores one that is not new.
-        while epochs.iter().zip(&used).any(|(epoch, used)| epoch < used) {
-            epochs = copy.storage.claim(&partitions)?;
-        }
-        let (target, mut count) = (Target { url: &url, storage: &*copy.storage, epochs }, 0);
-        for partition in partitions {
-            let mut puts = Vec::from_iter((partition == 0).then(|| (FORMAT_MARK.to_vec(), INCOMPLETE.to_vec())));
-            let (mut delete, mut bytes) = (Some(all_keys()), 0);
-            for row in source.rows(partition..partition + 1, all_keys()) {
-                let (_, (key, value)) = row?;
-                (count, bytes) = (count + 1, bytes + key.len() + value.len());
-                puts.extend((key != FORMAT_MARK).then_some((key, value)));
-                if bytes >= COMMIT_BYTES {
-                    target.write(partition, delete.take(), std::mem::take(&mut puts))?;
-                    bytes = 0;
-                }
-            }
-            target.write(partition, delete, puts)?;
-        }
-        let format = source.rows(0..1, mark.clone()).map(|row| row.map(|(_, row)| row)).collect::<Result<_>>()?;
-        target.write(0, Some(mark), format)?;
-        Ok(count)
+        let used = Target::claim(&source, &[])?.epochs;
+        Target::claim(&copy, &used)?.fill(source.rows(0..PARTITIONS, all_keys()))
     }
 }

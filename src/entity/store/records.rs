@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::entity::{
     address::Address,
-    ledger::core::FailureRecord,
+    ledger::core::{reminders, FailureRecord},
+    rows,
     wire::{from_stored, Action, Input, Message},
 };
 
@@ -81,22 +82,21 @@ pub struct StoredReminder {
 impl StoredEntity {
     pub(super) fn of(key: &[u8], snapshot: &[u8], events: &[Vec<u8>]) -> Option<Self> {
         let ((address, _), (version, state)) = (Address::split(key)?, snapshot.split_first_chunk()?);
-        let events = events.iter().map(|event| StoredCall::of_event(event)).collect::<Option<_>>()?;
+        let events = events.iter().map(|event| StoredCall::of_event(&address, event)).collect::<Option<_>>()?;
         let (class, key) = (address.class_name().to_owned(), json(address.key())?);
-        Some(Self { class, key, version: u32::from_be_bytes(*version), state: json(state)?, events })
+        Some(Self { class, key, version: u32::from_be_bytes(*version), state: json_of(&address, state)?, events })
     }
 }
 
 impl StoredCall {
-    fn of_event(event: &[u8]) -> Option<Self> {
-        let (len, rest) = event.get(size_of::<u32>()..)?.split_first()?;
-        let (method, arguments) = rest.split_at_checked((*len).into())?;
-        Some(Self { method: String::from_utf8_lossy(method).into_owned(), arguments: json(arguments)? })
+    fn of_event(to: &Address, event: &[u8]) -> Option<Self> {
+        let (_, method, arguments) = rows::split_event(event)?;
+        Some(Self { method: String::from_utf8_lossy(method).into_owned(), arguments: json_of(to, arguments)? })
     }
 
-    fn of_action(action: Action) -> Option<Self> {
+    fn of_action(to: &Address, action: Action) -> Option<Self> {
         let Action::Call { method, input: Input::Stored(arguments), .. } = action else { return None };
-        Some(Self { method, arguments: json(&arguments)? })
+        Some(Self { method, arguments: json_of(to, &arguments)? })
     }
 }
 
@@ -104,40 +104,51 @@ impl StoredMessage {
     pub(super) fn of(id: String, value: &[u8], failures: FailureRecord) -> Option<Self> {
         let Message { to, action } = from_stored(value.get(size_of::<u16>()..)?).ok()?;
         let FailureRecord { count, is_set_aside, error, .. } = failures;
-        let (class, key, call) = (to.class_name().to_owned(), json(to.key())?, StoredCall::of_action(action));
+        let (class, key, call) = (to.class_name().to_owned(), json(to.key())?, StoredCall::of_action(&to, action));
         Some(Self { id, class, key, call, failures: count, is_set_aside, error: (count > 0).then_some(error) })
     }
 }
 
 impl StoredReminder {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
-        let ((address, name), (due, rest)) = (Address::split(key)?, value.split_first_chunk()?);
-        let (period, message) = rest.split_first_chunk()?;
+        let ((address, name), ((due_ms, period_ms), message)) = (Address::split(key)?, reminders::split_row(value)?);
         Some(Self {
             class: address.class_name().to_owned(),
             key: json(address.key())?,
             name: String::from_utf8_lossy(name).into_owned(),
-            due_ms: u64::from_be_bytes(*due),
-            period_ms: Some(u64::from_be_bytes(*period)).filter(|period| *period > 0),
-            call: StoredCall::of_action(from_stored::<Message>(message).ok()?.action)?,
+            due_ms,
+            period_ms: Some(period_ms).filter(|period| *period > 0),
+            call: StoredCall::of_action(&address, from_stored::<Message>(message).ok()?.action)?,
         })
     }
 }
 
 pub(in crate::entity) fn json(stored: &[u8]) -> Option<Value> {
-    from_stored(stored).map(|Json(value)| value).ok()
+    from_stored(stored).map(|Json::<false>(value)| value).ok()
 }
 
-/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
-struct Json(Value);
+/// Whether all bytes within the values of this entity are stored values themselves. A run of a workflow keeps its input and results so.
+pub(super) fn nests_values(entity: &Address) -> bool {
+    entity.class_name() == "actinic.Run"
+}
 
-impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonVisitor).map(Self)
+fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
+    match nests_values(entity) {
+        true => from_stored(stored).map(|Json::<true>(value)| value).ok(),
+        false => json(stored),
     }
 }
 
-struct JsonVisitor;
+/// Unlike `Value`, it reads bytes, and maps with other keys than texts.
+struct Json<const NESTS: bool>(Value);
+
+impl<'de, const NESTS: bool> Deserialize<'de> for Json<NESTS> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor::<NESTS>).map(Self)
+    }
+}
+
+struct JsonVisitor<const NESTS: bool>;
 
 macro_rules! visit_plain {
     ($($method:ident: $of:ty),+) => {
@@ -147,14 +158,18 @@ macro_rules! visit_plain {
     };
 }
 
-impl<'de> Visitor<'de> for JsonVisitor {
+impl<'de, const NESTS: bool> Visitor<'de> for JsonVisitor<NESTS> {
     type Value = Value;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("any value")
     }
 
-    visit_plain!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str, visit_bytes: &[u8]);
+    visit_plain!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str);
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Value, E> {
+        Ok(NESTS.then(|| json(bytes)).flatten().unwrap_or_else(|| bytes.into()))
+    }
 
     fn visit_unit<E>(self) -> Result<Value, E> {
         Ok(Value::Null)
@@ -169,11 +184,15 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose()).map(|item| item.map(|Json(item)| item)).collect()
+        std::iter::from_fn(|| items.next_element().transpose())
+            .map(|item| item.map(|Json::<NESTS>(item)| item))
+            .collect()
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let named = |(Json(key), Json(value))| (key.as_str().map_or_else(|| key.to_string(), str::to_owned), value);
+        let named = |(Json::<NESTS>(key), Json::<NESTS>(value))| {
+            (key.as_str().map_or_else(|| key.to_string(), str::to_owned), value)
+        };
         std::iter::from_fn(|| entries.next_entry().transpose()).map(|entry| entry.map(named)).collect()
     }
 }

@@ -1,0 +1,106 @@
+//! Writes rows as lines of JSON. An export is *whole*, with a first and a last line of its own, or has only some entities.
+
+use std::{
+    io::{BufWriter, Write},
+    ops::Range,
+};
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{all_keys, json::Json, lines::Record, of_class, Store, StoredAddress, TABLES_OF_ENTITIES};
+use crate::{
+    entity::rows::{self, FORMAT_MARK, PARTITIONS, STATE},
+    error::Result,
+};
+
+/// The version of the records.
+pub(super) const FORMAT: u32 = 1;
+
+/// A hash of the rows of a namespace, by which an import recognises that they have not changed.
+#[derive(Default)]
+struct Digest(Xxh3);
+
+impl Digest {
+    fn add(&mut self, record: &Record) {
+        for part in record.rows.iter().flat_map(|(key, value)| [key, value]) {
+            self.0.update(&[u64::from(record.partition), part.len() as u64].map(u64::to_be_bytes).concat());
+            self.0.update(part);
+        }
+    }
+
+    fn finish(&self) -> Vec<u8> {
+        self.0.digest128().to_be_bytes().to_vec()
+    }
+}
+
+fn write_records(records: impl Iterator<Item = Result<Record>>, output: impl Write) -> Result<u64> {
+    let (mut output, mut count) = (BufWriter::new(output), 0);
+    for record in records {
+        for line in record?.to_lines() {
+            writeln!(output, "{line}")?;
+            count += 1;
+        }
+    }
+    output.flush()?;
+    Ok(count)
+}
+
+impl Store {
+    fn records(&self, partitions: Range<u16>, keys: Range<Vec<u8>>) -> impl Iterator<Item = Result<Record>> + '_ {
+        let rows =
+            self.rows(partitions, keys).filter(|row| !row.as_ref().is_ok_and(|(_, (key, _))| key == FORMAT_MARK));
+        let mut rows = rows.peekable();
+        std::iter::from_fn(move || {
+            Some(rows.next()?.and_then(|(partition, first)| {
+                let is_event = |of: u16, key: &[u8]| {
+                    of == partition && key.starts_with(STATE) && rows::owner_of(key) == rows::owner_of(&first.0)
+                };
+                let events = std::iter::from_fn(|| {
+                    rows.next_if(|row| row.as_ref().map_or(true, |(of, (key, _))| is_event(*of, key)))
+                });
+                let events = events.map(|row| row.map(|(_, row)| row)).collect::<Result<Vec<_>>>()?;
+                Ok(Record { partition, rows: [first].into_iter().chain(events).collect() })
+            }))
+        })
+    }
+
+    pub(super) fn digest(&self) -> Result<Vec<u8>> {
+        let mut digest = Digest::default();
+        self.records(0..PARTITIONS, all_keys()).try_for_each(|record| record.map(|record| digest.add(&record)))?;
+        Ok(digest.finish())
+    }
+
+    /// Writes the whole namespace for [`Store::import`]. Returns the number of records.
+    ///
+    /// # Errors
+    /// If this store is not from [`Store::open_stopped`], or the storage or the output fails.
+    pub fn export(&self, mut output: impl Write) -> Result<u64> {
+        self.stopped_url()?;
+        let mut digest = Digest::default();
+        writeln!(output, "{}", Json::object([("kind", Json::text("namespace")), ("format", Json::number(FORMAT))]))?;
+        let records = self.records(0..PARTITIONS, all_keys());
+        let count =
+            write_records(records.inspect(|record| record.iter().for_each(|record| digest.add(record))), &mut output)?;
+        writeln!(output, "{}", Json::object([("kind", Json::text("end")), ("digest", Json::hex(&digest.finish()))]))?;
+        output.flush()?;
+        Ok(count)
+    }
+
+    /// Writes the states, reminders and publications of a class for [`Store::import`]. Returns the number of records.
+    ///
+    /// # Errors
+    /// If the storage or the output fails.
+    pub fn export_class(&self, class: &str, output: impl Write) -> Result<u64> {
+        let of_table = |table| self.records(0..PARTITIONS, rows::starting_with(&of_class(table, class)));
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(of_table), output)
+    }
+
+    /// As [`Store::export_class`], for one entity.
+    ///
+    /// # Errors
+    /// If the storage or the output fails.
+    pub fn export_entity(&self, entity: &StoredAddress, output: impl Write) -> Result<u64> {
+        let of_table = |table| self.records(entity.partitions(), entity.keys_in(table));
+        write_records(TABLES_OF_ENTITIES.into_iter().flat_map(of_table), output)
+    }
+}

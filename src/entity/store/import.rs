@@ -1,0 +1,204 @@
+//! Reads an export, and writes its rows.
+//!
+//! Invariant: the whole input is checked before the storage is opened.
+
+use std::{collections::BTreeMap, io::Read};
+
+use super::{
+    copy::Target,
+    export::FORMAT,
+    json::{Json, Parser},
+    lines::{Fields, Record},
+    Store, TABLES_OF_ENTITIES,
+};
+use crate::{
+    entity::{
+        ledger::core::epoch_in,
+        rows::{self, Change, PARTITIONS, STATE},
+    },
+    error::{Error, Result},
+    storage::{successor, StorageError, StorageUrl},
+};
+
+/// The size after which a commit takes no further record.
+const COMMIT_BYTES: usize = 16 << 20;
+
+/// Why [`Store::import`] has refused its input. Nothing has changed.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {cause}; nothing was imported")]
+#[non_exhaustive]
+pub struct ImportError {
+    /// The line of the fault, or the first line of its record. The first is 1.
+    pub line: usize,
+    /// What is wrong.
+    pub cause: String,
+}
+
+actinic_actors::debug_as_sentence!(ImportError);
+
+/// What [`Store::import`] has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Imported {
+    /// All records.
+    pub records: u64,
+    /// The entities that had no stored state. After a repair, one indicates a mistyped class or key.
+    pub new_entities: u64,
+}
+
+fn is_snapshot(key: &[u8]) -> bool {
+    key.starts_with(STATE) && rows::number_of(key) == Some(0)
+}
+
+fn fault(line: usize, cause: impl Into<String>) -> ImportError {
+    ImportError { line, cause: cause.into() }
+}
+
+/// Decodes UTF-8, or UTF-16 as PowerShell writes it.
+fn text_of(bytes: Vec<u8>) -> Result<String, ImportError> {
+    let unit = match bytes[..] {
+        [0xFF, 0xFE, ..] | [1..=255, 0, ..] => u16::from_le_bytes,
+        [0xFE, 0xFF, ..] | [0, 1..=255, ..] => u16::from_be_bytes,
+        _ => {
+            return String::from_utf8(bytes).map_err(|error| {
+                let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+                fault(valid.split(|byte| *byte == b'\n').count(), "it is not UTF-8; save the file with that encoding")
+            })
+        }
+    };
+    let mut text = String::new();
+    for letter in char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)) {
+        text.push(letter.map_err(|_| fault(text.split('\n').count(), "it is not valid UTF-16"))?);
+    }
+    Ok(text)
+}
+
+#[derive(Default)]
+struct Input {
+    /// Each with its line, by its partition and its first key.
+    records: BTreeMap<(u16, Vec<u8>), (usize, Record)>,
+    is_whole: bool,
+    /// From the last line of a whole export.
+    digest: Option<Vec<u8>>,
+}
+
+impl Input {
+    fn parse(text: &str) -> Result<Self, ImportError> {
+        let mut parser =
+            Parser::new(text.trim_start_matches('\u{feff}')).map_err(|(line, cause)| fault(line, cause))?;
+        let (mut input, mut last) = (Self::default(), 1);
+        while let Some((line, record)) = parser.next_record() {
+            record.and_then(|record| input.add(line, &record)).map_err(|cause| fault(line, cause))?;
+            last = line;
+        }
+        match (input.is_whole, &input.digest) {
+            (true, None) => Err(fault(last, "the export is cut off, since its last record is not of the kind `end`")),
+            (false, _) if input.records.is_empty() => Err(fault(last, "the input has no records")),
+            _ => Ok(input),
+        }
+    }
+
+    fn add(&mut self, line: usize, json: &Json) -> Result<(), String> {
+        const NOT_WHOLE: &str =
+            "this record belongs to a whole export, which begins with a record of the kind `namespace`";
+        let mut fields = Fields::of(json)?;
+        match fields.kind()? {
+            _ if self.digest.is_some() => return Err("a record follows the end of the export".to_owned()),
+            "namespace" if self.is_whole || !self.records.is_empty() => {
+                return Err("a whole export must begin the input; import one export at a time".to_owned())
+            }
+            "namespace" => match fields.read("format", Json::to_integer)? {
+                FORMAT => self.is_whole = true,
+                other => {
+                    return Err(format!(
+                        "it has format {other}, and this build reads format {FORMAT}; use a newer version of Actinic"
+                    ))
+                }
+            },
+            "end" if self.is_whole => self.digest = Some(fields.read("digest", Json::to_bytes)?),
+            "end" => return Err(NOT_WHOLE.to_owned()),
+            _ => {
+                let record = Record::of_line(Fields::of(json)?)?;
+                let key = record.rows[0].0.clone();
+                // Messages and receipts are valid only together with all the others.
+                if !self.is_whole && !TABLES_OF_ENTITIES.iter().any(|table| key.starts_with(table)) {
+                    return Err(NOT_WHOLE.to_owned());
+                }
+                if let Some((former, _)) = self.records.insert((record.partition, key), (line, record)) {
+                    return Err(format!("line {former} has a record with the same key"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the records fit into the storage, and counts them.
+    fn examine(&self, store: &Store, is_vacant: bool) -> Result<Imported> {
+        let (limit, mut new_entities) = (store.storage.write_bytes_max(), 0);
+        for ((partition, key), (line, record)) in &self.records {
+            if record.rows.iter().any(|(_, value)| value.len() > limit) {
+                return Err(fault(*line, format!("it exceeds the {limit} bytes that this storage allows")).into());
+            }
+            let is_new = is_snapshot(key)
+                && (is_vacant || store.storage.scan(*partition, &key[..]..&successor(key)[..], 1)?.rows.is_empty());
+            new_entities += u64::from(is_new);
+        }
+        Ok(Imported { records: self.records.len() as u64, new_entities })
+    }
+}
+
+impl Store {
+    /// Reads the output of an export into a namespace of a stopped service.
+    ///
+    /// The records of a class or an entity replace those with the same key. A [whole export](Store::export) replaces the namespace,
+    /// which must be empty, or unchanged since that export. If the import is interrupted, run it again.
+    ///
+    /// # Errors
+    /// [`Error::Import`] for a fault in the input. Others if a runtime uses the namespace, it has changed, or the storage fails.
+    pub fn import(url: &str, namespace: &str, mut input: impl Read) -> Result<Imported> {
+        let mut bytes = Vec::new();
+        input.read_to_end(&mut bytes)?;
+        let input = Input::parse(&text_of(bytes)?)?;
+        match input.is_whole {
+            true => Self::replace_namespace(&StorageUrl::from(url.to_owned()), namespace, input),
+            false => Self::open_stopped(url, namespace)?.replace_records(input),
+        }
+    }
+
+    fn replace_namespace(url: &StorageUrl, namespace: &str, input: Input) -> Result<Imported> {
+        let store = Self::open_target(url, namespace)?;
+        let is_vacant = store.is_vacant()?;
+        if !is_vacant && Some(store.digest()?) != input.digest {
+            let hint = "this namespace has other rows than at the export; import into an empty one, or only a class or an entity";
+            return Err(StorageError::new(url, hint).into());
+        }
+        let imported = input.examine(&store, is_vacant)?;
+        let mut used = vec![0; PARTITIONS.into()];
+        for (sender, epoch) in input.records.keys().filter_map(|(partition, key)| epoch_in(*partition, key)) {
+            used[usize::from(sender)] = used[usize::from(sender)].max(epoch);
+        }
+        let rows = input
+            .records
+            .into_values()
+            .flat_map(|(_, Record { partition, rows })| rows.into_iter().map(move |row| (partition, row)));
+        Target::claim(&store, &used)?.fill(rows.map(Ok::<_, Error>)).map(|_| imported)
+    }
+
+    fn replace_records(&self, input: Input) -> Result<Imported> {
+        let imported = input.examine(self, false)?;
+        let (target, mut changes, mut bytes) = (Target::claim(self, &[])?, Vec::new(), 0);
+        for ((partition, key), (_, record)) in input.records {
+            let start = changes.len();
+            if is_snapshot(&key) {
+                changes.push((partition, Change::Delete(rows::starting_with(rows::owner_of(&key)))));
+            }
+            changes.extend(record.rows.into_iter().map(|(key, value)| (partition, Change::Put(key, value))));
+            bytes += changes[start..].iter().map(|(_, change)| change.size_bytes()).sum::<usize>();
+            if bytes >= COMMIT_BYTES {
+                target.write(std::mem::take(&mut changes))?;
+                bytes = 0;
+            }
+        }
+        target.write(changes).map(|()| imported)
+    }
+}

@@ -1,0 +1,217 @@
+//! `Json`: the syntax of an export.
+//!
+//! Unlike `serde_json::Value`, it keeps the order of fields and the digits of numbers, and is as deep as a stored state can be.
+
+use std::fmt::{self, Write as _};
+
+use serde::de::IgnoredAny;
+
+/// A state has up to 512 levels, and a map with other keys than texts takes three.
+const DEPTH_MAX: usize = 1_600;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Json {
+    Null,
+    Bool(bool),
+    Number(String),
+    Text(String),
+    List(Vec<Json>),
+    Object(Vec<(String, Json)>),
+}
+
+impl Json {
+    pub(super) fn text(text: impl Into<String>) -> Self {
+        Self::Text(text.into())
+    }
+
+    pub(super) fn number(number: impl Into<i128>) -> Self {
+        Self::Number(number.into().to_string())
+    }
+
+    pub(super) fn hex(bytes: &[u8]) -> Self {
+        let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        Self::Text(digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect())
+    }
+
+    pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
+        Self::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+
+    /// An error for a value of the wrong form.
+    pub(super) fn is_not(&self, expected: &str) -> String {
+        format!("expected {expected}, found {:.40}", self.to_string())
+    }
+
+    pub(super) fn as_text(&self) -> Result<&str, String> {
+        let Self::Text(text) = self else { return Err(self.is_not("a text")) };
+        Ok(text)
+    }
+
+    pub(super) fn as_list(&self) -> Result<&[Self], String> {
+        let Self::List(items) = self else { return Err(self.is_not("an array")) };
+        Ok(items)
+    }
+
+    pub(super) fn to_integer<N: std::str::FromStr>(&self) -> Result<N, String> {
+        let parsed = if let Self::Number(digits) = self { digits.parse().ok() } else { None };
+        parsed.ok_or_else(|| self.is_not(&format!("a whole number that fits {}", std::any::type_name::<N>())))
+    }
+
+    pub(super) fn to_bytes(&self) -> Result<Vec<u8>, String> {
+        let digit = |digit: u8| char::from(digit).to_digit(16);
+        let byte = |pair: &[u8]| u8::try_from((digit(pair[0])? << 4) | digit(*pair.get(1)?)?).ok();
+        let bytes: Option<_> = self.as_text().ok().and_then(|text| text.as_bytes().chunks(2).map(byte).collect());
+        bytes.ok_or_else(|| self.is_not("a text of two hexadecimal digits for each byte"))
+    }
+}
+
+fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    f.write_char('"')?;
+    for letter in text.chars() {
+        match letter {
+            '"' | '\\' => write!(f, "\\{letter}")?,
+            '\n' => f.write_str("\\n")?,
+            // These steer a terminal, or end a line in some editors.
+            '\0'..='\x1f'
+            | '\x7f'..='\u{9f}'
+            | '\u{200e}'
+            | '\u{200f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2066}'..='\u{2069}' => write!(f, "\\u{:04x}", u32::from(letter))?,
+            _ => f.write_char(letter)?,
+        }
+    }
+    f.write_char('"')
+}
+
+impl fmt::Display for Json {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let comma = |at| if at > 0 { "," } else { "" };
+        match self {
+            Self::Null => f.write_str("null"),
+            Self::Bool(value) => value.fmt(f),
+            Self::Number(digits) => f.write_str(digits),
+            Self::Text(text) => write_text(f, text),
+            Self::List(items) => {
+                f.write_char('[')?;
+                for (at, item) in items.iter().enumerate() {
+                    f.write_str(comma(at))?;
+                    item.fmt(f)?;
+                }
+                f.write_char(']')
+            }
+            Self::Object(fields) => {
+                f.write_char('{')?;
+                for (at, (name, value)) in fields.iter().enumerate() {
+                    f.write_str(comma(at))?;
+                    write_text(f, name)?;
+                    f.write_char(':')?;
+                    value.fmt(f)?;
+                }
+                f.write_char('}')
+            }
+        }
+    }
+}
+
+/// Reads values from a text of which `serde_json` has checked the syntax. So separators carry no information.
+pub(super) struct Parser<'a> {
+    rest: &'a str,
+    line: usize,
+}
+
+impl<'a> Parser<'a> {
+    /// # Errors
+    /// The line and the cause of the first fault in the syntax.
+    pub(super) fn new(text: &'a str) -> Result<Self, (usize, String)> {
+        let Some(error) = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().find_map(Result::err)
+        else {
+            return Ok(Self { rest: text, line: 1 });
+        };
+        if error.is_eof() {
+            return Err((text.trim_end().lines().count(), "the input ends within a record".to_owned()));
+        }
+        let (cause, column) = (error.to_string(), error.column());
+        let cause = cause.rsplit_once(" at line ").map_or(&*cause, |(cause, _)| cause);
+        let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default().as_bytes();
+        let (before, rest) = line.split_at(column.saturating_sub(1).min(line.len()));
+        let [before, rest] = [before, rest].map(String::from_utf8_lossy);
+        let cause = match &*rest {
+            _ if rest.starts_with("NaN") || rest.starts_with("Infinity") => r#"write {"$f64":"NaN"}, "inf" or "-inf""#,
+            _ if rest.starts_with(['}', ']']) && before.trim_end().ends_with(',') => "remove the comma before it",
+            _ if rest.starts_with(['#', '/']) => "JSON has no comments",
+            _ if cause.starts_with("control character") => {
+                "a text is cut off, or has a line break or a tab without an escape"
+            }
+            _ => cause,
+        };
+        let (column, rest) = (before.chars().count() + 1, rest.escape_debug().to_string().replace("\\\"", "\""));
+        Err((error.line(), format!("invalid JSON in column {column}, at `{rest:.20}`: {cause}")))
+    }
+
+    /// The next object or other value with its first line. The items of an outer array count as values.
+    pub(super) fn next_record(&mut self) -> Option<(usize, Result<Json, String>)> {
+        while matches!(self.peek()?, '[' | ']') {
+            self.take(1);
+        }
+        Some((self.line, self.value(0)))
+    }
+
+    fn peek(&mut self) -> Option<char> {
+        let separators =
+            self.take(self.rest.len() - self.rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']).len());
+        self.line += separators.matches('\n').count();
+        self.rest.chars().next()
+    }
+
+    fn take(&mut self, len: usize) -> &'a str {
+        let taken;
+        (taken, self.rest) = self.rest.split_at(len);
+        taken
+    }
+
+    fn takes(&mut self, letter: char) -> bool {
+        (self.peek() == Some(letter)).then(|| self.take(1)).is_some()
+    }
+
+    fn text(&mut self) -> Result<String, String> {
+        let mut texts = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
+        let text = texts.next().and_then(Result::ok).ok_or("a text has half of a UTF-16 surrogate pair")?;
+        self.take(texts.byte_offset());
+        Ok(text)
+    }
+
+    fn scalar(&mut self) -> Json {
+        let is_end = |letter: char| !letter.is_ascii_alphanumeric() && !"+-.".contains(letter);
+        match self.take(self.rest.find(is_end).unwrap_or(self.rest.len())) {
+            "null" => Json::Null,
+            "true" => Json::Bool(true),
+            "false" => Json::Bool(false),
+            digits => Json::Number(digits.to_owned()),
+        }
+    }
+
+    pub(super) fn value(&mut self, depth: usize) -> Result<Json, String> {
+        if depth > DEPTH_MAX || self.peek().is_none() {
+            return Err("a value is missing, or nested too deeply".to_owned());
+        }
+        if self.takes('[') {
+            let mut items = Vec::new();
+            while !self.takes(']') {
+                items.push(self.value(depth + 1)?);
+            }
+            return Ok(Json::List(items));
+        }
+        if self.takes('{') {
+            let mut fields = Vec::new();
+            while !self.takes('}') {
+                fields.push((self.text()?, self.value(depth + 1)?));
+            }
+            return Ok(Json::Object(fields));
+        }
+        if self.rest.starts_with('"') {
+            return self.text().map(Json::Text);
+        }
+        Ok(self.scalar())
+    }
+}

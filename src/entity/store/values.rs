@@ -1,0 +1,359 @@
+//! A stored value of a user as JSON, and back to the same bytes.
+//!
+//! What JSON lacks is a *tag*: an object with one field that begins with `$`. `docs/reference/export.md` lists the tags.
+
+use std::collections::BTreeSet;
+
+use rmp::{decode, encode, Marker};
+
+use super::json::Json;
+
+/// The start of a value in version 2 of the encoding.
+const VERSION_2: &[u8] = &[0xC1, 2];
+/// The extension for a `None` or `()` within `Some`.
+const SOME: i8 = b'S' as i8;
+/// A value that is nested so deeply is never stored.
+const DEPTH_MAX: usize = 520;
+/// Tools that read each number as `f64` round larger ones.
+const EXACT_MAX: u128 = 1 << 53;
+
+fn tag(name: &str, content: Json) -> Json {
+    Json::object([(name, content)])
+}
+
+/// How a stored value is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Plain,
+    /// Bytes within it are stored values themselves.
+    Nested,
+    /// The order of its fields identifies an entity, so it has no objects that a tool could sort.
+    Key,
+}
+
+pub(super) fn to_json(stored: &[u8], form: Form) -> Json {
+    Decoder::whole(stored, form, 0).unwrap_or_else(|| tag("$raw", Json::hex(stored)))
+}
+
+/// # Errors
+/// The path to the faulty part, and the cause.
+pub(super) fn to_stored(json: &Json) -> Result<Vec<u8>, String> {
+    let mut stored = Vec::new();
+    write_whole(json, &mut stored, 0).map(|()| stored)
+}
+
+pub(super) fn of_integer(number: i128) -> Json {
+    match number.unsigned_abs() > EXACT_MAX {
+        true => tag("$int", Json::Text(number.to_string())),
+        false => Json::number(number),
+    }
+}
+
+struct Decoder<'a> {
+    rest: &'a [u8],
+    form: Form,
+}
+
+impl<'a> Decoder<'a> {
+    fn whole(stored: &'a [u8], form: Form, depth: usize) -> Option<Json> {
+        let second = stored.strip_prefix(VERSION_2);
+        let mut decoder = Self { rest: second.unwrap_or(stored), form };
+        let value = decoder.value(depth).filter(|_| decoder.rest.is_empty())?;
+        Some(if second.is_some() { tag("$v2", value) } else { value })
+    }
+
+    fn take(&mut self, len: u32) -> Option<&'a [u8]> {
+        self.rest.split_off(..len as usize)
+    }
+
+    fn value(&mut self, depth: usize) -> Option<Json> {
+        let mut items = Vec::new();
+        let (count, is_map) = match Marker::from_u8(*self.rest.first().filter(|_| depth < DEPTH_MAX)?) {
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                (u64::from(decode::read_array_len(&mut self.rest).ok()?), false)
+            }
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                (2 * u64::from(decode::read_map_len(&mut self.rest).ok()?), true)
+            }
+            marker => return self.scalar(marker, depth),
+        };
+        for _ in 0..count {
+            items.push(self.value(depth + 1)?);
+        }
+        Some(if is_map { of_map(items, self.form) } else { Json::List(items) })
+    }
+
+    fn scalar(&mut self, marker: Marker, depth: usize) -> Option<Json> {
+        use Marker as M;
+        Some(match marker {
+            M::Null => self.take(1).map(|_| Json::Null)?,
+            M::True | M::False => Json::Bool(decode::read_bool(&mut self.rest).ok()?),
+            M::F32 => match decode::read_f32(&mut self.rest).ok()? {
+                float if float.is_finite() => tag("$f32", Json::Number(format!("{float:?}"))),
+                float if float.is_nan() && float.to_bits() != f32::NAN.to_bits() => {
+                    tag("$f32", Json::hex(&float.to_be_bytes()))
+                }
+                float => tag("$f32", Json::Text(float.to_string())),
+            },
+            M::F64 => match decode::read_f64(&mut self.rest).ok()? {
+                float if float.is_finite() => Json::Number(format!("{float:?}")),
+                float if float.is_nan() && float.to_bits() != f64::NAN.to_bits() => {
+                    tag("$f64", Json::hex(&float.to_be_bytes()))
+                }
+                float => tag("$f64", Json::Text(float.to_string())),
+            },
+            M::FixStr(_) | M::Str8 | M::Str16 | M::Str32 => {
+                let len = decode::read_str_len(&mut self.rest).ok()?;
+                Json::text(std::str::from_utf8(self.take(len)?).ok()?)
+            }
+            M::Bin8 | M::Bin16 | M::Bin32 => {
+                let len = decode::read_bin_len(&mut self.rest).ok()?;
+                let bytes = self.take(len)?;
+                let nested = (self.form == Form::Nested).then(|| Self::whole(bytes, Form::Plain, depth + 1)).flatten();
+                nested.map_or_else(|| of_bytes(bytes), |value| tag("$value", value))
+            }
+            M::FixExt1 | M::FixExt2 | M::FixExt4 | M::FixExt8 | M::FixExt16 | M::Ext8 | M::Ext16 | M::Ext32 => {
+                let meta = decode::read_ext_meta(&mut self.rest).ok()?;
+                match (meta.typeid, self.take(meta.size)?) {
+                    (SOME, &[count]) => tag("$some", Json::number(count)),
+                    (kind, data) => tag("$ext", Json::List(vec![Json::number(kind), Json::hex(data)])),
+                }
+            }
+            _ => of_integer(decode::read_int(&mut self.rest).ok()?),
+        })
+    }
+}
+
+/// A 128-bit number is stored as 16 bytes. Ids and hashes rarely begin with three zeros, and both forms give the same bytes.
+fn of_bytes(bytes: &[u8]) -> Json {
+    match bytes.try_into().map(i128::from_be_bytes) {
+        Ok(number) if number.unsigned_abs() < 1 << 104 => tag("$int128", Json::Text(number.to_string())),
+        _ => tag("$bytes", Json::hex(bytes)),
+    }
+}
+
+/// `items` alternates between keys and values.
+fn of_map(items: Vec<Json>, form: Form) -> Json {
+    let mut names = BTreeSet::new();
+    let is_object = (form != Form::Key || items.len() <= 2)
+        && items
+            .iter()
+            .step_by(2)
+            .all(|key| matches!(key, Json::Text(name) if !name.starts_with('$') && names.insert(name)));
+    let mut items = items.into_iter();
+    let entries = std::iter::from_fn(|| items.next().zip(items.next()));
+    match is_object {
+        true => {
+            Json::Object(entries.filter_map(|(key, value)| Some((key.as_text().ok()?.to_owned(), value))).collect())
+        }
+        false => tag("$map", Json::List(entries.map(|(key, value)| Json::List(vec![key, value])).collect())),
+    }
+}
+
+/// Puts a step in front of the path of an error.
+pub(super) fn within(step: impl std::fmt::Display, error: String) -> String {
+    let step = step.to_string().escape_debug().to_string();
+    match error.strip_prefix("in `") {
+        Some(rest) if rest.len() < 400 => format!("in `{step}.{rest}"),
+        Some(_) => error,
+        None => format!("in `{step}`: {error}"),
+    }
+}
+
+fn written<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<(), String> {
+    result.map(drop).map_err(|error| error.to_string())
+}
+
+fn len_of(len: usize) -> Result<u32, String> {
+    u32::try_from(len).map_err(|_| "it is too large".to_owned())
+}
+
+fn write_whole(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    match json {
+        Json::Object(fields) if fields.len() == 1 && fields[0].0 == "$raw" => {
+            fields[0].1.to_bytes().map(|raw| into.extend(raw))
+        }
+        Json::Object(fields) if fields.len() == 1 && fields[0].0 == "$v2" => {
+            into.extend(VERSION_2);
+            write(&fields[0].1, into, depth)
+        }
+        _ => write(json, into, depth),
+    }
+}
+
+fn write(json: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    match json {
+        _ if depth >= DEPTH_MAX => Err("it is nested too deeply".to_owned()),
+        Json::List(items) => {
+            written(encode::write_array_len(into, len_of(items.len())?))?;
+            for (at, item) in items.iter().enumerate() {
+                write(item, into, depth + 1).map_err(|error| within(at, error))?;
+            }
+            Ok(())
+        }
+        Json::Object(fields) => match &fields[..] {
+            [(name, content)] if name == "$map" => write_map(content, into, depth),
+            [(name, content)] if name.starts_with('$') => {
+                write_tag(name, content, into, depth).map_err(|error| within(name, error))
+            }
+            _ => write_object(fields, into, depth),
+        },
+        Json::Null => written(encode::write_nil(into)),
+        Json::Bool(value) => written(encode::write_bool(into, *value)),
+        Json::Text(text) => write_text(text, into),
+        Json::Number(digits) if digits.contains(['.', 'e', 'E']) => write_tag("$f64", json, into, depth),
+        Json::Number(digits) => write_integer(digits, into),
+    }
+}
+
+fn write_text(text: &str, into: &mut Vec<u8>) -> Result<(), String> {
+    len_of(text.len()).and_then(|_| written(encode::write_str(into, text)))
+}
+
+fn write_object(fields: &[(String, Json)], into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    written(encode::write_map_len(into, len_of(fields.len())?))?;
+    let mut names = BTreeSet::new();
+    for (name, value) in fields {
+        let checked = match name {
+            _ if name.starts_with('$') => Err("a tag must be the only field of its object".to_owned()),
+            _ if !names.insert(name) => Err("this field occurs twice".to_owned()),
+            _ => write_text(name, into),
+        };
+        checked.and_then(|()| write(value, into, depth + 1)).map_err(|error| within(name, error))?;
+    }
+    Ok(())
+}
+
+fn write_map(entries: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    let entries = entries.as_list()?;
+    written(encode::write_map_len(into, len_of(entries.len())?))?;
+    for (at, entry) in entries.iter().enumerate() {
+        let Ok([key, value]) = entry.as_list() else { return Err(within(at, entry.is_not("[key, value]"))) };
+        write(key, into, depth + 1).and_then(|()| write(value, into, depth + 1)).map_err(|error| within(at, error))?;
+    }
+    Ok(())
+}
+
+fn write_integer(digits: &str, into: &mut Vec<u8>) -> Result<(), String> {
+    match (digits.parse(), digits.parse()) {
+        (Ok(number), _) => written(encode::write_uint(into, number)),
+        (_, Ok(number)) => written(encode::write_sint(into, number)),
+        _ => {
+            Err(format!(r#"{digits:.50} is no whole number of 64 bits; write a larger one as {{"$int128":"DIGITS"}}"#))
+        }
+    }
+}
+
+/// A number, `NaN`, `inf`, `-inf`, or the bytes of another NaN.
+macro_rules! float {
+    ($of:ty, $json:expr) => {
+        match $json {
+            Json::Number(digits) => digits.parse().ok().filter(|float: &$of| float.is_finite()),
+            Json::Text(name) if ["NaN", "inf", "-inf"].contains(&name.as_str()) => name.parse().ok(),
+            other => other
+                .to_bytes()
+                .ok()
+                .and_then(|bytes| bytes.try_into().ok())
+                .map(<$of>::from_be_bytes)
+                .filter(|float| float.is_nan()),
+        }
+        .ok_or_else(|| $json.is_not(concat!("a number that fits ", stringify!($of), r#", "NaN", "inf" or "-inf""#)))
+    };
+}
+
+fn write_tag(name: &str, content: &Json, into: &mut Vec<u8>, depth: usize) -> Result<(), String> {
+    let digits = || if let Json::Number(digits) = content { Ok(digits.as_str()) } else { content.as_text() };
+    let (extension, bytes) = match name {
+        "$f32" => return written(encode::write_f32(into, float!(f32, content)?)),
+        "$f64" => return written(encode::write_f64(into, float!(f64, content)?)),
+        "$int" => return write_integer(digits()?, into),
+        "$int128" => {
+            let bytes = digits()?.parse().map(i128::to_be_bytes).ok().or(digits()?.parse().map(u128::to_be_bytes).ok());
+            (None, bytes.ok_or_else(|| content.is_not("a whole number of 128 bits"))?.to_vec())
+        }
+        "$bytes" => (None, content.to_bytes()?),
+        "$value" => {
+            let mut nested = Vec::new();
+            write_whole(content, &mut nested, depth + 1)?;
+            (None, nested)
+        }
+        "$some" => (Some(SOME), vec![content.to_integer()?]),
+        "$ext" => match content.as_list()? {
+            [kind, data] => (Some(kind.to_integer()?), data.to_bytes()?),
+            _ => return Err(content.is_not("[type, bytes]")),
+        },
+        _ => {
+            return Err(r#"there is no such tag here; write a map with this key as {"$map":[[key, value]]}"#.to_owned())
+        }
+    };
+    match extension {
+        Some(kind) => written(encode::write_ext_meta(into, len_of(bytes.len())?, kind))?,
+        None => written(encode::write_bin_len(into, len_of(bytes.len())?))?,
+    }
+    into.extend(bytes);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use bytes::Bytes;
+
+    use super::{super::json::Parser, *};
+    use crate::entity::wire::stored;
+
+    fn parsed(text: &str) -> Result<Vec<u8>, String> {
+        to_stored(&Parser::new(text).unwrap().value(0)?)
+    }
+
+    /// Asserts that the text reads back as the same bytes.
+    fn text_of(bytes: &[u8]) -> String {
+        let text = to_json(bytes, Form::Plain).to_string();
+        assert_eq!(parsed(&text).unwrap(), bytes, "{text}");
+        text
+    }
+
+    #[test]
+    fn each_kind_of_value_reads_back_as_the_same_bytes() {
+        let cases = [
+            (stored(&(1.0, -0.0, 1e300, 0.1f32)), r#"[1.0,-0.0,1e300,{"$f32":0.1}]"#),
+            (
+                stored(&(f64::NAN, -f64::NAN, f32::NEG_INFINITY)),
+                r#"[{"$f64":"NaN"},{"$f64":"fff8000000000000"},{"$f32":"-inf"}]"#,
+            ),
+            (stored(&(-200, u64::MAX, -5i128)), r#"[-200,{"$int":"18446744073709551615"},{"$int128":"-5"}]"#),
+            (
+                stored(&(Bytes::from_static(&[0, 255]), "\u{9b}ä\"\n".to_owned())),
+                r#"[{"$bytes":"00ff"},"\u009bä\"\n"]"#,
+            ),
+            (stored(&BTreeMap::from([((1, true), ())])), r#"{"$map":[[[1,true],null]]}"#),
+            (stored(&BTreeMap::from([("$int".to_owned(), 1)])), r#"{"$map":[["$int",1]]}"#),
+            (stored(&Ok::<_, ()>(Some(None::<u8>))), r#"{"$v2":{"Ok":{"$some":1}}}"#),
+            (Ok(Bytes::from_static(&[0x92, 1])), r#"{"$raw":"9201"}"#),
+        ];
+        cases.into_iter().for_each(|(bytes, text)| assert_eq!(text_of(&bytes.unwrap()), text));
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..5_000 {
+            let floats = (f64::from_bits(random.u64(..)), f32::from_bits(random.u32(..)));
+            text_of(
+                &stored(&(floats, random.i64(..) >> random.u8(..64), random.u128(..) >> random.u8(..128))).unwrap(),
+            );
+        }
+        assert!(text_of(&[[0x81, 1].repeat(511), vec![0xC0]].concat()).starts_with(r#"{"$map""#));
+    }
+
+    #[test]
+    fn an_error_has_the_path_to_its_value() {
+        for (text, start) in [
+            (r#"{"a":[0,{"$bytes":"0g"}]}"#, "in `a.1.$bytes`: expected a text of two hexadecimal digits"),
+            (r#"{"a":18446744073709551616}"#, "in `a`: 18446744073709551616 is no whole number of 64 bits"),
+            (r#"{"a":1e999}"#, "in `a`: expected a number that fits f64"),
+            (r#"{"a":1,"a":2}"#, "in `a`: this field occurs twice"),
+            (r#"{"$byte":""}"#, "in `$byte`: there is no such tag"),
+            (&("[".repeat(100_000) + &"]".repeat(100_000)), "a value is missing, or nested too deeply"),
+        ] {
+            assert!(parsed(text).unwrap_err().starts_with(start), "{:?}", parsed(text));
+        }
+    }
+}
