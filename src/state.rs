@@ -23,6 +23,7 @@
 mod explain;
 mod prometheus;
 mod snapshot;
+mod stored;
 mod timeline;
 
 use std::{
@@ -53,7 +54,10 @@ use actinic_gcs::{JobId, NodeId};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-pub use self::snapshot::StateSnapshot;
+pub use self::{
+    snapshot::StateSnapshot,
+    stored::{MessageRow, ReminderRow},
+};
 use crate::runtime::Runtime;
 
 /// Why a request of the state API has failed.
@@ -96,8 +100,8 @@ pub struct State(StateSource);
 #[derive(Clone)]
 enum StateSource {
     Embedded(Weak<Engine>),
-    /// The id of the cluster, and the node that has answered last.
-    Cluster(String, Arc<Mutex<String>>),
+    /// The id of the cluster, the node that has answered last, and the runtime that asks, if any.
+    Cluster(String, Arc<Mutex<String>>, Weak<Engine>),
     Files(Arc<Archive>),
 }
 
@@ -109,6 +113,7 @@ impl Runtime {
             Some(core) => StateSource::Cluster(
                 format!("{:032x}", core.link.hello.cluster),
                 Arc::new(core.link.me().node.to_string().into()),
+                Arc::downgrade(&self.node),
             ),
             None => StateSource::Embedded(Arc::downgrade(&self.node)),
         })
@@ -193,6 +198,8 @@ kinds! {
     JobRow => |state, query| state.select(query, &Want::Usage, |all| &all.jobs),
     ActorRow => |state, query| state.select(query, &Want::Actors, |all| &all.actors),
     EntityRow => |state, query| state.page(&Want::Entities(query.clone()), |report| report.entities),
+    MessageRow => State::messages,
+    ReminderRow => State::reminders,
     TaskRow => |state, query| state.page(&Want::Tasks(query.clone()), |report| report.tasks),
     FunctionRow => |state, query| state.select(query, &Want::Usage, |all| &all.functions),
     ObjectRow => |state, query| state.page(&Want::Objects(query.clone()), |report| report.objects),
@@ -215,7 +222,7 @@ impl State {
     /// The cluster of a node of this machine.
     #[must_use]
     pub fn of_node(node: &Found) -> Self {
-        Self(StateSource::Cluster(node.card.cluster.clone(), Arc::new(node.card.node.clone().into())))
+        Self(StateSource::Cluster(node.card.cluster.clone(), Arc::new(node.card.node.clone().into()), Weak::new()))
     }
 
     /// The history that a cluster or an embedded runtime has written. `folder` is its history folder, of which the newest history
@@ -344,7 +351,7 @@ impl State {
 
     /// The nodes of the cluster on this machine, the preferred one first.
     pub(crate) fn local_nodes(&self) -> Vec<Found> {
-        let StateSource::Cluster(cluster, last) = &self.0 else { return Vec::new() };
+        let StateSource::Cluster(cluster, last, _) = &self.0 else { return Vec::new() };
         let (mut nodes, last) = (find().unwrap_or_default(), last.lock().clone());
         nodes.retain(|node| node.card.cluster == *cluster);
         nodes.sort_by_key(|node| node.card.node != last);
@@ -357,7 +364,7 @@ impl State {
                 Some(engine) => Ok(engine.report(want)),
                 None => Err(StateError::Ended(self.to_string())),
             },
-            StateSource::Cluster(_, last) => {
+            StateSource::Cluster(_, last, _) => {
                 let mut failure = StateError::Ended(self.to_string());
                 for node in self.local_nodes() {
                     match ask_state(&node, want) {
@@ -372,11 +379,7 @@ impl State {
             }
             StateSource::Files(archive) => Ok(archive.report(want)),
         };
-        if context::depth() > 0 {
-            crate::block_in_place(ask)
-        } else {
-            ask()
-        }
+        blocking(ask)
     }
 
     fn snapshot_of(&self, want: &Want, at_us: u64) -> Result<StateSnapshot> {
@@ -443,6 +446,14 @@ impl State {
     }
 }
 
+fn blocking<T>(request: impl FnOnce() -> T) -> T {
+    if context::depth() > 0 {
+        crate::block_in_place(request)
+    } else {
+        request()
+    }
+}
+
 fn not_found(what: &str, id: &str, warnings: &[String]) -> StateError {
     match warnings {
         [] => StateError::NotFound(format!("no {what} has the id '{id}'")),
@@ -454,7 +465,7 @@ impl std::fmt::Display for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.0 {
             StateSource::Embedded(_) => write!(f, "the runtime of process {}", std::process::id()),
-            StateSource::Cluster(id, _) => write!(f, "cluster {id:.8}"),
+            StateSource::Cluster(id, ..) => write!(f, "cluster {id:.8}"),
             StateSource::Files(archive) => write!(f, "{}", archive.folder.file_name().unwrap_or_default().display()),
         }
     }

@@ -8,6 +8,7 @@ use actinic::{cluster::Cluster, prelude::*};
 mod actix_actors;
 mod actix_model;
 mod actors;
+mod backlog;
 #[cfg(target_os = "linux")]
 mod changed_builds;
 #[cfg(all(feature = "opentelemetry", feature = "web"))]

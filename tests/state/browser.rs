@@ -140,6 +140,7 @@ fn each_page_shows_a_known_program_by_keyboard_alone() {
         ("g", ".graph rect", 25, "24 of 24 tasks"),
         ("i", ".lanes rect", 18, "square"),
         ("a", ".tree li li", 1, "5 / 10"),
+        ("m", "main .empty", 2, "no message to show"),
         ("b", "[data-kind=objects] tbody tr", 2, "put at tests/state/program.rs"),
         ("r", "[data-kind=placement-groups] tbody tr", 1, "Created"),
         ("c", "[data-kind=shards] tbody tr", 3, "Leader"),

@@ -1,0 +1,138 @@
+//! The rows for stored messages and reminders.
+//!
+//! They come from the storage, so they include those of all hosts. Only a runtime of the service has its URL. They omit the arguments, since
+//! the dashboard shows no values.
+
+use actinic_actors::state::query::Selection;
+use serde::{Deserialize, Serialize};
+use serde_json::{json, Value};
+
+use super::{Column, ColumnType, Result, Row, RowPage, State, StateQuery, StateSource};
+use crate::entity::{Store, StoredMessage, StoredReminder};
+
+/// The number of stored rows from which a page is selected.
+const READ_MAX: usize = 10_000;
+
+macro_rules! rows {
+    ($(
+        #[doc = $doc:literal]
+        $name:ident($kind:literal, key($($key:ident),+), sort($sort:literal), brief($brief:literal)) {
+            $(#[doc = $about:literal] $field:ident: $type:ty as $of:ident,)+
+        }
+    )*) => {$(
+        #[doc = $doc]
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub struct $name {
+            $(#[doc = $about] pub $field: $type,)+
+        }
+
+        impl Row for $name {
+            const KIND: &'static str = $kind;
+            const DOC: &'static str = $doc.trim_ascii();
+            const COLUMNS: &'static [Column] =
+                &[$(Column { name: stringify!($field), of: ColumnType::$of, doc: $about.trim_ascii() }),+];
+            const BRIEF: &'static str = $brief;
+            const SORT: &'static str = $sort;
+
+            fn cell(&self, column: usize) -> Value {
+                const CELLS: &[fn(&$name) -> Value] = &[$(|row| json!(row.$field)),+];
+                CELLS[column](self)
+            }
+
+            fn key(&self) -> String {
+                json!([$(self.$key),+]).to_string()
+            }
+        }
+    )*};
+}
+
+rows! {
+    /// A stored message that has not taken effect.
+    MessageRow("messages", key(id), sort("-failures"), brief("id state class key method failures error")) {
+        /// The id, for a retry or a drop.
+        id: String as Text,
+        /// WAITING, or SET_ASIDE if it has no attempt left.
+        state: String as Text,
+        /// The class of its receiver.
+        class: String as Text,
+        /// The key of its receiver, as JSON without the quotes of a text.
+        key: String as Text,
+        /// The method. A message without one sets or cancels a reminder.
+        method: Option<String> as Text,
+        /// How often its method has failed.
+        failures: u32 as Integer,
+        /// The start of the last error.
+        error: Option<String> as Text,
+    }
+
+    /// A stored reminder that has not fired, or repeats.
+    ReminderRow("reminders", key(class, key, name), sort("due_at_us"), brief("class key name due_at_us period_us method")) {
+        /// The class of its entity.
+        class: String as Text,
+        /// The key of its entity, as JSON without the quotes of a text.
+        key: String as Text,
+        /// Its name.
+        name: String as Text,
+        /// When it fires next.
+        due_at_us: u64 as Integer,
+        /// Its period, if it repeats.
+        period_us: Option<u64> as Integer,
+        /// The method.
+        method: String as Text,
+    }
+}
+
+fn key_text(key: Value) -> String {
+    key.as_str().map_or_else(|| key.to_string(), str::to_owned)
+}
+
+fn message_row(StoredMessage { id, class, key, call, failures, is_set_aside, error }: StoredMessage) -> MessageRow {
+    let state = if is_set_aside { "SET_ASIDE" } else { "WAITING" }.to_owned();
+    MessageRow { id, state, class, key: key_text(key), method: call.map(|call| call.method), failures, error }
+}
+
+fn reminder_row(StoredReminder { class, key, name, due_ms, period_ms, call }: StoredReminder) -> ReminderRow {
+    ReminderRow {
+        class,
+        key: key_text(key),
+        name,
+        due_at_us: due_ms.saturating_mul(1_000),
+        period_us: period_ms.map(|period| period.saturating_mul(1_000)),
+        method: call.method,
+    }
+}
+
+type Rows<'a, R> = Box<dyn Iterator<Item = crate::Result<R>> + 'a>;
+
+impl State {
+    pub(super) fn messages(&self, query: &StateQuery) -> Result<RowPage<MessageRow>> {
+        self.stored(query, |store| Box::new(store.messages_failed_first().map(|message| message.map(message_row))))
+    }
+
+    pub(super) fn reminders(&self, query: &StateQuery) -> Result<RowPage<ReminderRow>> {
+        self.stored(query, |store| Box::new(store.reminders().map(|reminder| reminder.map(reminder_row))))
+    }
+
+    fn stored<R: Row>(&self, query: &StateQuery, rows: fn(&Store) -> Rows<'_, R>) -> Result<RowPage<R>> {
+        let engine = match &self.0 {
+            StateSource::Embedded(engine) | StateSource::Cluster(_, _, engine) => engine.upgrade(),
+            StateSource::Files(_) => None,
+        };
+        let (mut selection, kind) = (Selection::new(query)?, R::KIND);
+        let warning = match engine.filter(|engine| !engine.is_down()) {
+            Some(engine) => super::blocking(|| {
+                let Some(store) = Store::if_used(&engine)? else { return Ok(None) };
+                let mut rows = rows(&store);
+                rows.by_ref().take(READ_MAX).try_for_each(|row| row.map(|row| selection.offer(&row)))?;
+                let cut = || format!("only {READ_MAX} of the {kind} were read; `actinic store {kind}` lists all");
+                Ok(rows.next().map(|_| cut()))
+            })
+            .unwrap_or_else(|error: crate::Error| Some(error.to_string())),
+            None => Some(format!(
+                "only a runtime of the service reads its {kind}; use its dashboard, or `actinic store {kind}`"
+            )),
+        };
+        Ok(RowPage { warnings: Vec::from_iter(warning), ..selection.finish() })
+    }
+}
