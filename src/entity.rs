@@ -75,12 +75,10 @@ mod host_actor;
 pub(crate) mod identity;
 mod journal;
 mod keeper;
-mod ledger;
 mod member;
 mod mover;
 mod own_timer;
 pub(crate) mod pace;
-pub(crate) mod policy;
 #[cfg(feature = "web")]
 mod probe;
 mod remote_call;
@@ -98,7 +96,9 @@ mod wire;
 
 use std::time::{Duration, SystemTime};
 
+pub(crate) use actinic_actors::entities::core::policy;
 use actinic_actors::{
+    entities::core::ledger,
     error::{TaskError, TaskErrorKind},
     runtime::{context, slot::Stored as Value, task::TaskKind},
 };

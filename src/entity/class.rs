@@ -32,7 +32,7 @@ use super::{
     activation::Activation,
     address::Address,
     call, direct,
-    ledger::core::Lane,
+    ledger::Lane,
     member::Member,
     policy::CallPolicy,
     schema::{

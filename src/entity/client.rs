@@ -1,7 +1,5 @@
 //! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
 
-mod core;
-
 use std::{
     collections::{hash_map::Entry, HashMap, VecDeque},
     hash::{BuildHasher, RandomState},
@@ -14,7 +12,11 @@ use std::{
 
 use actinic_actors::{
     core_worker::actor_client::RemoteActor,
-    entities::{component::Bell, links::LinkId},
+    entities::{
+        component::Bell,
+        core::route::{Abandoned, Attempted, RouteCore},
+        links::LinkId,
+    },
     error::{TaskError, TaskErrorKind},
     options::MAX_PENDING_CALLS_DEFAULT,
     runtime::{
@@ -27,10 +29,9 @@ use actinic_actors::{
 use actinic_gcs::{ActorId, TaskId};
 use parking_lot::Mutex;
 
-use self::core::{Abandoned, Attempted, RouteCore};
 use super::{
     host_actor::EntityHostHandle,
-    ledger::core::{Floor, Receipt},
+    ledger::{Floor, Receipt},
     member::{Request, RequestId},
     pace,
     remote_call::{EncodedCall, StalledCall},

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::{
     activation::Activation,
     host::{Host, Partition},
-    ledger::core::UnixMs,
+    ledger::UnixMs,
     pace,
     tenure::{now_ms, warn},
 };

@@ -2,6 +2,7 @@
 
 use super::{
     address::Address,
+    ledger::reminders::split_row,
     rows::{self, OUTBOX, REMINDER, STATE},
     store::json,
     wire::{from_stored, Action, Input, Message},
@@ -30,17 +31,16 @@ fn call(message: &[u8]) -> Option<String> {
 /// `None` for the bookkeeping of the runtime.
 pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
     if let Some(entity) = key.strip_prefix(STATE) {
-        let (entity, stored) = (Address::split(entity)?.0, stored.get(size_of::<u32>()..)?);
+        let (entity, _) = Address::split(entity)?;
         if rows::number_of(key)? == 0 {
-            return Some(format!("stores {entity} = {}", value(stored)));
+            return Some(format!("stores {entity} = {}", value(stored.get(size_of::<u32>()..)?)));
         }
-        let (len, event) = stored.split_first()?;
-        let (method, args) = event.split_at_checked((*len).into())?;
+        let (_, method, args) = rows::split_event(stored)?;
         return Some(format!("stores the event {entity}.{}({})", String::from_utf8_lossy(method), arguments(args)));
     }
     if key.starts_with(OUTBOX) {
         return Some(format!("stores the message {}", call(stored.get(size_of::<u16>()..)?)?));
     }
     let name = String::from_utf8_lossy(Address::split(key.strip_prefix(REMINDER)?)?.1);
-    Some(format!("stores the reminder {name:?} for {}", call(stored.get(2 * size_of::<u64>()..)?)?))
+    Some(format!("stores the reminder {name:?} for {}", call(split_row(stored)?.1)?))
 }

@@ -10,7 +10,7 @@ use std::{
 use actinic_actors::state::metrics::{register, Sample, Series};
 use parking_lot::Mutex;
 
-use super::ledger::core::{Backlog, UnixMs};
+use super::ledger::{Backlog, UnixMs};
 
 struct Metric(Arc<Mutex<Sample>>);
 

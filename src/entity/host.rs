@@ -42,7 +42,7 @@ use super::{
     clock::{Clock, Ticks, Watched},
     identity::CallId,
     journal::{Journal, Writer},
-    ledger::core::{Failure, Receipt, Seen},
+    ledger::{Failure, Receipt, Seen},
     pace,
     rows::PARTITIONS,
     schema,

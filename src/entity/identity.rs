@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::{xxh3_64, Xxh3};
 use super::{
     activation::Activation,
     address::Address,
-    ledger::core::{Receipt, UnixMs},
+    ledger::{Receipt, UnixMs},
     rows::{Change, ANSWER},
     store::json,
     tenure::Tenure,

@@ -35,7 +35,7 @@ use super::{
     direct::{opaque_args, rejection, DirectHeader, LatestTarget, ReceivedCall},
     directory::Roster,
     host::{Host, Partition},
-    ledger::core::Receipt,
+    ledger::Receipt,
     mover::Mover,
     pace,
     rows::PARTITIONS,

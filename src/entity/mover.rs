@@ -47,7 +47,7 @@ impl Mover {
             Plan::Settled => return Next::RING,
             Plan::End => {
                 const REASON: &str = "the directory has lost changes, as at a failover to an older copy";
-                warn(true, || format!("a host of entities starts again: {REASON}"));
+                warn(self.member.host.is_on_cluster(), || format!("a host of entities starts again: {REASON}"));
                 self.member.end(REASON, Instant::now());
             }
         }
@@ -70,7 +70,7 @@ impl Mover {
             host.partitions[usize::from(*partition)].is_owned.store(true, Ordering::Release);
         }
         if let Some(Err(error)) = (!taken.is_empty()).then(|| host.open()) {
-            warn(true, || format!("a host cannot load its partitions, and tries again: {error}"));
+            warn(host.is_on_cluster(), || format!("a host cannot load its partitions, and tries again: {error}"));
         }
         taken.iter().for_each(|(partition, generation)| self.member.set_generation(*partition, *generation));
         Next::Now

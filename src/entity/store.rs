@@ -25,7 +25,7 @@ pub use self::{
 use super::{
     address::Address,
     class::EntityClass,
-    ledger::core::FailureRecord,
+    ledger::FailureRecord,
     rows::{self, starting_with, FAILURES, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
     system,
     wire::{from_stored, to_stored_key, Action, Message},

@@ -22,7 +22,7 @@ use super::{
     class,
     gauges::{self, Share},
     host::Host,
-    ledger::core::{
+    ledger::{
         reminders::{self, Read, Schedule},
         Addressee, Failure, Lane, LedgerCore, Outgoing, Receipt, Seen, UnixMs,
     },

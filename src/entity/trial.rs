@@ -11,7 +11,7 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use super::{
     address::Address,
     host::Host,
-    ledger::core::Receipt,
+    ledger::Receipt,
     rows::{self, Change, TRIAL},
     tenure::{Tenure, Transaction},
 };

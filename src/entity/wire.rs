@@ -19,7 +19,7 @@ use super::{
     address::Address,
     class::{self, EntityType},
     identity::CallId,
-    ledger::core::{Receipt, UnixMs},
+    ledger::{Receipt, UnixMs},
 };
 use crate::object_ref::opaque::Opaque;
 

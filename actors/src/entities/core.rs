@@ -3,10 +3,14 @@
 pub mod beats;
 pub mod directory;
 pub mod lease;
+pub mod ledger;
 pub mod moves;
 pub mod parking;
 pub mod passivation;
 pub mod patience;
+pub mod policy;
+pub mod route;
+pub mod rows;
 
 /// The number of partitions. It decides where rows are stored.
 pub const PARTITIONS: u16 = 128;

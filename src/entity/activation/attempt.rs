@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{Activation, Effects, ACKS_MAX, EVENT_BYTES_MIN};
 use crate::entity::{
     identity::CallId,
-    ledger::core::{Failure, Receipt, Seen},
+    ledger::{Failure, Receipt, Seen},
     rows::{self, Change, STATE},
     tenure::{now_ms, Tenure, Transaction, EARLY},
     trial::{is_verdict, Trial},

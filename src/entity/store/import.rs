@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     entity::{
-        ledger::core::epoch_in,
+        ledger::epoch_in,
         rows::{self, Change, PARTITIONS, STATE},
     },
     error::{Error, Result},

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     entity::{
         address::Address,
-        ledger::core::{reminders, Addressee, LedgerCore},
+        ledger::{reminders, Addressee, LedgerCore},
         rows::{self, FORMAT_MARK, LOG, OUTBOX, PARTITIONS, REMINDER, STATE},
         wire::{from_stored, stored_record, Action, Input, Message},
     },

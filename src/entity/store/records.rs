@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::entity::{
     address::Address,
-    ledger::core::{reminders, FailureRecord},
+    ledger::{reminders, FailureRecord},
     rows,
     wire::{from_stored, Action, Input, Message},
 };

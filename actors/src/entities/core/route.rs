@@ -4,23 +4,23 @@
 //! - Requests are sent in the order of their numbers.
 //! - After a request was rejected or lost, no other one is sent until all that were sent have an outcome. So a repetition never follows a
 //!   later request that still runs.
-//! - A [direct call](crate::entity::direct) is sent only if the host has admitted all earlier requests, since it would overtake them.
+//! - A direct call is sent only if the host has admitted all earlier requests, since it would overtake them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entity::ledger::core::Floor;
+use super::ledger::Floor;
 
 /// How often a request is repeated after the loss of its host. It may be the cause.
 const LOSSES_MAX: u32 = 5;
 /// The longest time for which a request waits for a host.
-pub(crate) const WAIT_MS_MAX: u64 = 120_000;
+pub const WAIT_MS_MAX: u64 = 120_000;
 
 /// A request counts as stuck if this many later ones were made.
 const STUCK_AFTER: u64 = 1_024;
 
 /// The outcome of an attempt, as far as it matters for the route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attempted {
+pub enum Attempted {
     Answered,
     Rejected,
     Lost,
@@ -28,9 +28,9 @@ pub(crate) enum Attempted {
 
 /// A request that has ended without an answer.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Abandoned<C> {
-    pub(crate) call: C,
-    pub(crate) may_have_run: bool,
+pub struct Abandoned<C> {
+    pub call: C,
+    pub may_have_run: bool,
 }
 
 struct Entry<C> {
@@ -49,7 +49,7 @@ impl<C> Entry<C> {
 }
 
 /// `C` is a request, and `R` a host with its generation.
-pub(crate) struct RouteCore<C, R> {
+pub struct RouteCore<C, R> {
     route: Option<R>,
     is_open: bool,
     calls: BTreeMap<u64, Entry<C>>,
@@ -79,22 +79,22 @@ impl<C, R> Default for RouteCore<C, R> {
 }
 
 impl<C: Clone, R: Clone> RouteCore<C, R> {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.calls.len() + self.direct
     }
 
     /// The latest route. It stays the same while a direct call has no outcome.
-    pub(crate) fn route(&self) -> Option<&R> {
+    pub fn route(&self) -> Option<&R> {
         self.route.as_ref()
     }
 
     /// The number of a sent request.
-    pub(crate) fn find_sent(&self, is_meant: impl Fn(&C) -> bool) -> Option<u64> {
+    pub fn find_sent(&self, is_meant: impl Fn(&C) -> bool) -> Option<u64> {
         self.calls.iter().find(|(_, entry)| entry.is_sent && is_meant(&entry.call)).map(|(number, _)| *number)
     }
 
     /// The floor to send with a request.
-    pub(crate) fn floor(&self, number: u64) -> Floor {
+    pub fn floor(&self, number: u64) -> Floor {
         Floor::of(number, self.repeatable.iter().map(|open| (*open, open + STUCK_AFTER < number)))
     }
 
@@ -104,7 +104,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Adds a request. Returns its number, and the route if it must be sent now.
-    pub(crate) fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
+    pub fn submit(&mut self, call: C, may_repeat: bool) -> (u64, Option<R>) {
         let (number, route) = (self.next, self.route.clone().filter(|_| self.is_open));
         let entry = Entry { call, is_sent: route.is_some(), is_cancelled: false, losses: 0, waits_since_ms: None };
         self.next += 1;
@@ -115,7 +115,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Adds a direct call if it can be sent now. Returns its number and the route.
-    pub(crate) fn submit_direct(&mut self) -> Option<(u64, &R)> {
+    pub fn submit_direct(&mut self) -> Option<(u64, &R)> {
         let are_admitted = self.calls.last_key_value().is_none_or(|(last, _)| *last < self.admitted_end);
         let route = self.route.as_ref().filter(|_| self.is_open && are_admitted)?;
         self.direct += 1;
@@ -124,24 +124,24 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// The host has answered a direct call.
-    pub(crate) fn on_direct_answer(&mut self) {
+    pub fn on_direct_answer(&mut self) {
         self.direct -= 1;
     }
 
     /// A direct call has no answer. It becomes the sent request `call`, and [`RouteCore::on_attempt`] must follow.
-    pub(crate) fn on_direct_failure(&mut self, number: u64, call: C, is_cancelled: bool) {
+    pub fn on_direct_failure(&mut self, number: u64, call: C, is_cancelled: bool) {
         self.direct -= 1;
         self.sent += 1;
         self.calls.insert(number, Entry { call, is_sent: true, is_cancelled, losses: 0, waits_since_ms: None });
     }
 
     /// A request has taken effect, so its host has admitted the earlier ones.
-    pub(crate) fn on_done(&mut self, number: u64) {
+    pub fn on_done(&mut self, number: u64) {
         self.admitted_end = self.admitted_end.max(number + 1);
     }
 
     /// An attempt has ended. Returns the request, unless it is sent again.
-    pub(crate) fn on_attempt(&mut self, number: u64, attempted: Attempted) -> Option<Abandoned<C>> {
+    pub fn on_attempt(&mut self, number: u64, attempted: Attempted) -> Option<Abandoned<C>> {
         let entry = self.calls.get_mut(&number).filter(|entry| entry.is_sent)?;
         entry.is_sent = false;
         entry.losses += u32::from(attempted == Attempted::Lost);
@@ -161,17 +161,17 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Whether requests wait for [`RouteCore::on_route`].
-    pub(crate) fn needs_route(&self) -> bool {
+    pub fn needs_route(&self) -> bool {
         !self.is_open && self.sent + self.direct == 0 && !self.calls.is_empty()
     }
 
     /// Whether a request is not sent.
-    pub(crate) fn has_waiting(&self) -> bool {
+    pub fn has_waiting(&self) -> bool {
         self.calls.len() > self.sent
     }
 
     /// A host was found. Returns the requests to send, with their numbers.
-    pub(crate) fn on_route(&mut self, route: R) -> Vec<(u64, C)> {
+    pub fn on_route(&mut self, route: R) -> Vec<(u64, C)> {
         if !self.needs_route() {
             return Vec::new();
         }
@@ -182,7 +182,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Returns the requests that have waited too long for a host.
-    pub(crate) fn expire(&mut self, now_ms: u64) -> Vec<Abandoned<C>> {
+    pub fn expire(&mut self, now_ms: u64) -> Vec<Abandoned<C>> {
         if self.is_open {
             return Vec::new();
         }
@@ -194,7 +194,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Returns the request if it waits here, or else the route to its host. The host of an ended request may run its children.
-    pub(crate) fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
+    pub fn cancel(&mut self, number: u64) -> Option<Result<Abandoned<C>, R>> {
         let Some(entry) = self.calls.get_mut(&number) else { return self.route.clone().map(Err) };
         entry.is_cancelled = true;
         if entry.is_sent {
@@ -205,7 +205,7 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
     }
 
     /// Removes all requests and the route.
-    pub(crate) fn close(&mut self) -> Vec<Abandoned<C>> {
+    pub fn close(&mut self) -> Vec<Abandoned<C>> {
         (self.route, self.is_open, self.sent, self.repeatable) = (None, false, 0, BTreeSet::new());
         std::mem::take(&mut self.calls).into_values().map(Entry::abandoned).collect()
     }

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 
 use super::UnixMs;
-use crate::entity::rows::{Change, REMINDER};
+use crate::entities::core::rows::{Change, REMINDER};
 
 /// The time before the first far reminder at which a sweep begins.
 const LEAD_MS: u64 = 300_000;
@@ -26,7 +26,7 @@ const NEAR_MS: u64 = 3_600_000 + LEAD_MS;
 const RETRY_MS: u64 = 5_000;
 
 /// The due time and the period of a reminder. The period is zero if it fires once.
-pub(crate) type Schedule = (UnixMs, u64);
+pub type Schedule = (UnixMs, u64);
 
 pub(super) struct Reminder {
     pub(super) due: UnixMs,
@@ -35,20 +35,20 @@ pub(super) struct Reminder {
 }
 
 /// The schedule and the message in the value of a reminder's row. `None` if it is damaged.
-pub(crate) fn split_row(value: &[u8]) -> Option<(Schedule, &[u8])> {
+pub fn split_row(value: &[u8]) -> Option<(Schedule, &[u8])> {
     let (due, value) = value.split_first_chunk()?;
     let (period, message) = value.split_first_chunk()?;
     Some(((u64::from_be_bytes(*due), u64::from_be_bytes(*period)), message))
 }
 
 /// The inverse of [`split_row`].
-pub(crate) fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
+pub fn join_row((due, period_ms): Schedule, message: &[u8]) -> Vec<u8> {
     [&due.to_be_bytes()[..], &period_ms.to_be_bytes(), message].concat()
 }
 
 /// An open read of the storage, with the ticket that was written at its begin.
 #[must_use]
-pub(crate) struct Read(u64);
+pub struct Read(u64);
 
 struct Sweep {
     /// The key at which it continues.
@@ -57,7 +57,7 @@ struct Sweep {
 }
 
 #[derive(Default)]
-pub(crate) struct Reminders {
+pub struct Reminders {
     /// By the address of the entity and the name.
     held: BTreeMap<Bytes, Reminder>,
     due: BTreeSet<(UnixMs, Bytes)>,
@@ -76,7 +76,7 @@ pub(crate) struct Reminders {
 
 impl Reminders {
     /// Adds a stored row, unless memory has a later version. `None` if it is damaged.
-    pub(crate) fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
+    pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         let (name, ((due, period_ms), message)) = (key.strip_prefix(REMINDER)?, split_row(value)?);
         if !self.is_in_memory(name) && !self.note_if_far(due, now) {
             self.hold(
@@ -112,12 +112,12 @@ impl Reminders {
     }
 
     /// Whether only the storage can tell if this reminder exists.
-    pub(crate) fn needs_read(&self, name: &[u8]) -> bool {
+    pub fn needs_read(&self, name: &[u8]) -> bool {
         (self.far_due.is_some() || self.sweep.is_some()) && !self.is_in_memory(name)
     }
 
     /// The schedule of a reminder. `earlier` is its schedule at any time since the begin of an open read.
-    pub(crate) fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
+    pub fn schedule_of(&self, name: &[u8], earlier: Option<Schedule>) -> Option<Schedule> {
         match self.is_in_memory(name) {
             true => self.held.get(name).map(|reminder| (reminder.due, reminder.period_ms)),
             false => earlier,
@@ -147,12 +147,12 @@ impl Reminders {
     }
 
     /// The changes so far are queued with this ticket. Tickets grow.
-    pub(crate) fn on_queued(&mut self, ticket: u64) {
+    pub fn on_queued(&mut self, ticket: u64) {
         self.queued = ticket;
     }
 
     /// The changes up to a ticket of [`Reminders::on_queued`] are written. Far reminders among them leave the memory.
-    pub(crate) fn on_stored(&mut self, ticket: u64, now: UnixMs) {
+    pub fn on_stored(&mut self, ticket: u64, now: UnixMs) {
         self.stored = self.stored.max(ticket);
         let settled = self.reads.keys().next().copied().unwrap_or(self.stored);
         while self.by_ticket.first().is_some_and(|(before, _)| *before < settled) {
@@ -164,12 +164,12 @@ impl Reminders {
         }
     }
 
-    pub(crate) fn begin_read(&mut self) -> Read {
+    pub fn begin_read(&mut self) -> Read {
         *self.reads.entry(self.stored).or_default() += 1;
         Read(self.stored)
     }
 
-    pub(crate) fn end_read(&mut self, Read(ticket): Read, now: UnixMs) {
+    pub fn end_read(&mut self, Read(ticket): Read, now: UnixMs) {
         self.reads.entry(ticket).and_modify(|open| *open -= 1);
         self.reads.retain(|_, open| *open > 0);
         self.on_stored(self.stored, now);
@@ -186,12 +186,12 @@ impl Reminders {
     }
 
     /// The time of the next [`Reminders::begin_page`].
-    pub(crate) fn next_sweep(&self) -> Option<UnixMs> {
+    pub fn next_sweep(&self) -> Option<UnixMs> {
         self.sweep.as_ref().map(|sweep| sweep.not_before).or(self.far_due.map(|due| due.saturating_sub(LEAD_MS)))
     }
 
     /// If a sweep is due: the keys of which the shell must [load](Reminders::load) the first rows, before [`Reminders::end_page`].
-    pub(crate) fn begin_page(&mut self, now: UnixMs) -> Option<(Read, Range<Vec<u8>>)> {
+    pub fn begin_page(&mut self, now: UnixMs) -> Option<(Read, Range<Vec<u8>>)> {
         self.next_sweep().filter(|at| *at <= now)?;
         let sweep = self.sweep.get_or_insert_with(|| {
             self.far_due = None;
@@ -204,7 +204,7 @@ impl Reminders {
     }
 
     /// The rows before the key `next` are loaded, or all of them.
-    pub(crate) fn end_page(&mut self, next: Option<Vec<u8>>, now: UnixMs) {
+    pub fn end_page(&mut self, next: Option<Vec<u8>>, now: UnixMs) {
         self.sweep = next.map(|next| Sweep { next, not_before: now });
     }
 }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, LedgerCore, Outgoing, UnixMs};
-use crate::entity::{
+use crate::entities::core::{
     policy::CallPolicy,
     rows::{self, Change, FAILURES},
 };
@@ -14,12 +14,12 @@ const ERROR_CHARS_MAX: usize = 1_024;
 
 /// The row of a message that has failed.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct FailureRecord {
-    pub(crate) count: u32,
-    pub(crate) is_set_aside: bool,
+pub struct FailureRecord {
+    pub count: u32,
+    pub is_set_aside: bool,
     /// Whether the method has `max_attempts`. Otherwise the next epoch starts anew, since it may run mended code.
     is_lasting: bool,
-    pub(crate) error: String,
+    pub error: String,
 }
 
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl LedgerCore {
     }
 
     /// As [`LedgerCore::on_failed`] with [`Failure::OfMessage`]. It also stores the failure.
-    pub(crate) fn on_own_failure(
+    pub fn on_own_failure(
         &mut self,
         number: u64,
         policy: CallPolicy,
@@ -70,7 +70,7 @@ impl LedgerCore {
     }
 
     /// Gives a message that was set aside all its attempts again, or drops it. Returns `false` if there is no such message.
-    pub(crate) fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
+    pub fn resolve(&mut self, number: u64, retries: bool, changes: &mut Vec<Change>) -> bool {
         let Some(message) = self.outbox.messages.get_mut(&number).filter(|message| message.is_set_aside()) else {
             return false;
         };

@@ -6,9 +6,9 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct CallPolicy {
-    pub(crate) max_attempts: Option<u32>,
+    pub max_attempts: Option<u32>,
     backoff: Option<Duration>,
-    pub(crate) time_limit: Option<Duration>,
+    pub time_limit: Option<Duration>,
 }
 
 impl CallPolicy {
@@ -28,7 +28,7 @@ impl CallPolicy {
     }
 
     /// The pause after this many failures. `None` if no attempt is left. The defaults give up after about eight minutes.
-    pub(crate) fn pause_after(self, failures: u32) -> Option<Duration> {
+    pub fn pause_after(self, failures: u32) -> Option<Duration> {
         let first = self.backoff.unwrap_or(Duration::from_millis(50));
         (failures < self.max_attempts.unwrap_or(20))
             .then(|| first.saturating_mul(1 << failures.saturating_sub(1).min(10)))

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The way in which an entity starts a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
+pub enum Lane {
     /// A change of a reminder. It does not wait in the mailbox.
     #[default]
     Ledger,
@@ -30,9 +30,9 @@ impl Lane {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Addressee {
-    pub(crate) entity: u128,
-    pub(crate) lane: Lane,
+pub struct Addressee {
+    pub entity: u128,
+    pub lane: Lane,
 }
 
 #[derive(Default)]

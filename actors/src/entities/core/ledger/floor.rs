@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 const EXCEPTIONS_MAX: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Floor {
+pub struct Floor {
     limit: u64,
     exceptions: Vec<u64>,
 }
 
 impl Floor {
     /// The floor for the message `number`. `open` has the open numbers in order, each with whether it may stay open for long.
-    pub(crate) fn of(number: u64, open: impl Iterator<Item = (u64, bool)>) -> Self {
+    pub fn of(number: u64, open: impl Iterator<Item = (u64, bool)>) -> Self {
         let mut exceptions = Vec::new();
         for (open, is_stuck) in open.take_while(|(open, _)| *open < number) {
             if !is_stuck || exceptions.len() == EXCEPTIONS_MAX {
@@ -27,29 +27,29 @@ impl Floor {
         Self { limit: number, exceptions }
     }
 
-    pub(crate) fn limit(&self) -> u64 {
+    pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    pub(crate) fn is_closed(&self, number: u64) -> bool {
+    pub fn is_closed(&self, number: u64) -> bool {
         number < self.limit && !self.exceptions.contains(&number)
     }
 
     /// Closes the numbers that `other` has closed. A number never opens again, although a sender lists it as open after its crash.
-    pub(crate) fn merge(&mut self, other: &Self) {
+    pub fn merge(&mut self, other: &Self) {
         let (higher, lower) = if other.limit > self.limit { (other, &*self) } else { (&*self, other) };
         let exceptions = higher.exceptions.iter().copied().filter(|number| !lower.is_closed(*number)).collect();
         *self = Self { limit: higher.limit, exceptions };
     }
 
     /// Its stored form: the number of exceptions in one byte, the limit, and the exceptions.
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+    pub fn to_bytes(&self) -> Vec<u8> {
         let numbers = std::iter::once(&self.limit).chain(&self.exceptions).flat_map(|number| number.to_be_bytes());
         std::iter::once(self.exceptions.len() as u8).chain(numbers).collect()
     }
 
     /// Reads the stored form. Also returns the bytes after it.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (count, bytes) = bytes.split_first()?;
         let (numbers, rest) = bytes.split_at_checked(8 * (1 + usize::from(*count)))?;
         let mut numbers = numbers.as_chunks().0.iter().copied().map(u64::from_be_bytes);

@@ -15,20 +15,20 @@
 //! - Numbers grow from one epoch to the next.
 //! - The stored receipts of a sender always include one with all its closed numbers.
 //! - After a failure that is not caused by the message itself, later messages to the same entity wait for that message.
-//!   The receiver refuses those that are already under way: see [`order`].
+//!   The receiver refuses those that are already under way: see the module `order`.
 //! - A tick of a reminder is a message to the ledger's own partition. It is withdrawn by storing its receipt.
 
 mod failures;
 mod floor;
 mod order;
-pub(crate) mod reminders;
+pub mod reminders;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{
+pub use self::{
     failures::FailureRecord,
     floor::Floor,
     order::{Addressee, Lane},
@@ -38,10 +38,13 @@ use self::{
     order::Order,
     reminders::{Reminder, Reminders},
 };
-use crate::entity::rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, PARTITIONS, RECEIPT};
+use super::{
+    rows::{self, Change, FAILURES, FORMAT_MARK, OUTBOX, RECEIPT},
+    PARTITIONS,
+};
 
 /// Milliseconds since 1970.
-pub(crate) type UnixMs = u64;
+pub type UnixMs = u64;
 
 /// The bits of a message's number below those of the epoch.
 const NUMBER_BITS: u32 = 40;
@@ -64,42 +67,42 @@ const LATE_MS: u64 = 1_000;
 
 /// The figures of a ledger for its metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     /// The messages that are not set aside.
-    pub(crate) waiting: usize,
-    pub(crate) set_aside: usize,
+    pub waiting: usize,
+    pub set_aside: usize,
     /// When the oldest waiting message was added or loaded.
-    pub(crate) waiting_since: Option<UnixMs>,
+    pub waiting_since: Option<UnixMs>,
     /// The due time of the earliest near reminder.
-    pub(crate) first_reminder: Option<UnixMs>,
+    pub first_reminder: Option<UnixMs>,
     /// The reminders that have fired late in this epoch.
-    pub(crate) late_reminders: u64,
+    pub late_reminders: u64,
 }
 
 /// The identity of a message, by which its receiver recognises a repetition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Receipt {
+pub struct Receipt {
     /// A partition, or the random id of a calling process.
-    pub(crate) sender: u128,
-    pub(crate) number: u64,
-    pub(crate) floor: Floor,
+    pub sender: u128,
+    pub number: u64,
+    pub floor: Floor,
     /// The numbers of the messages that must begin before this one.
-    pub(crate) previous: Vec<u64>,
+    pub previous: Vec<u64>,
 }
 
 impl Receipt {
     /// The epoch of its outbox in which the message was stored.
-    pub(crate) fn epoch(&self) -> u64 {
+    pub fn epoch(&self) -> u64 {
         self.number >> NUMBER_BITS
     }
 
-    pub(crate) fn is_of_outbox(&self) -> bool {
+    pub fn is_of_outbox(&self) -> bool {
         self.sender < PARTITIONS.into()
     }
 }
 
 /// For the key of a row about a message of an outbox: the partition of that outbox, and the epoch in which it was stored.
-pub(crate) fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
+pub fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
     let sender = match key.strip_prefix(RECEIPT).or(key.strip_prefix(rows::TRIAL)) {
         Some(key) => {
             u16::try_from(u128::from_be_bytes(*key.first_chunk()?)).ok().filter(|sender| *sender < PARTITIONS)?
@@ -110,7 +113,7 @@ pub(crate) fn epoch_in(partition: u16, key: &[u8]) -> Option<(u16, u64)> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub enum Seen {
     Never,
     /// A previous message has not begun, so this one must be sent again.
     Early,
@@ -121,9 +124,9 @@ pub(crate) enum Seen {
 
 /// A stored message to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outgoing {
-    pub(crate) receipt: Receipt,
-    pub(crate) message: Bytes,
+pub struct Outgoing {
+    pub receipt: Receipt,
+    pub message: Bytes,
 }
 
 #[derive(Default)]
@@ -164,7 +167,7 @@ impl Message {
 
 /// Why a message has no receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The entity, its host or the storage is not available. Any message to the entity would fail.
     Unavailable,
     /// A restart, a shutdown or a failed write has undone the attempt.
@@ -174,7 +177,7 @@ pub(crate) enum Failure {
 }
 
 /// Reads the addressee of an encoded message.
-pub(crate) type ReceiverOf = fn(&[u8]) -> Addressee;
+pub type ReceiverOf = fn(&[u8]) -> Addressee;
 
 #[derive(Default)]
 struct Outbox {
@@ -199,18 +202,18 @@ struct Outbox {
     has_drain_begun: bool,
 }
 
-pub(crate) struct LedgerCore {
+pub struct LedgerCore {
     partition: u16,
     receiver_of: ReceiverOf,
     senders: BTreeMap<u128, Sender>,
     next_expiry: UnixMs,
     outbox: Outbox,
-    pub(crate) reminders: Reminders,
+    pub reminders: Reminders,
     late_reminders: u64,
 }
 
 impl LedgerCore {
-    pub(crate) fn new(partition: u16, epoch: u64, now: UnixMs, receiver_of: ReceiverOf) -> Self {
+    pub fn new(partition: u16, epoch: u64, now: UnixMs, receiver_of: ReceiverOf) -> Self {
         Self {
             partition,
             receiver_of,
@@ -223,7 +226,7 @@ impl LedgerCore {
     }
 
     /// Adds a stored row. `None` if it is damaged.
-    pub(crate) fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
+    pub fn load(&mut self, key: &[u8], value: &[u8], now: UnixMs) -> Option<()> {
         if let Some(key) = key.strip_prefix(RECEIPT) {
             let (sender, number) = (u128::from_be_bytes(*key.first_chunk()?), rows::number_of(key)?);
             let (floor, answer) = Floor::from_bytes(value)?;
@@ -250,7 +253,7 @@ impl LedgerCore {
     // --- receipts --------------------------------------------------------------------------------------------------
 
     /// A message is about to run. After [`Seen::Never`], [`LedgerCore::record`] or [`LedgerCore::forget`] follows.
-    pub(crate) fn begin(&mut self, receipt: &Receipt, now: UnixMs) -> Seen {
+    pub fn begin(&mut self, receipt: &Receipt, now: UnixMs) -> Seen {
         let sender = self.senders.entry(receipt.sender).or_default();
         sender.seen_at = now;
         match sender.receipts.get(&receipt.number) {
@@ -266,14 +269,14 @@ impl LedgerCore {
     }
 
     /// A message has had no effect, so a repetition runs.
-    pub(crate) fn forget(&mut self, receipt: &Receipt, failure: Failure) {
+    pub fn forget(&mut self, receipt: &Receipt, failure: Failure) {
         let Some(sender) = self.senders.get_mut(&receipt.sender) else { return };
         sender.receipts.remove(&receipt.number);
         sender.failed.extend((failure == Failure::OfMessage && receipt.is_of_outbox()).then_some(receipt.number));
     }
 
     /// A message has taken effect.
-    pub(crate) fn record(&mut self, receipt: &Receipt, answer: Bytes, changes: &mut Vec<Change>) {
+    pub fn record(&mut self, receipt: &Receipt, answer: Bytes, changes: &mut Vec<Change>) {
         let (sender, id) = (self.senders.entry(receipt.sender).or_default(), receipt.sender.to_be_bytes());
         sender.floor.merge(&receipt.floor);
         sender.failed.remove(&receipt.number);
@@ -300,7 +303,7 @@ impl LedgerCore {
     // --- outbox ----------------------------------------------------------------------------------------------------
 
     /// Adds a message for an entity of `partition`.
-    pub(crate) fn post(&mut self, partition: u16, message: Bytes, now: UnixMs, changes: &mut Vec<Change>) {
+    pub fn post(&mut self, partition: u16, message: Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         self.outbox.post(self.message(partition, Bytes::new(), message, now), changes);
     }
 
@@ -318,15 +321,15 @@ impl LedgerCore {
     }
 
     /// The number of the next message, for [`LedgerCore::release`].
-    pub(crate) fn outbox_end(&self) -> u64 {
+    pub fn outbox_end(&self) -> u64 {
         self.outbox.next
     }
 
-    pub(crate) fn outbox_len(&self) -> usize {
+    pub fn outbox_len(&self) -> usize {
         self.outbox.messages.len()
     }
 
-    pub(crate) fn backlog(&self) -> Backlog {
+    pub fn backlog(&self) -> Backlog {
         let Outbox { messages, waiting, .. } = &self.outbox;
         Backlog {
             waiting: waiting.len(),
@@ -338,13 +341,13 @@ impl LedgerCore {
     }
 
     /// Whether a message has no outcome of its first attempt, or a drain waits for its retry.
-    pub(crate) fn is_sending(&self) -> bool {
+    pub fn is_sending(&self) -> bool {
         let outbox = &self.outbox;
         outbox.messages.len() > outbox.delayed || outbox.held.values().any(|(first, _)| outbox.delays_drain(*first))
     }
 
     /// Ends the back-offs for unavailable entities, which may have recovered. Only the first call does so. Returns whether there were any.
-    pub(crate) fn begin_drain(&mut self, now: UnixMs) -> bool {
+    pub fn begin_drain(&mut self, now: UnixMs) -> bool {
         let Outbox { held, messages, retries, has_drain_begun, .. } = &mut self.outbox;
         if std::mem::replace(has_drain_begun, true) {
             return false;
@@ -357,7 +360,7 @@ impl LedgerCore {
     }
 
     /// Replaces [`LedgerCore::on_time`] during a drain. Returns the due retries for which the drain waits.
-    pub(crate) fn retry_for_drain(&mut self, now: UnixMs) -> Vec<Outgoing> {
+    pub fn retry_for_drain(&mut self, now: UnixMs) -> Vec<Outgoing> {
         let due = self.outbox.retries.range(..(now + 1, 0)).copied();
         let due: Vec<_> = due.filter(|(_, number)| self.outbox.delays_drain(*number)).collect();
         due.iter().for_each(|retry| _ = self.outbox.retries.remove(retry));
@@ -365,7 +368,7 @@ impl LedgerCore {
     }
 
     /// The messages before `end` are stored. Returns those that were not sent, in their order.
-    pub(crate) fn release(&mut self, end: u64) -> Vec<Outgoing> {
+    pub fn release(&mut self, end: u64) -> Vec<Outgoing> {
         let start = self.outbox.released.min(end);
         self.outbox.released = self.outbox.released.max(end);
         let stored: Vec<u64> = self.outbox.messages.range(start..end).map(|(number, _)| *number).collect();
@@ -409,7 +412,7 @@ impl LedgerCore {
     }
 
     /// The receiver has stored the receipt of a message. Returns the messages that have waited for it.
-    pub(crate) fn on_delivered(&mut self, number: u64, changes: &mut Vec<Change>) -> Vec<Outgoing> {
+    pub fn on_delivered(&mut self, number: u64, changes: &mut Vec<Change>) -> Vec<Outgoing> {
         let released = self.stop_holding(number);
         if let Some(message) = self.outbox.messages.remove(&number) {
             self.outbox.by_partition.remove(&(message.partition, number));
@@ -438,7 +441,7 @@ impl LedgerCore {
     }
 
     /// A message may have had no effect. Returns whether it is sent again in this epoch, and the messages that no longer wait for it.
-    pub(crate) fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
+    pub fn on_failed(&mut self, number: u64, failure: Failure, now: UnixMs) -> (bool, Vec<Outgoing>) {
         self.outbox.set_delayed(number, true);
         let released = if failure == Failure::OfMessage { self.stop_holding(number) } else { BTreeSet::new() };
         let Some(message) = self.outbox.messages.get_mut(&number) else { return (false, Vec::new()) };
@@ -474,24 +477,17 @@ impl LedgerCore {
     // --- reminders -------------------------------------------------------------------------------------------------
 
     /// Sets a reminder for an entity of this partition, or sets it anew.
-    pub(crate) fn remind(
-        &mut self,
-        name: Bytes,
-        due: UnixMs,
-        period_ms: u64,
-        message: Bytes,
-        changes: &mut Vec<Change>,
-    ) {
+    pub fn remind(&mut self, name: Bytes, due: UnixMs, period_ms: u64, message: Bytes, changes: &mut Vec<Change>) {
         self.outbox.last_ticks.remove(&name);
         self.reminders.set(name, Reminder { due, period_ms, message }, changes);
     }
 
-    pub(crate) fn cancel_reminder(&mut self, name: Bytes, changes: &mut Vec<Change>) {
+    pub fn cancel_reminder(&mut self, name: Bytes, changes: &mut Vec<Change>) {
         self.reminders.delete(name, changes);
     }
 
     /// The ticks of a reminder that have not begun to run never do so.
-    pub(crate) fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
+    pub fn withdraw_ticks(&mut self, name: &Bytes, now: UnixMs, changes: &mut Vec<Change>) {
         let ticks: Vec<_> = self.outbox.ticks.range((name.clone(), 0)..=(name.clone(), u64::MAX)).cloned().collect();
         for tick in ticks {
             let receipt = Receipt {
@@ -513,7 +509,7 @@ impl LedgerCore {
     // --- time ------------------------------------------------------------------------------------------------------
 
     /// The time of the next [`LedgerCore::on_time`] or [`Reminders::begin_page`].
-    pub(crate) fn next_due(&self, now: UnixMs) -> UnixMs {
+    pub fn next_due(&self, now: UnixMs) -> UnixMs {
         let earliest = if self.has_backlog() { now + BACKLOG_MS } else { 0 };
         let reminder = self.reminders.first_due().map(|due| earliest.max(due));
         let retry = self.outbox.retries.first().map(|(due, _)| *due);
@@ -527,7 +523,7 @@ impl LedgerCore {
     }
 
     /// Moves due reminders into the outbox, and deletes the receipts of silent callers. Returns the messages to send again.
-    pub(crate) fn on_time(&mut self, now: UnixMs, changes: &mut Vec<Change>) -> Vec<Outgoing> {
+    pub fn on_time(&mut self, now: UnixMs, changes: &mut Vec<Change>) -> Vec<Outgoing> {
         for _ in 0..FIRED_MAX {
             let Some((name, reminder)) = self.reminders.first_if_due(now).filter(|_| !self.has_backlog()) else {
                 break;
