@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -14,6 +14,11 @@ demo: ## Train PPO on a cluster of three processes that loses a node, serve the 
 
 digits: ## Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
 	$(CARGO) run --profile demo -p digits
+
+shop: ## Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
+	@scripts/setup.sh services
+	$(CARGO) build --profile demo -p shop-service
+	$(CARGO) run --profile demo -p shop-service --bin shop-drill
 
 setup:
 	@scripts/setup.sh
@@ -52,6 +57,13 @@ profile: setup ## Where the time of one row of the bench goes, without its set-u
 services: ## Entities, durable calls, reminders and web handlers beside their floors; ONLY=web picks a section, POSTGRES_URL adds that store.
 	@scripts/setup.sh services
 	$(CARGO) run --release -p actinic-bench-services -- $(ONLY)
+
+DBOS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/dbos
+
+postgres: ## Durable calls beside a transaction for each request, and workflows beside DBOS; on POSTGRES_URL, or a temporary database.
+	@scripts/setup.sh services
+	@benches/services/peers/install.sh "$(DBOS_FOLDER)"
+	DBOS_FOLDER="$(DBOS_FOLDER)" $(CARGO) run --release -p actinic-bench-services -- postgres
 
 LIBRARY_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/libraries
 

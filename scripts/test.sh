@@ -108,6 +108,11 @@ step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 
 step "the demo" bounded 60 "$target/suite/cartpole"
 step "the digits" bounded 300 "$target/suite/digits"
+if compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || command -v initdb >/dev/null; then
+    step "the drill of the shop" bounded 600 "$target/suite/shop-drill"
+else
+    skip "the drill of the shop" "PostgreSQL is not installed"
+fi
 
 step "tests of the page of benchmarks" python3 benches/test_page.py
 step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite" --quick --out "$results/benchmarks.md"

@@ -1,0 +1,192 @@
+//! What the clients buy, and the check of the shop against their receipts. The drill and the simulated tests share both.
+
+use std::{collections::BTreeMap, fmt::Debug, time::Duration};
+
+use actinic::workflow::Status;
+use actix_web::http::Method;
+use futures::{stream, StreamExt, TryStreamExt};
+use serde::de::DeserializeOwned;
+use serde_json::{json, Value};
+use shop_service::{
+    books::Books,
+    customer::Wish,
+    order::{Event, Stage},
+    payments::Payment,
+    stock::{Product, Stock, PRODUCTS},
+};
+use tokio::time::{sleep, Instant};
+
+use crate::Outcome;
+
+#[derive(Clone)]
+pub(crate) struct Request {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    pub(crate) idempotency_key: String,
+    pub(crate) body: Value,
+}
+
+/// A way to reach the shop.
+pub(crate) trait Client {
+    /// The longest wait for the shop to reach a state.
+    const PATIENCE: Duration;
+
+    /// Repeats a request until its status is below 500. Returns the body, or fails unless the status is a success.
+    async fn send(&self, request: Request) -> Outcome<Value>;
+
+    /// All events of the topic.
+    async fn events(&self) -> Outcome<Vec<Event>>;
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+        let request =
+            Request { method: Method::GET, path: path.to_owned(), idempotency_key: String::new(), body: Value::Null };
+        Ok(serde_json::from_value(self.send(request).await?)?)
+    }
+}
+
+/// What a client has ordered.
+pub(crate) struct Receipt {
+    id: String,
+    product: &'static Product,
+    count: u32,
+    /// The end of the order, unless its product is sold out.
+    expected: Stage,
+}
+
+/// Places the order with this number. Of seven orders, one has an empty card, and two are never packed.
+/// One of nine is for teapots, which sell out.
+pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Option<u32>) -> Outcome<Receipt> {
+    let product = &PRODUCTS[number % 9 / 4];
+    let count = 1 + number as u32 % 4;
+    let (expected, card, wait_seconds) = match number % 7 {
+        3 => (Stage::Declined, "empty", None),
+        1 | 5 => (Stage::Refunded, "4242", wait_seconds),
+        _ => (Stage::Shipped, "4242", None),
+    };
+    let post = |path, body| Request { method: Method::POST, path, idempotency_key: format!("order {number}"), body };
+    let wish = Wish { product: product.name.to_owned(), count, card: card.to_owned(), wait_seconds };
+    let id = client.send(post(format!("/customers/c{}/orders", number % 101), json!(wish))).await?;
+    let id: String = serde_json::from_value(id)?;
+    if expected == Stage::Shipped {
+        status(client, &id, |status| *status != Status::NotStarted).await?;
+        client.send(post(format!("/orders/{id}/packed"), Value::Null)).await?;
+    }
+    Ok(Receipt { id, product, count, expected })
+}
+
+/// Repeats an attempt, with growing pauses, until it succeeds or the patience of the client ends.
+async fn eventually<C: Client, T>(_client: &C, attempt: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if began.elapsed() < C::PATIENCE => sleep(Duration::from_millis(20) + began.elapsed() / 4).await,
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn status(client: &impl Client, id: &str, is_awaited: fn(&Status<Stage>) -> bool) -> Outcome<Status<Stage>> {
+    eventually(client, async || match client.get(&format!("/orders/{id}")).await? {
+        status if is_awaited(&status) => Ok(status),
+        status => Err(format!("the order {id} remains {status:?}").into()),
+    })
+    .await
+}
+
+/// What the shop and the provider must contain after all orders have ended.
+#[derive(Default)]
+pub(crate) struct Totals {
+    /// By order.
+    pub(crate) stages: BTreeMap<String, Vec<Stage>>,
+    /// The cents of each charge and refund, by order.
+    pub(crate) payments: BTreeMap<String, Vec<i64>>,
+    /// The items, by product.
+    pub(crate) shipped: BTreeMap<&'static str, u32>,
+    pub(crate) charged_cents: i64,
+    pub(crate) refunded_cents: i64,
+}
+
+impl Totals {
+    fn add(&mut self, receipt: &Receipt, end: Stage) -> Outcome {
+        let Receipt { id, product, count, expected } = receipt;
+        if end != Stage::SoldOut || product.name != "teapot" {
+            same(&format!("the end of the order {id}"), &end, expected)?;
+        }
+        let cents = i64::from(product.cents * count);
+        let (stages, payments) = match end {
+            Stage::Shipped => (vec![Stage::Paid, end], vec![cents]),
+            Stage::Refunded => (vec![Stage::Paid, end], vec![cents, -cents]),
+            _ => (vec![end], Vec::new()),
+        };
+        self.charged_cents += payments.first().unwrap_or(&0);
+        self.refunded_cents -= payments.get(1).unwrap_or(&0);
+        *self.shipped.entry(product.name).or_default() += if end == Stage::Shipped { *count } else { 0 };
+        if !payments.is_empty() {
+            self.payments.insert(id.clone(), payments);
+        }
+        self.stages.insert(id.clone(), stages).map_or(Ok(()), |_| Err(format!("two orders have the id {id}").into()))
+    }
+
+    fn check_provider(&self, mut payments: Vec<Payment>) -> Outcome {
+        payments.sort_by_key(|payment| -payment.cents);
+        same_by_order("payments", payments.into_iter().map(|payment| (payment.order, payment.cents)), &self.payments)
+    }
+
+    async fn check_shop(&self, client: &impl Client) -> Outcome {
+        let books: Books = client.get("/books").await?;
+        same("the charges in the books", &books.charged_cents, &self.charged_cents)?;
+        same("the refunds in the books", &books.refunded_cents, &self.refunded_cents)?;
+        for Product { name, first_stock, .. } in &PRODUCTS {
+            let shipped = self.shipped.get(name).copied().unwrap_or(0);
+            let available = first_stock.checked_sub(shipped).ok_or(format!("{name} is oversold"))?;
+            let stock = client.get(&format!("/stock/{name}")).await?;
+            same(&format!("the stock of {name}"), &stock, &Stock { available, reserved: 0, shipped })?;
+        }
+        same_by_order(
+            "events",
+            client.events().await?.into_iter().map(|event| (event.order, event.stage)),
+            &self.stages,
+        )
+    }
+}
+
+/// Waits for the end of the orders. Then it checks the payments of the provider, the books, the stock and the events.
+pub(crate) async fn audit(
+    client: &impl Client,
+    receipts: &[Receipt],
+    payments: impl Fn() -> Vec<Payment>,
+) -> Outcome<Totals> {
+    let has_ended = |status: &Status<Stage>| matches!(status, Status::Done(_) | Status::Failed(_));
+    let ends = stream::iter(receipts).map(|receipt| status(client, &receipt.id, has_ended));
+    let ends: Vec<_> = ends.buffered(16).try_collect().await?;
+    let mut totals = Totals::default();
+    for (receipt, end) in receipts.iter().zip(ends) {
+        let Status::Done(end) = end else { return Err(format!("the order {} is {end:?}", receipt.id).into()) };
+        totals.add(receipt, end)?;
+    }
+    // The last messages of an order arrive after its end.
+    let shop = eventually(client, async || totals.check_shop(client).await).await;
+    totals.check_provider(payments()).and(shop)?;
+    Ok(totals)
+}
+
+fn same<T: Debug + PartialEq>(what: &str, found: &T, expected: &T) -> Outcome {
+    Ok((found == expected).then_some(()).ok_or_else(|| format!("{what}: {found:?} instead of {expected:?}"))?)
+}
+
+fn same_by_order<T: Debug + PartialEq>(
+    what: &str,
+    entries: impl Iterator<Item = (String, T)>,
+    expected: &BTreeMap<String, Vec<T>>,
+) -> Outcome {
+    let mut found = BTreeMap::<_, Vec<T>>::new();
+    entries.for_each(|(order, value)| found.entry(order).or_default().push(value));
+    let none = Vec::new();
+    found.keys().chain(expected.keys()).try_for_each(|id| {
+        same(
+            &format!("the {what} of the order {id}"),
+            found.get(id).unwrap_or(&none),
+            expected.get(id).unwrap_or(&none),
+        )
+    })
+}

@@ -1,0 +1,132 @@
+//! Clients that order without a pause. They send each attempt to a random replica, as a load balancer would.
+
+use std::{
+    cell::{Cell, RefCell},
+    time::{Duration, Instant},
+};
+
+use futures::{future::try_join_all, TryStreamExt};
+use serde_json::Value;
+use shop_service::order::Event;
+
+use crate::{
+    audit::{buy, Client, Receipt, Request},
+    until, Outcome,
+};
+
+const CLIENTS: usize = 16;
+
+/// The figures of a period.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Figures {
+    pub(crate) orders: usize,
+    pub(crate) retries: usize,
+    /// The longest time from the first attempt of a request to its answer.
+    pub(crate) slowest: Duration,
+}
+
+pub(crate) struct Load {
+    http: awc::Client,
+    /// The replicas that get requests.
+    pub(crate) urls: RefCell<Vec<String>>,
+    pub(crate) figures: RefCell<Figures>,
+    /// The number of orders that each client has completed.
+    progress: [Cell<usize>; CLIENTS],
+    pub(crate) is_ending: Cell<bool>,
+}
+
+impl Load {
+    pub(crate) fn new() -> Self {
+        Self {
+            http: awc::Client::builder().timeout(Duration::from_secs(20)).finish(),
+            urls: RefCell::default(),
+            figures: RefCell::default(),
+            progress: Default::default(),
+            is_ending: Cell::new(false),
+        }
+    }
+
+    pub(crate) async fn run(&self) -> Outcome<Vec<Receipt>> {
+        let clients = self.progress.iter().enumerate().map(async |(client, progress)| {
+            let mut receipts = Vec::new();
+            while !self.is_ending.get() {
+                receipts.push(buy(self, receipts.len() * CLIENTS + client, Some(2)).await?);
+                progress.set(receipts.len());
+                self.figures.borrow_mut().orders += 1;
+                // Without a pause, orders would arrive faster than their workflows end.
+                tokio::time::sleep(Duration::from_millis(fastrand::u64(..500))).await;
+            }
+            Outcome::Ok(receipts)
+        });
+        Ok(try_join_all(clients).await?.into_iter().flatten().collect())
+    }
+
+    /// Waits until each client has completed this many further orders.
+    pub(crate) async fn advance(&self, orders: usize) -> Outcome {
+        let goals = self.progress.each_ref().map(|progress| progress.get() + orders);
+        let is_reached = || self.progress.iter().zip(goals).all(|(progress, goal)| progress.get() >= goal);
+        until("each client completes its orders", async || Ok(is_reached())).await
+    }
+
+    fn url(&self, path: &str) -> String {
+        let urls = self.urls.borrow();
+        format!("{}{path}", urls[fastrand::usize(..urls.len())])
+    }
+
+    /// The outer error allows a retry.
+    async fn attempt(&self, request: &Request) -> Outcome<Outcome<Value>> {
+        let http = self.http.request(request.method.clone(), self.url(&request.path));
+        let mut response = match &request.body {
+            Value::Null => http.send().await?,
+            body => http.insert_header(("idempotency-key", &*request.idempotency_key)).send_json(body).await?,
+        };
+        let body = response.body().await?;
+        let failure = || format!("{}: {} {}", request.path, response.status(), String::from_utf8_lossy(&body)).into();
+        match response.status().as_u16() {
+            200..300 => Ok(serde_json::from_slice(&body).map_err(Into::into)),
+            502..=504 => Err(failure()),
+            _ => Ok(Err(failure())),
+        }
+    }
+
+    /// The first lines with this prefix in the server-sent events after `last_id`.
+    async fn lines(&self, last_id: u64, prefix: &str, count: usize) -> Outcome<Vec<String>> {
+        let mut response = self.http.get(self.url("/events")).insert_header(("last-event-id", last_id)).send().await?;
+        let mut lines = Vec::new();
+        let mut unread = Vec::new();
+        while lines.len() < count {
+            let chunk = tokio::time::timeout(Self::PATIENCE, response.try_next()).await??;
+            unread.extend(chunk.ok_or("the events have ended early")?);
+            let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let text = String::from_utf8(unread.drain(..complete).collect())?;
+            lines.extend(text.lines().filter_map(|line| Some(line.strip_prefix(prefix)?.to_owned())));
+        }
+        Ok(lines)
+    }
+}
+
+impl Client for Load {
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    async fn send(&self, request: Request) -> Outcome<Value> {
+        let began = Instant::now();
+        loop {
+            match self.attempt(&request).await {
+                Ok(answer) => {
+                    let mut figures = self.figures.borrow_mut();
+                    figures.slowest = figures.slowest.max(began.elapsed());
+                    return answer;
+                }
+                Err(error) if began.elapsed() > Self::PATIENCE => return Err(error),
+                Err(_) => self.figures.borrow_mut().retries += 1,
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn events(&self) -> Outcome<Vec<Event>> {
+        // A stream begins with the id from which it continues, at most the number of stored events.
+        let count = self.lines(u64::MAX, "id: ", 1).await?[0].parse()?;
+        self.lines(0, "data: ", count).await?.iter().map(|line| Ok(serde_json::from_str(line)?)).collect()
+    }
+}

@@ -1,0 +1,186 @@
+//! `make shop`: three replicas of the shop on PostgreSQL take orders through a kill, a crash of the database, a release and its rollback.
+//!
+//! The payment provider refuses some requests, and loses some answers. At the end, each cent and each item must be accounted for.
+
+mod audit;
+mod load;
+mod postgres;
+mod replicas;
+
+use std::{
+    process::ExitCode,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actinic::service::Service;
+use serde_json::Value;
+use shop_service::{
+    mock::{self, Ledger},
+    order::Stage,
+};
+
+use crate::{
+    audit::{audit, Client, Totals},
+    load::{Figures, Load},
+    postgres::Postgres,
+    replicas::{Launcher, Release, Replica},
+};
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+const FIRST: Release = Release { name: "first", executable: "shop-service" };
+const NEXT: Release = Release { name: "next", executable: "shop-next" };
+const PARTITIONS: usize = 128;
+
+async fn until(what: &str, mut is_reached: impl AsyncFnMut() -> Outcome<bool>) -> Outcome {
+    let began = Instant::now();
+    while !is_reached().await? {
+        if began.elapsed() > Load::PATIENCE {
+            return Err(format!("waited {:?} in vain until {what}", Load::PATIENCE).into());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+/// The operator of the service.
+struct Drill<'a> {
+    load: &'a Load,
+    replicas: Vec<Replica>,
+    launcher: Launcher,
+    storage: String,
+}
+
+impl Drill<'_> {
+    async fn run(&mut self, mut postgres: Postgres) -> Outcome<Postgres> {
+        println!("{:<52} {:>7} {:>8} {:>16}", "phase", "orders", "retries", "slowest request");
+        self.report("three replicas").await?;
+
+        drop(self.replicas.remove(0));
+        let figures = self.report("SIGKILL of a replica").await?;
+        println!("  all calls had resumed after {:.1} s", figures.slowest.as_secs_f64());
+        self.start(FIRST, 1).await?;
+        self.report("its replacement").await?;
+
+        // The clients run on this thread.
+        let postgres = tokio::task::spawn_blocking(|| postgres.restart().map(|()| postgres)).await??;
+        self.report("a crash and a restart of PostgreSQL").await?;
+
+        // Without a selection, the first replica of the next release would take all entities.
+        self.select(FIRST, 100).await?;
+        self.start(NEXT, 1).await?;
+        let partitions = self.select(NEXT, 10).await?;
+        self.report(&format!("a canary with {partitions} of {PARTITIONS} partitions")).await?;
+
+        self.start(NEXT, 2).await?;
+        self.select(NEXT, 100).await?;
+        self.stop_oldest(3).await?;
+        self.report("the full release; SIGTERM for the old replicas").await?;
+        let books: Value = self.load.get("/books").await?;
+        let largest = books["largest_charge_cents"].as_i64().filter(|cents| *cents > 0);
+        println!("  its new stored field: largest_charge_cents = {}", largest.ok_or("the new field is not set")?);
+
+        self.start(FIRST, 3).await?;
+        self.select(FIRST, 100).await?;
+        self.stop_oldest(3).await?;
+        self.report("the rollback").await?;
+        self.load.is_ending.set(true);
+        Ok(postgres)
+    }
+
+    /// Lets the load run on, and prints the figures since the last report.
+    async fn report(&self, phase: &str) -> Outcome<Figures> {
+        self.load.advance(10).await?;
+        let figures @ Figures { orders, retries, slowest } = self.load.figures.take();
+        println!("{phase:<52} {orders:>7} {retries:>8} {:>14.2} s", slowest.as_secs_f64());
+        Ok(figures)
+    }
+
+    async fn start(&mut self, release: Release, count: usize) -> Outcome {
+        for _ in 0..count {
+            self.replicas.push(self.launcher.start(release).await?);
+            self.route();
+        }
+        Ok(())
+    }
+
+    /// A replica gets requests until it has ended.
+    async fn stop_oldest(&mut self, count: usize) -> Outcome {
+        for _ in 0..count {
+            self.replicas.remove(0).stop().await?;
+            self.route();
+        }
+        Ok(())
+    }
+
+    fn route(&self) {
+        self.load.urls.replace(self.replicas.iter().map(|replica| replica.url.clone()).collect());
+    }
+
+    /// Gives a release its share of the entities, and waits until they have moved. Returns its number of partitions.
+    async fn select(&self, release: Release, percent: u8) -> Outcome<usize> {
+        self.operate(move |service| service.select(release.name, percent)).await?;
+        let share = PARTITIONS * usize::from(percent);
+        let mut partitions = 0;
+        until(&format!("the release {} has {percent} % of the partitions", release.name), async || {
+            let replicas = self.operate(Service::status).await?.replicas.into_iter();
+            partitions = replicas.filter(|one| one.release == release.name).map(|one| one.partitions).sum();
+            Ok((share / 100..=share.div_ceil(100)).contains(&partitions))
+        })
+        .await?;
+        Ok(partitions)
+    }
+
+    async fn operate<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&Service) -> actinic::Result<T> + Send + 'static,
+    ) -> Outcome<T> {
+        let storage = self.storage.clone();
+        Ok(tokio::task::spawn_blocking(move || operation(&Service::open(&storage, "default")?)).await??)
+    }
+}
+
+fn print(totals: &Totals) {
+    let count = |stage| totals.stages.values().flatten().filter(|one| **one == stage).count();
+    let [paid, shipped, refunded, declined, sold_out] =
+        [Stage::Paid, Stage::Shipped, Stage::Refunded, Stage::Declined, Stage::SoldOut].map(count);
+    let orders = totals.stages.len();
+    println!("\norders    {orders}: {shipped} shipped, {refunded} refunded, {declined} declined, {sold_out} sold out");
+    println!("provider  {paid} charges and {refunded} refunds, each once");
+    println!(
+        "books     {} cents charged, {} refunded, as at the provider",
+        totals.charged_cents, totals.refunded_cents
+    );
+    println!("stock     {} items shipped, none reserved, none lost", totals.shipped.values().sum::<u32>());
+    println!("topic     {} events, each once and in order", orders + paid);
+}
+
+async fn run() -> Outcome {
+    let began = Instant::now();
+    let postgres = Postgres::start()?;
+    let ledger = Arc::new(Ledger::default());
+    let launcher = Launcher::new(postgres.url(), mock::serve(ledger.clone(), 5)?)?;
+    let load = Load::new();
+    let mut drill = Drill { load: &load, replicas: Vec::new(), launcher, storage: postgres.url() };
+    drill.start(FIRST, 3).await?;
+    let (_postgres, receipts) = futures::try_join!(drill.run(postgres), load.run())?;
+    print(&audit(&load, &receipts, || ledger.payments()).await?);
+    drill.stop_oldest(3).await?;
+    println!("\nthe drill has passed, after {:.0?}", began.elapsed());
+    Ok(())
+}
+
+#[actix_web::main]
+async fn main() -> ExitCode {
+    let termination = actinic::web::termination();
+    // The drop of the drill ends its processes, and removes its folder.
+    let outcome = tokio::select! {
+        outcome = run() => outcome,
+        () = termination => Err("it was interrupted".into()),
+    };
+    if let Err(error) = &outcome {
+        eprintln!("the drill has failed: {error}");
+    }
+    ExitCode::from(u8::from(outcome.is_err()))
+}

@@ -1,0 +1,19 @@
+//! The next release of the shop. It has its own `books.rs`, and shares the other files.
+
+pub mod books;
+#[path = "../../src/customer.rs"]
+pub mod customer;
+#[path = "../../src/mock.rs"]
+pub mod mock;
+#[path = "../../src/order.rs"]
+pub mod order;
+#[path = "../../src/payments.rs"]
+pub mod payments;
+#[path = "../../src/server.rs"]
+pub mod server;
+#[path = "../../src/stock.rs"]
+pub mod stock;
+
+fn main() -> actinic::Result<std::process::ExitCode> {
+    server::run()
+}

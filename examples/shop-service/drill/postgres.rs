@@ -1,0 +1,90 @@
+//! A PostgreSQL server for one run of a program. It listens only on a Unix socket in a temporary folder.
+//!
+//! A shell ends the server when its input closes. So the server also ends if the program is killed.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::{fs::PermissionsExt, process::CommandExt},
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+/// PostgreSQL refuses to run as root.
+const UNPRIVILEGED: u32 = 65_534;
+
+pub(crate) struct Postgres {
+    programs: PathBuf,
+    folder: tempfile::TempDir,
+    shell: Option<Child>,
+}
+
+impl Postgres {
+    /// Fails with `NotFound` if PostgreSQL is not installed.
+    pub(crate) fn start() -> io::Result<Self> {
+        let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut folders = debian.map(|version| version.path().join("bin")).chain(std::env::split_paths(&path));
+        let missing = || io::Error::new(io::ErrorKind::NotFound, "PostgreSQL is not installed: `initdb` is missing");
+        let programs = folders.find(|folder| folder.join("initdb").exists()).ok_or_else(missing)?;
+        let folder = tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?;
+        if rustix::process::geteuid().is_root() {
+            std::os::unix::fs::chown(folder.path(), Some(UNPRIVILEGED), Some(UNPRIVILEGED))?;
+        }
+        let mut server = Self { programs, folder, shell: None };
+        if !server.shell(r#""$0/initdb" --no-sync -A trust -U actinic -E UTF8 -D data"#)?.status()?.success() {
+            return Err(server.failure());
+        }
+        server.restart()?;
+        Ok(server)
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("postgres://actinic@/postgres?host={}", self.folder.path().display())
+    }
+
+    /// Ends the server without a checkpoint, as in a crash, and starts it again.
+    pub(crate) fn restart(&mut self) -> io::Result<()> {
+        self.crash();
+        let script = r#""$0/postgres" -D data -k "$PWD" -c listen_addresses= & cat >/dev/null; kill -QUIT $!; wait"#;
+        self.shell = Some(self.shell(script)?.stdin(Stdio::piped()).spawn()?);
+        let began = Instant::now();
+        while !self.shell(r#""$0/pg_isready" -q -U actinic -d postgres -h "$PWD""#)?.status()?.success() {
+            if began.elapsed() > Duration::from_secs(60) {
+                return Err(self.failure());
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+
+    fn crash(&mut self) {
+        if let Some(mut shell) = self.shell.take() {
+            // This closes its input first.
+            let _ = shell.wait();
+        }
+    }
+
+    fn shell(&self, script: &str) -> io::Result<Command> {
+        let log = File::options().create(true).append(true).open(self.folder.path().join("log"))?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", script]).arg(&self.programs).current_dir(self.folder.path()).process_group(0);
+        shell.env_clear().env("PATH", "/usr/bin:/bin").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        if rustix::process::geteuid().is_root() {
+            shell.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
+        }
+        Ok(shell)
+    }
+
+    fn failure(&self) -> io::Error {
+        let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+        io::Error::other(format!("PostgreSQL has not started in {}:\n{log}", self.folder.path().display()))
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.crash();
+    }
+}

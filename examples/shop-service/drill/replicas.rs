@@ -1,0 +1,86 @@
+//! The processes of the shop.
+
+use std::{
+    io::{BufRead, BufReader},
+    os::unix::process::CommandExt,
+    process::{Child, Command, Stdio},
+};
+
+use rustix::process::{kill_process, Pid, Signal};
+
+use crate::{until, Outcome};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Release {
+    pub(crate) name: &'static str,
+    /// The name of a file beside the drill's own.
+    pub(crate) executable: &'static str,
+}
+
+/// Starts replicas in the process group of a shell, which kills that group when its input closes. So no replica outlives the drill.
+pub(crate) struct Launcher {
+    shell: Child,
+    environment: [(&'static str, String); 5],
+}
+
+impl Launcher {
+    pub(crate) fn new(storage: String, provider: String) -> Outcome<Self> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "read -r line; kill -KILL 0"]).stdin(Stdio::piped()).process_group(0);
+        let environment = [
+            ("ACTINIC_STORAGE", storage),
+            ("ACTINIC_LISTEN", "127.0.0.1:0".to_owned()),
+            ("ACTINIC_SECRET", format!("{:032x}", fastrand::u128(..))),
+            ("SHOP_ADDRESS", "127.0.0.1:0".to_owned()),
+            ("SHOP_PROVIDER", provider),
+        ];
+        Ok(Self { shell: shell.spawn()?, environment })
+    }
+
+    pub(crate) async fn start(&self, release: Release) -> Outcome<Replica> {
+        let path = std::env::current_exe()?.with_file_name(release.executable);
+        let mut command = Command::new(&path);
+        // The caller's settings could name a real cluster.
+        let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("ACTINIC_"));
+        command.env_clear().envs(inherited).envs(self.environment.clone()).env("ACTINIC_RELEASE", release.name);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(self.shell.id().try_into()?);
+        let missing = |error| format!("cannot start {}: {error}; `make shop` builds it", path.display());
+        let mut replica = Replica { process: command.spawn().map_err(missing)?, url: String::new() };
+        let output = replica.process.stdout.take().ok_or("a replica has no output")?;
+        let line = tokio::task::spawn_blocking(|| BufReader::new(output).lines().next()).await?;
+        replica.url = line.ok_or(format!("a replica of {} has ended at its start", release.name))??;
+        Ok(replica)
+    }
+}
+
+impl Drop for Launcher {
+    fn drop(&mut self) {
+        let _ = self.shell.wait();
+    }
+}
+
+/// Its drop sends `SIGKILL`.
+pub(crate) struct Replica {
+    process: Child,
+    pub(crate) url: String,
+}
+
+impl Replica {
+    /// Sends `SIGTERM`. Fails unless the replica drains and exits with success.
+    pub(crate) async fn stop(mut self) -> Outcome {
+        if let Some(status) = self.process.try_wait()? {
+            return Err(format!("the replica at {} has ended by itself: {status}", self.url).into());
+        }
+        kill_process(Pid::from_child(&self.process), Signal::TERM)?;
+        until("a replica exits after SIGTERM", async || Ok(self.process.try_wait()?.is_some())).await?;
+        let status = self.process.wait()?;
+        Ok(status.success().then_some(()).ok_or(format!("the replica at {} has not drained: {status}", self.url))?)
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}

@@ -1,0 +1,11 @@
+//! A shop as an Actix-web service. No crash loses an order or an item, or charges a card twice. Its `README.md` has the commands.
+//!
+//! A request changes one entity, which reaches the others by stored messages. Each call to the payment provider is a step of a workflow.
+
+pub mod books;
+pub mod customer;
+pub mod mock;
+pub mod order;
+pub mod payments;
+pub mod server;
+pub mod stock;

@@ -1,0 +1,5 @@
+//! The executable of the shop.
+
+fn main() -> actinic::Result<std::process::ExitCode> {
+    shop_service::server::run()
+}
