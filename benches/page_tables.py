@@ -58,7 +58,7 @@ WEB = Step(SERVICES, "web", 120, "requests to a")
 SERVE = Step(LIBRARIES, "serve", 120)
 DATA = Step(LIBRARIES, "data", 120)
 # These have no rows. A quick run executes them, so that it covers every section of the program.
-QUICK_ONLY = [Step(SERVICES, "crowd"), Step(SERVICES, "remote-crowd")]
+QUICK_ONLY = [Step(SERVICES, "crowd"), Step(SERVICES, "remote-crowd"), Step(SERVICES, "postgres")]
 
 TOKIO = Reference("`tokio::spawn` and join, in batches of 10,000", "tokio::spawn + join, batches of 10k")
 TOKIO_ONE = Reference("`tokio::spawn` and `block_on`", "tokio::spawn + block_on, from outside")

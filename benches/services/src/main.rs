@@ -1,13 +1,15 @@
 //! Benchmarks of entities, durable state, reminders and web handlers, each beside its floor in the same run.
 //!
 //! It is a program of its own, since a durable class makes each runtime of its executable open a storage. Arguments: `--quick` for tiny
-//! sizes, and the names of sections. The variable `POSTGRES_URL` adds that database to the stores.
+//! sizes, and the names of sections. The variable `POSTGRES_URL` adds that database to the stores. `DBOS_FOLDER` is the result of
+//! `peers/install.sh`, and adds DBOS.
 //! The variable `ROW` selects the paired rows that contain its text, for a profiler. `BLOCKS` sets their number of blocks.
 
 mod durable;
 mod entities;
 #[path = "../../figures.rs"]
 mod figures;
+mod postgres;
 mod web;
 
 use std::{num::NonZeroU64, time::Duration};
@@ -113,12 +115,13 @@ fn main() -> Outcome {
     let (flags, chosen): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument == "--quick");
     type Section = fn(Scale) -> Outcome;
-    let sections: [(&str, Section); 7] = [
+    let sections: [(&str, Section); 8] = [
         ("activations", entities::activations),
         ("calls", entities::calls),
         ("crowd", entities::crowd),
         ("remote-crowd", entities::remote_crowd),
         ("durable", durable::calls),
+        ("postgres", postgres::run),
         ("reminders", durable::reminders),
         ("web", web::handlers),
     ];

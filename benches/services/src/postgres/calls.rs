@@ -1,0 +1,125 @@
+//! Deposits into random accounts: as durable calls, and as a handler with one transaction for each request.
+
+use std::{cell::Cell, future::IntoFuture, sync::Arc};
+
+use actinic::prelude::*;
+use deadpool_postgres::{Pool, PoolError};
+use futures::{stream, StreamExt, TryFutureExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
+
+use super::{best_setting, check, in_turns, Database, IN_FLIGHT};
+use crate::{compare, record_rates, Outcome, Scale};
+
+const ACCOUNTS: u64 = 10_000;
+const POOL_SIZES: [usize; 4] = [8, 16, 32, 64];
+
+#[remote(durable)]
+#[derive(Serialize, Deserialize)]
+struct Wallet {
+    balance: u64,
+}
+
+#[remote]
+impl Wallet {
+    fn new(_number: u64) -> Self {
+        Self { balance: 0 }
+    }
+
+    fn deposit(&mut self, amount: u64) -> u64 {
+        self.balance += amount;
+        self.balance
+    }
+
+    fn balance(&self) -> u64 {
+        self.balance
+    }
+}
+
+/// The handlers. They prepare each statement once for each connection.
+struct Handlers {
+    pool: Pool,
+    select: String,
+    set: String,
+    add: String,
+}
+
+impl Handlers {
+    fn new(pool: Pool, table: &str) -> Self {
+        Self {
+            pool,
+            select: format!("SELECT balance FROM {table} WHERE id = $1 FOR UPDATE"),
+            set: format!("UPDATE {table} SET balance = $2 WHERE id = $1"),
+            add: format!("UPDATE {table} SET balance = balance + $2 WHERE id = $1 RETURNING balance"),
+        }
+    }
+
+    /// Rust code decides the new state, as in an entity.
+    async fn read_and_write(self: Arc<Self>, id: i64) -> Result<(), PoolError> {
+        let mut client = self.pool.get().await?;
+        let transaction = client.transaction().await?;
+        let row = transaction.query_one(&transaction.prepare_cached(&self.select).await?, &[&id]).await?;
+        let balance = row.try_get::<_, i64>(0)? + 1;
+        transaction.execute(&transaction.prepare_cached(&self.set).await?, &[&id, &balance]).await?;
+        Ok(transaction.commit().await?)
+    }
+
+    /// The cheapest transaction: one round trip, with the logic in SQL.
+    async fn update(self: Arc<Self>, id: i64) -> Result<(), PoolError> {
+        let client = self.pool.get().await?;
+        client.query_one(&client.prepare_cached(&self.add).await?, &[&id, &1_i64]).await?;
+        Ok(())
+    }
+}
+
+pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
+    let accounts = scale.of(ACCOUNTS);
+    let table = format!("{}.accounts", database.name);
+    database.execute(&format!(
+        "CREATE TABLE {table} (id bigint PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 80);
+         INSERT INTO {table} SELECT id, 0 FROM generate_series(0, {accounts} - 1) AS id; ANALYZE {table}"
+    ))?;
+    let transactions = Cell::new(0);
+    let transact = |connections: usize, is_one_statement: bool| {
+        let handlers = Arc::new(Handlers::new(database.pool(connections)?, &table));
+        let rate = |count| {
+            transactions.set(transactions.get() + count);
+            let any = || fastrand::i64(0..accounts as i64);
+            match is_one_statement {
+                true => database.rate(count, |_| handlers.clone().update(any())),
+                false => database.rate(count, |_| handlers.clone().read_and_write(any())),
+            }
+        };
+        // This opens the connections.
+        rate(scale.of(2_000))?;
+        rate(scale.of(20_000))
+    };
+    let pool = best_setting(&POOL_SIZES, |connections| transact(connections, false))?;
+    let update_pool = best_setting(&POOL_SIZES, |connections| transact(connections, true))?;
+
+    let rt = database.runtime()?;
+    let calls = Cell::new(0);
+    let call = |count, account: &dyn Fn(u64) -> u64| {
+        calls.set(calls.get() + count);
+        database.rate(count, |number| Wallet::of(account(number)).deposit(1).into_future().map_ok(drop))
+    };
+    call(accounts, &|number| number)?;
+    let durable = || call(scale.of(100_000), &|_| fastrand::u64(..accounts));
+    let [rate, transaction_rate, update_rate] =
+        in_turns(scale, [&durable, &|| transact(pool, false), &|| transact(update_pool, true)])?;
+
+    // A new runtime has only what is stored.
+    drop(rt);
+    let _rt = database.runtime()?;
+    let balances =
+        stream::iter(0..accounts).map(|number| Wallet::of(number).balance().into_future()).buffer_unordered(IN_FLIGHT);
+    let balances: Vec<u64> = database.tokio.block_on(balances.try_collect())?;
+    check("the sum of the entities", balances.iter().sum(), calls.get())?;
+    let sum = database.number(&format!("SELECT sum(balance)::bigint FROM {table}"))?;
+    check("the sum of the table", sum, transactions.get())?;
+
+    let row = format!("durable calls on PostgreSQL, {IN_FLIGHT} at a time");
+    compare(&row, rate, &format!("BEGIN, SELECT, UPDATE, COMMIT on {pool} connections"), transaction_rate);
+    compare("", rate, &format!("a single UPDATE on {update_pool} connections"), update_rate);
+    record_rates(&row, rate, transaction_rate)?;
+    record_rates(&format!("{row}, beside one statement"), rate, update_rate)
+}

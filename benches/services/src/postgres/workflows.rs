@@ -1,0 +1,98 @@
+//! Workflows of three steps that only add, each from its start to its stored result, beside DBOS.
+
+use std::{
+    cell::Cell,
+    convert::Infallible,
+    io,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use actinic::{
+    prelude::*,
+    workflow::{Status, StepError, Steps},
+};
+use futures::{future::ready, stream, StreamExt, TryStreamExt};
+
+use super::{best_setting, check, in_turns, Database, IN_FLIGHT};
+use crate::{compare, record, record_rates, Outcome, Scale};
+
+/// The threads of DBOS in all its processes. Each has a connection, and PostgreSQL allows 100 by default.
+const DBOS_THREADS: [usize; 4] = [4, 8, 24, 64];
+const DBOS_PROCESSES_MAX: usize = 8;
+
+#[remote(workflow)]
+async fn three_steps(mut steps: Steps, number: u64) -> Result<u64, StepError> {
+    let add = |number: u64, more: u64| move |_key| ready(Ok::<_, Infallible>(number + more));
+    let number = steps.run("first", add(number, 1)).await?;
+    let number = steps.run("second", add(number, 2)).await?;
+    steps.run("third", add(number, 3)).await
+}
+
+/// DBOS gets a process for each core, since the threads of a process share its interpreter.
+fn dbos(database: &Database, peers: &Path, count: u64, threads: usize) -> Outcome<f64> {
+    let processes = std::thread::available_parallelism()?.get().min(DBOS_PROCESSES_MAX).min(threads);
+    let schema = &database.name;
+    let mut command = Command::new(peers.join("bin/python"));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/dbos_workflows.py")).arg(schema);
+    command.args([count, (threads / processes) as u64, processes as u64].map(|number| number.to_string()));
+    // Some variables would connect DBOS to its cloud.
+    let output = command.env_clear().env("POSTGRES_URL", &database.url).stderr(Stdio::inherit()).output()?;
+    output.status.success().then_some(()).ok_or(format!("DBOS has failed: {}", output.status))?;
+    let workflows = format!("SELECT count(*) FROM {schema}.workflow_status");
+    let stored = database.number(&workflows)?;
+    let succeeded = database.number(&format!("{workflows} WHERE status = 'SUCCESS'"))?;
+    check("the successful workflows of DBOS", succeeded, stored.max(count))?;
+    check(
+        "the steps of DBOS",
+        database.number(&format!("SELECT count(*) FROM {schema}.operation_outputs"))?,
+        3 * stored,
+    )?;
+    Ok(String::from_utf8(output.stdout)?.trim().parse()?)
+}
+
+pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
+    let runs = Cell::new(0);
+    let start = |count| {
+        let first = runs.replace(runs.get() + count);
+        database.rate(count, |number| async move {
+            let number = first + number;
+            let run = three_steps(&number.to_string());
+            run.start(number).await.map_err(io::Error::other)?;
+            let result = run.result().await.map_err(io::Error::other)?;
+            (result == number + 6).then_some(()).ok_or_else(|| io::Error::other("a workflow has a wrong result"))
+        })
+    };
+    // A runtime that remained would passivate its runs during the turn of DBOS.
+    let own = || {
+        let _rt = database.runtime()?;
+        start(scale.of(1_000))?;
+        start(scale.of(10_000))
+    };
+    let (rate, peer) = match std::env::var_os("DBOS_FOLDER") {
+        None => (in_turns(scale, [&own])?[0], None),
+        Some(peers) => {
+            let peer = |threads| dbos(database, peers.as_ref(), scale.of(1_500), threads);
+            let threads = best_setting(&DBOS_THREADS, peer)?;
+            let [rate, peer_rate] = in_turns(scale, [&own, &|| peer(threads)])?;
+            (rate, Some((threads, peer_rate)))
+        }
+    };
+
+    // A new runtime has only what is stored.
+    let _rt = database.runtime()?;
+    let is_stored = async |number: u64| {
+        Outcome::Ok(u64::from(three_steps(&number.to_string()).status().await? == Status::Done(number + 6)))
+    };
+    let stored = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
+    let stored: Vec<u64> = database.tokio.block_on(stored.try_collect())?;
+    check("the stored results", stored.iter().sum(), runs.get())?;
+
+    let row = format!("workflows of three steps, {IN_FLIGHT} at a time");
+    let Some((threads, peer_rate)) = peer else {
+        println!("{row:<52} {rate:>10.0}/s   `make postgres` adds DBOS");
+        return record(&row, rate, "1/s");
+    };
+    compare(&row, rate, &format!("DBOS for Python with {threads} threads"), peer_rate);
+    record_rates(&row, rate, peer_rate)
+}
