@@ -1,0 +1,79 @@
+#!/usr/bin/env python3
+"""Puts bugs back into a copy of the entities' code, and checks that their simulation finds each.
+
+The copy is built once. A variable turns one bug on for each run. The arguments are options for `cargo test`.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parent.parent
+SEEDS = 2000
+
+
+class Bug(NamedTuple):
+    name: str
+    # The commit that has mended it, if it has ever existed.
+    mended_by: str
+    file: str
+    right: str
+    # `BUG` stands for whether the bug is on.
+    wrong: str
+
+
+BUGS = [
+    Bug("a message overtakes a dropped one", "8cdf82d3", "tenure.rs",
+        "self.ledger.lock().begin(receipt, now_ms())",
+        "self.ledger.lock().begin(&if BUG { Receipt { previous: Vec::new(), ..receipt.clone() } } else { receipt.clone() }, now_ms())"),
+    Bug("a message overtakes an interrupted one", "4e8503fb", "activation/attempt.rs",
+        "let is_own = self.has_returned", "let is_own = BUG || self.has_returned"),
+    Bug("a refused repetition counts as not run", "5f7b339c", "client.rs",
+        "if ended.may_have_run && is_refusal(&error)", "if !BUG && ended.may_have_run && is_refusal(&error)"),
+    Bug("an idempotent call keeps its error", "f097c62a", "call.rs",
+        "if given.is_err() {", "if !BUG && given.is_err() {"),
+    Bug("an activation postpones a reminder", "74f1b2d1", "tenure.rs",
+        "if keeps_ticks && period == period_ms", "if !BUG && keeps_ticks && period == period_ms"),
+    Bug("a cancelled reminder fires", "c9f5c075", "tenure.rs",
+        "Step::Cancel(name) => {", "Step::Cancel(name) if BUG => ledger.cancel_reminder(name, changes),\nStep::Cancel(name) => {"),
+    Bug("a host runs calls without its lease", "", "host.rs",
+        "lease.is_valid(Duration::ZERO))", "BUG || lease.is_valid(Duration::ZERO))"),
+]
+
+
+def plant(copy: Path) -> None:
+    listed = subprocess.run(["git", "ls-files"], cwd=ROOT, check=True, capture_output=True, text=True)
+    for name in listed.stdout.splitlines():
+        (copy / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(ROOT / name, copy / name)
+    for number, bug in enumerate(BUGS):
+        file = copy / "src/entity" / bug.file
+        text = file.read_text()
+        if text.count(bug.right) != 1:
+            sys.exit(f"{bug.file} has changed: update the bug '{bug.name}' in {__file__}")
+        is_on = f'std::env::var("PAST_BUG").is_ok_and(|bug| bug == "{number}")'
+        file.write_text(text.replace(bug.right, bug.wrong.replace("BUG", is_on)))
+
+
+def main() -> None:
+    folder = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "past-bugs"
+    plant(folder / "source")
+    test = [os.environ.get("CARGO", "cargo"), "test", *sys.argv[1:], "--test", "simulation"]
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(folder / "target"), "ACTINIC_SIM_SEEDS": str(SEEDS)}
+    subprocess.run([*test, "--no-run"], cwd=folder / "source", env=environment, check=True)
+    missed = 0
+    for number, bug in enumerate(BUGS):
+        ran = subprocess.run([*test, "entities_keep_their_rules"], cwd=folder / "source",
+                             env={**environment, "PAST_BUG": str(number)}, capture_output=True, text=True)
+        found = re.search(r"^seed \d+ fails: .{0,110}", ran.stdout, re.MULTILINE)
+        missed += found is None
+        print(f"{bug.name} ({bug.mended_by or 'planted'}): {found.group() if found else f'NOT FOUND in {SEEDS} seeds'}", flush=True)
+    sys.exit(1 if missed else 0)
+
+
+if __name__ == "__main__":
+    main()
