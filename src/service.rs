@@ -48,7 +48,7 @@ enum Source {
 pub struct ServiceStatus {
     /// In the order of their start.
     pub replicas: Vec<ReplicaStatus>,
-    /// `None` if the newest build hosts all entities.
+    /// It applies only while a replica of its release runs.
     pub selection: Option<Selection>,
     /// Whether each partition is where it belongs.
     pub is_settled: bool,
@@ -87,7 +87,7 @@ fn objection(directory: &Directory, release: &str, percent: u8) -> Option<String
     };
     let behind = |earlier: &Member, later: &Member| {
         let (class, earlier, later) = (earlier.class_behind(later)?, &earlier.release, &later.release);
-        Some(format!("`{later}` has a later version of `{class}`, whose states `{earlier}` cannot load"))
+        Some(format!("`{later}` has a later version of `{class}`, and `{earlier}` cannot load those states"))
     };
     staying().find_map(|other| behind(chosen, other).or_else(|| behind(other, chosen).filter(|_| percent < 100)))
 }
@@ -146,7 +146,7 @@ impl Service {
             partitions: directory.owners.values().filter(|owner| owner.actor == member.actor).count(),
             is_leaving: member.is_leaving,
         };
-        let selection = directory.selected().cloned();
+        let selection = directory.selection.clone();
         Ok(ServiceStatus {
             replicas: directory.members.iter().map(of_member).collect(),
             selection: selection.map(|core::Selection { release, percent }| Selection { release, percent }),

@@ -150,6 +150,11 @@ macro_rules! register_storage {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StorageUrl(String);
 
+#[cfg(any(feature = "sqlite", feature = "postgres"))]
+const IN_USE: &str =
+    "another runtime uses it; end that one. Copies of one service each need `ACTINIC_LISTEN`, and another \
+    service needs its own `namespace`";
+
 /// The folder of an embedded runtime without a setting.
 pub(crate) const DEFAULT_FOLDER: &str = "actinic-data";
 

@@ -52,6 +52,7 @@ use crate::{
 
 /// How often a subscription asks again in a row if its topic is unavailable, as during a move.
 const REPEATS_MAX: u32 = 8;
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a subscription has no next message.
 #[derive(Clone, PartialEq, thiserror::Error)]
@@ -281,6 +282,8 @@ pub struct Subscription<T> {
     received: VecDeque<Input>,
     request: Option<Request>,
     repeats: u32,
+    /// After a failed request of the stream. Without it, an outage would give errors as fast as they are read.
+    pause: Option<tokio::task::JoinHandle<()>>,
     message: PhantomData<fn() -> T>,
 }
 
@@ -293,6 +296,7 @@ impl<T: Data> Subscription<T> {
             received: VecDeque::new(),
             request: None,
             repeats: 0,
+            pause: None,
             message: PhantomData,
         }
     }
@@ -434,12 +438,20 @@ impl<T: Data> Stream for Subscription<T> {
             if let Some(message) = this.next_received() {
                 return Poll::Ready(Some(message));
             }
+            if let Some(pause) = &mut this.pause {
+                let _ = ready!(Pin::new(pause).poll(cx));
+                this.pause = None;
+            }
             let Ok(request) = this.request() else { return Poll::Ready(None) };
             let batch = ready!(Pin::new(&mut request.future).poll(cx));
             match this.on_batch(batch) {
                 Ok(()) => {}
                 Err(TopicError::Closed) => return Poll::Ready(None),
-                Err(error) => return Poll::Ready(Some(Err(error))),
+                Err(error) => {
+                    let node = this.node.upgrade().filter(|_| matches!(error, TopicError::Failed(_)));
+                    this.pause = node.map(|node| node.io.spawn(async { tokio::time::sleep(FAILURE_PAUSE).await }));
+                    return Poll::Ready(Some(Err(error)));
+                }
             }
         }
     }

@@ -121,6 +121,7 @@ fn the_last_replica_serves_all_entities() {
     let [first, second, third, last] = start(folder.path(), ["v1"; 4]);
     add_to_all(&first, 1);
     drop((first, second, third));
+    assert_eq!(Service::of(&last).status().unwrap().replicas.len(), 1, "a shutdown leaves no entry behind");
     assert_eq!(add_to_all(&last, 1), [2; KEYS as usize]);
     assert_eq!(settled(&Service::of(&last)), [128]);
     assert!(last.drain(PATIENCE));
@@ -211,6 +212,7 @@ fn a_replica_with_wrong_settings_is_refused() {
         (with("127.0.0.1:0", "another secret, just as long"), "refuses this one"),
         (with("127.0.0.1:0", "short"), "at least 16"),
         (with(&address, SECRET), "cannot listen"),
+        (with("127.0.0.1:0", SECRET).advertise(address.clone()), "cannot reach each other"),
         (with("7400", SECRET), "IP:PORT"),
         (with("127.0.0.1:0", SECRET).advertise("host:port"), "HOST:PORT"),
         (with("127.0.0.1:0", SECRET).storage("control-store"), "share a storage"),

@@ -373,8 +373,9 @@ impl EntityType {
             Some(upcast) => upcast(Stored { version, method: "", bytes })
                 .map(|state| (state, None))
                 .map_err(|error| format!("`upcast` has failed for version {version}: {}", sentence(&*error))),
-            None => (durability.load)(bytes)
-                .map_err(|error| format!("{error}; if the type has changed, raise `version` and give `upcast`")),
+            None => (durability.load)(bytes).map_err(|error| {
+                format!("{error}; give a new field `#[serde(default)]`, or raise `version` and give `upcast`")
+            }),
         };
         let is_current = version == durability.version;
         state.map(|(state, unknown)| (state, is_current, unknown.filter(|_| is_current)))

@@ -1,7 +1,7 @@
 //! `Client`: sends the requests of one process of a cluster, or of one replica, to the hosts. The shell of one [`RouteCore`] for each partition.
 
 use std::{
-    collections::{hash_map::Entry, HashMap, VecDeque},
+    collections::{hash_map::Entry, BTreeSet, HashMap, VecDeque},
     hash::{BuildHasher, RandomState},
     sync::{
         atomic::{AtomicBool, Ordering},
@@ -83,6 +83,8 @@ pub(super) struct Client {
     pub(super) stalled: Mutex<HashMap<QueueKey, StalledCalls>>,
     /// Whether `stalled` may have a call. Written under its lock.
     any_is_stalled: AtomicBool,
+    /// The partitions of which a request may wait for a route.
+    waiting: Mutex<BTreeSet<u16>>,
     /// That of its router.
     bell: Arc<Bell>,
     /// `None` on a cluster.
@@ -98,6 +100,7 @@ actinic_actors::thread_safe!(Client {
     lanes,
     stalled,
     any_is_stalled,
+    waiting,
     bell,
     replica,
     has_host,
@@ -137,6 +140,7 @@ impl Client {
             lanes: (0..PARTITIONS).map(|_| Lane::default()).collect(),
             stalled: Mutex::default(),
             any_is_stalled: AtomicBool::new(false),
+            waiting: Mutex::default(),
             bell: Arc::default(),
             replica,
             has_host: AtomicBool::new(false),
@@ -209,7 +213,7 @@ impl Client {
         drop(frame);
         match outcome {
             Some(outcome) => self.watch(partition, number, outcome),
-            None => self.bell.ring(),
+            None => self.wait_for_route(partition),
         }
         number
     }
@@ -320,7 +324,7 @@ impl Client {
         let (ended, has_waiting) = (core.on_attempt(number, attempted), core.has_waiting());
         drop(core);
         if has_waiting {
-            self.bell.ring();
+            self.wait_for_route(partition);
         }
         match (ended, outcome) {
             // An earlier attempt may have taken effect, although this one has not.
@@ -363,15 +367,20 @@ impl Client {
         }
     }
 
+    fn wait_for_route(&self, partition: u16) {
+        self.waiting.lock().insert(partition);
+        self.bell.ring();
+    }
+
     /// The partitions that need a route now. `None` if no request waits.
     pub(super) fn without_route(&self) -> Option<Vec<u16>> {
-        let (mut partitions, mut has_waiting) = (Vec::new(), false);
-        for (partition, lane) in (0..).zip(&self.lanes) {
-            let core = lane.core.lock();
-            has_waiting |= core.has_waiting();
-            partitions.extend(core.needs_route().then_some(partition));
-        }
-        has_waiting.then_some(partitions)
+        let (mut partitions, mut waiting) = (Vec::new(), self.waiting.lock());
+        waiting.retain(|partition| {
+            let core = self.lanes[usize::from(*partition)].core.lock();
+            partitions.extend(core.needs_route().then_some(*partition));
+            core.has_waiting()
+        });
+        (!waiting.is_empty()).then_some(partitions)
     }
 
     /// Ends the requests that have waited too long for a host.

@@ -130,7 +130,6 @@ impl Clock {
     /// Does all that is due.
     fn tick(&self, host: &Arc<Host>, node: &Arc<Engine>) {
         self.next.store(u64::MAX, Ordering::SeqCst);
-        host.lose_revoked();
         if let Some(Err(error)) = host.needs_open().then(|| host.open()).filter(|_| !host.is_closed()) {
             warn(host.is_on_cluster(), || format!("reminders and messages of entities wait: {error}"));
             self.next.store(now_ms() + SLEEP_MAX.as_millis() as u64, Ordering::SeqCst);
@@ -159,6 +158,7 @@ impl Clock {
 /// The component of a clock.
 pub(super) struct Ticks {
     pub(super) host: Arc<Host>,
+    /// The time of the latest routine tick.
     pub(super) latest: Instant,
 }
 
@@ -174,7 +174,10 @@ impl Component for Ticks {
             let due = (next < u64::MAX).then(|| Duration::from_millis(next - now_ms));
             return Next::Wait { due, routine: Some(routine) };
         }
-        self.latest = now;
+        if routine.is_zero() {
+            self.latest = now;
+            self.host.lose_revoked();
+        }
         clock.tick(&self.host, node);
         Next::Now
     }

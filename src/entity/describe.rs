@@ -4,20 +4,20 @@ use super::{
     address::Address,
     ledger::reminders::split_row,
     rows::{self, OUTBOX, REMINDER, STATE},
-    store::json,
+    store::json_of,
     wire::{from_stored, Action, Input, Message},
 };
 
-const CHARS_MAX: usize = 200;
+const CHARS_MAX: usize = 500;
 
-fn value(bytes: &[u8]) -> String {
-    let text = json(bytes).map(|value| value.to_string()).unwrap_or_default();
+fn value(of: &Address, bytes: &[u8]) -> String {
+    let text = json_of(of, bytes).map(|value| value.to_string()).unwrap_or_default();
     let cut = text.char_indices().nth(CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
     cut.unwrap_or(text)
 }
 
-fn arguments(bytes: &[u8]) -> String {
-    value(bytes).strip_prefix('[').map(|all| all.strip_suffix(']').unwrap_or(all).to_owned()).unwrap_or_default()
+fn arguments(of: &Address, bytes: &[u8]) -> String {
+    value(of, bytes).strip_prefix('[').map(|all| all.strip_suffix(']').unwrap_or(all).to_owned()).unwrap_or_default()
 }
 
 fn call(message: &[u8]) -> Option<String> {
@@ -25,7 +25,7 @@ fn call(message: &[u8]) -> Option<String> {
     else {
         return None;
     };
-    Some(format!("{to}.{method}({})", arguments(&args)))
+    Some(format!("{to}.{method}({})", arguments(&to, &args)))
 }
 
 /// `None` for the bookkeeping of the runtime.
@@ -33,10 +33,14 @@ pub(crate) fn row(key: &[u8], stored: &[u8]) -> Option<String> {
     if let Some(entity) = key.strip_prefix(STATE) {
         let (entity, _) = Address::split(entity)?;
         if rows::number_of(key)? == 0 {
-            return Some(format!("stores {entity} = {}", value(stored.get(size_of::<u32>()..)?)));
+            return Some(format!("stores {entity} = {}", value(&entity, stored.get(size_of::<u32>()..)?)));
         }
         let (_, method, args) = rows::split_event(stored)?;
-        return Some(format!("stores the event {entity}.{}({})", String::from_utf8_lossy(method), arguments(args)));
+        return Some(format!(
+            "stores the event {entity}.{}({})",
+            String::from_utf8_lossy(method),
+            arguments(&entity, args)
+        ));
     }
     if key.starts_with(OUTBOX) {
         return Some(format!("stores the message {}", call(stored.get(size_of::<u16>()..)?)?));

@@ -576,7 +576,9 @@ impl Host {
             return;
         }
         if !self.is_closed() {
-            warn(self.is_on_cluster(), || format!("changes of entities may be lost, and their calls fail: {reason}"));
+            warn(self.is_on_cluster(), || {
+                format!("the unanswered calls of a partition fail, and may have been stored: {reason}")
+            });
         }
         let partition = &self.partitions[usize::from(tenure.partition)];
         partition.tenure.write().take_if(|current| Arc::ptr_eq(current, tenure));

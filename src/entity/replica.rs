@@ -18,9 +18,10 @@ use std::{
 use actinic_actors::{
     entities::{
         component::Bell,
+        core::directory::Directory,
         links::{Network, OnLinkEvent, TcpNetwork},
     },
-    net::Token,
+    net::{Refusal, Token},
     runtime::{engine::Engine, shutdown::wait_until},
 };
 use actinic_gcs::JobId;
@@ -36,7 +37,7 @@ use crate::{
 };
 
 /// The longest wait of a new replica for its entry in the directory.
-const JOIN_MAX: Duration = Duration::from_secs(30);
+const JOIN_MAX: Duration = Duration::from_secs(15);
 const SECRET_LEN_MIN: usize = 16;
 
 /// How a process takes part in a service.
@@ -110,6 +111,13 @@ pub(crate) struct Replica {
     bell: Arc<Bell>,
 }
 
+/// Removes a replica that runs no entity any more, and frees its partitions.
+fn resign(directory: &mut Directory, replica: JobId) {
+    let host = directory.members.iter().find(|member| member.job == replica).map(|member| member.actor);
+    directory.owners.retain(|_, owner| Some(owner.actor) != host);
+    directory.evict(replica);
+}
+
 fn executable_hash() -> std::io::Result<u64> {
     // The path may name a newer file by now.
     let file = std::fs::File::open("/proc/self/exe").or_else(|_| std::fs::File::open(std::env::current_exe()?))?;
@@ -145,19 +153,33 @@ impl Replica {
             let network = TcpNetwork::start(arbiter, listener, service, on_event).map_err(pace::no_thread)?;
             let mut endpoints = others.members.iter().filter_map(|member| member.endpoint.as_ref());
             match endpoints.find_map(|other| Some((other, network.refusal_of(other)?))) {
-                Some((other, refusal)) => Err(Error::Setting {
-                    name: "secret",
-                    value: "given".to_owned(),
-                    hint: format!("the replica at {} refuses this one: {refusal}", other.address),
-                }),
+                Some((other, refusal)) => {
+                    let why = if refusal == Refusal::Token {
+                        "it has another secret".to_owned()
+                    } else {
+                        refusal.to_string()
+                    };
+                    Err(StorageError::new(url, format!("its replica at {} refuses this one: {why}", other.address))
+                        .into())
+                }
                 None => Ok(Box::new(network) as Box<dyn Network>),
             }
         };
         let job = JobId(RandomState::new().hash_one(std::process::id()) as u32).origin();
         let replica = Self::start(node, (job, release), (url.clone(), roster), listen)?;
-        let has_joined = wait_until(Some(Instant::now() + JOIN_MAX), || replica.has_lease());
-        let late = || StorageError::new(url, format!("this replica could not join within {} s", JOIN_MAX.as_secs()));
-        Ok(has_joined.then_some(()).ok_or_else(late)?)
+        if wait_until(Some(Instant::now() + JOIN_MAX), || replica.has_lease()) {
+            return Ok(());
+        }
+        let others = replica.roster.latest();
+        let others: Vec<_> =
+            others.members.iter().flat_map(|member| &member.endpoint).map(|other| &other.address).collect();
+        if others.is_empty() || replica.exchange.was_called() {
+            return Err(
+                StorageError::new(url, format!("this replica could not join within {} s", JOIN_MAX.as_secs())).into()
+            );
+        }
+        let hint = format!("the replicas at {others:?} and this one cannot reach each other; check `ACTINIC_LISTEN`, `ACTINIC_ADVERTISE` and the firewall");
+        Err(Error::Setting { name: "advertise", value: replica.exchange.endpoint().address, hint })
     }
 
     /// Makes `node` a replica. It does not block.
@@ -229,6 +251,10 @@ impl Replica {
         member.iter().for_each(|member| member.end(reason, until));
         self.exchange.close();
         wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));
+        // Otherwise each failed start, as of a build in a crash loop, would stall calls until the others notice its silence.
+        if member.is_some_and(|member| member.host.has_lease()) {
+            wait_until(Some(until), || self.roster.update(|directory| resign(directory, self.job)).is_ok());
+        }
         self.roster.close();
     }
 }

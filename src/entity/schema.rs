@@ -100,10 +100,26 @@ fn any<T>(mut records: impl Iterator<Item = crate::Result<T>>, is_match: impl Fn
     Ok(records.find(|record| record.as_ref().map_or(true, &is_match)).transpose()?.is_some())
 }
 
+/// Whether the first states of a class all fail to load. A single damaged one must not keep a service from its start. Runs user code.
+fn loads_none(store: &Store, class: &str) -> crate::Result<bool> {
+    const SAMPLE_LEN: usize = 8;
+    let Some((class, durability)) =
+        class::named(class).and_then(|class| Some((class, class.settings().durability.as_ref()?)))
+    else {
+        return Ok(false);
+    };
+    let sample: Vec<Vec<u8>> = store.snapshots(class.name).take(SAMPLE_LEN).collect::<crate::Result<_>>()?;
+    let loads =
+        |snapshot: &Vec<u8>| panics::catch(|| class.load_snapshot(durability, snapshot).is_ok()).unwrap_or(false);
+    Ok(!sample.is_empty() && !sample.iter().any(loads))
+}
+
 /// The kind of stored rows that the conflict affects, if there are any.
 fn affected_rows(store: &Store, Conflict { class, affects, .. }: &Conflict) -> crate::Result<Option<&'static str>> {
-    let Affects::Calls { method, in_events, in_messages } = affects else {
-        return Ok(any(store.entities(Some(class)), |_| true)?.then_some("states"));
+    let (method, in_events, in_messages) = match affects {
+        Affects::States => return Ok(any(store.entities(Some(class)), |_| true)?.then_some("states")),
+        Affects::Loads => return Ok(loads_none(store, class)?.then_some("states")),
+        Affects::Calls { method, in_events, in_messages } => (method, in_events, in_messages),
     };
     let is_match = |of: &String, call: &StoredCall| of == class && call.method == *method;
     if *in_messages && any(store.reminders(), |reminder| is_match(&reminder.class, &reminder.call))? {

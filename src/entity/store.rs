@@ -18,6 +18,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub(super) use self::records::json;
+#[cfg(feature = "simulation")]
+pub(super) use self::records::json_of;
 pub use self::{
     import::{ImportError, Imported},
     records::{StoredCall, StoredEntity, StoredMessage, StoredReminder},
@@ -176,6 +178,12 @@ impl Store {
             let (address, _) = Address::split(&key[STATE.len()..]).ok_or_else(|| damaged(partition, &key))?;
             Ok(from_stored(address.key())?)
         })
+    }
+
+    /// The rows with the snapshots of a class.
+    pub(super) fn snapshots(&self, class: &str) -> impl Iterator<Item = Result<Vec<u8>>> + '_ {
+        let rows = self.rows(0..PARTITIONS, starting_with(&of_class(STATE, class)));
+        rows.filter(|row| !is_event(row)).map(|row| row.map(|(_, (_, snapshot))| snapshot))
     }
 
     /// The entities of the class with this `entity_name`, or of all classes.

@@ -115,7 +115,7 @@ impl Folder {
         match locked {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(failed(&"another runtime uses it; end that one, or set another `storage` or `namespace`"));
+                return Err(failed(&super::IN_USE));
             }
             Err(TryLockError::Error(error)) => return Err(failed(&error)),
         }

@@ -143,7 +143,7 @@ async fn commit(database: Database, lease: Arc<Lease>, batches: Vec<Batch>) -> R
 }
 
 async fn claim(database: Database, lease: Arc<Lease>, partitions: Vec<u16>) -> Result<Vec<u64>, Failure> {
-    let (write, serial) = lease.hold().await?.ok_or(lease::IN_USE)?;
+    let (write, serial) = lease.hold().await?.ok_or(super::IN_USE)?;
     let (namespace, used) = (&*database.namespace, lease.latest_epochs(&partitions));
     let ids: Vec<i32> = partitions.iter().copied().map(i32::from).collect();
     // The commit follows the answer, since an abandoned claim must not revoke the next one.

@@ -161,6 +161,7 @@ impl RunEntity {
                     }
                     history.add(&new);
                 }
+                error.iter().for_each(|error| warn_of_run(&format!("tries its step `{step}` again: {error}")));
                 (self.status, self.history) = (Status::Running { step, error }, history);
                 match until.saturating_sub(now_ms()) {
                     0 => myself().tell().advance(),

@@ -47,6 +47,21 @@ stay!(
 );
 stay!(Raised("stay-of-build-6", version = 2), remark, reserve(guests, nights), 5);
 
+#[remote(durable, entity_name = "stay-of-build-7")]
+#[derive(Default, Serialize, Deserialize)]
+struct WithoutDefault {
+    note: Option<u32>,
+    price: u32,
+    tax: u32,
+}
+
+#[remote]
+impl WithoutDefault {
+    fn new(_key: u32) -> Self {
+        Self::default()
+    }
+}
+
 /// A copy of this executable, in which classes can swap their names.
 struct OtherBuild {
     folder: tempfile::TempDir,
@@ -99,6 +114,7 @@ fn a_start_names_a_change_that_affects_stored_rows() {
         (b'4', "reminder", Some("it has reminders")),
         (b'5', "shutdown", None),
         (b'6', "shutdown", None),
+        (b'7', "drain", Some("the new field `tax`; add `#[serde(default)]`")),
         (b'9', "drain", Some("set `entity_name")),
     ] {
         let storage = tempfile::tempdir().unwrap();

@@ -76,6 +76,9 @@ pub(crate) fn run(command: &ServiceCommand) -> Outcome {
     let rows: Vec<_> = status.replicas.iter().map(serde_json::to_value).collect::<Result<_, _>>()?;
     say!("{}", output::table("release address partitions is_leaving", &rows));
     match status.selection {
+        Some(selection) if status.replicas.iter().all(|replica| replica.release != selection.release) => {
+            say!("selected: {:?}; until it runs again, the newest release has its share", selection.release)
+        }
         Some(selection) => say!("selected: {:?}, with {} % of the partitions", selection.release, selection.percent),
         None if rows.is_empty() => say!("no replica runs with this storage and namespace"),
         None => say!("selected: the newest release"),

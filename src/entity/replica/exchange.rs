@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
         Arc, Weak,
     },
     time::Duration,
@@ -53,6 +53,8 @@ pub(in crate::entity) enum Packet {
     Withdraw(u16, RequestId),
     /// With the partition and the number of its request.
     Outcome((u16, u64), Outcome),
+    /// A new replica asks for a link to this address.
+    CallBack(ActorId, Endpoint),
     /// For the search for deadlocks: a numbered question, and its answer.
     AskWaits(u64, Awaited),
     Waits(u64, Vec<(WaitPoint, WaitVertex)>),
@@ -83,8 +85,8 @@ struct Dialed {
     address: String,
     /// The earliest time for another link, once this one has closed.
     redial_at: Option<Duration>,
-    /// When the directory has last had the host.
-    listed_at: Duration,
+    /// When the directory has last had the host, or the link was last asked for.
+    needed_at: Duration,
 }
 
 #[derive(Default)]
@@ -100,6 +102,8 @@ pub(in crate::entity) struct Exchange {
     links: Mutex<Links>,
     /// The number of open links from other replicas.
     callers: AtomicUsize,
+    /// Whether there has ever been one.
+    was_called: AtomicBool,
 }
 
 fn encode(packet: &Packet) -> Result<Bytes, TaskError> {
@@ -119,7 +123,13 @@ impl Exchange {
         let own = inbox.clone();
         let network = listen(Arc::new(move |link, event| own.push(Event::OfLink(link, event))))?;
         let links = Links { sent: [(LOOPBACK, BTreeSet::new())].into(), ..Links::default() };
-        Ok(Self { network, inbox, links: Mutex::new(links), callers: AtomicUsize::new(0) })
+        Ok(Self {
+            network,
+            inbox,
+            links: Mutex::new(links),
+            callers: AtomicUsize::new(0),
+            was_called: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn endpoint(&self) -> Endpoint {
@@ -131,17 +141,34 @@ impl Exchange {
         if host.job == own {
             return Some(LOOPBACK);
         }
-        let (mut links, now) = (self.links.lock(), pace::lease_time());
-        match links.dialed.get(&host.actor) {
-            Some(Dialed { link, redial_at: None, .. }) => return links.sent.contains_key(link).then_some(*link),
-            Some(Dialed { redial_at: Some(at), .. }) if now < *at => return None,
-            _ => {}
+        self.reach(host.actor, host.endpoint.as_ref()?)
+    }
+
+    fn reach(&self, host: ActorId, to: &Endpoint) -> Option<LinkId> {
+        let (Links { dialed, sent }, now) = (&mut *self.links.lock(), pace::lease_time());
+        if let Some(known) = dialed.get_mut(&host).filter(|known| known.redial_at.is_none_or(|at| now < at)) {
+            known.needed_at = now;
+            return sent.contains_key(&known.link).then_some(known.link);
         }
-        let to = host.endpoint.as_ref()?;
-        let dialed =
-            Dialed { link: self.network.dial(to), address: to.address.clone(), redial_at: None, listed_at: now };
-        links.dialed.insert(host.actor, dialed);
+        let link = self.network.dial(to);
+        dialed.insert(host, Dialed { link, address: to.address.clone(), redial_at: None, needed_at: now });
         None
+    }
+
+    /// Asks the members to call the new host `own`.
+    pub(super) fn ask_for_calls(&self, own: &Member, directory: &Directory) {
+        for link in directory
+            .members
+            .iter()
+            .filter(|member| member.job != own.job)
+            .filter_map(|member| self.link_to(own.job, member))
+        {
+            self.send(link, &Packet::CallBack(own.actor, self.endpoint()));
+        }
+    }
+
+    pub(super) fn was_called(&self) -> bool {
+        self.was_called.load(Ordering::Acquire)
     }
 
     /// Closes the links to former members.
@@ -149,9 +176,9 @@ impl Exchange {
         let now = pace::lease_time();
         self.links.lock().dialed.retain(|host, dialed| {
             if directory.member(*host).is_some() {
-                dialed.listed_at = now;
+                dialed.needed_at = now;
             }
-            let stays = now - dialed.listed_at < LINGER;
+            let stays = now - dialed.needed_at < LINGER;
             if !stays {
                 self.network.close(dialed.link);
             }
@@ -218,7 +245,10 @@ impl Dispatch {
         let mut links = self.replica.exchange.links.lock();
         match links.dialed.values().any(|dialed| dialed.link == link) {
             true => _ = links.sent.insert(link, BTreeSet::new()),
-            false => _ = self.received.insert(link, Vec::new()),
+            false => {
+                self.received.insert(link, Vec::new());
+                self.replica.exchange.was_called.store(true, Ordering::Release);
+            }
         }
     }
 
@@ -238,6 +268,7 @@ impl Dispatch {
                     received.push(delivery);
                 }
             }
+            Packet::CallBack(host, endpoint) => _ = self.replica.exchange.reach(host, &endpoint),
             Packet::AskWaits(number, start) => {
                 let replica = self.replica.clone();
                 // The walk can drop the last reference to a call, which runs user code.

@@ -131,14 +131,25 @@ impl Presence {
         if self.hosted.is_none() && needs_host {
             self.hosted = Some(self.start_host(node)?);
         }
-        let joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
+        let mut joins_as = self.hosted.as_ref().and_then(|hosted| hosted.joins_as.clone());
+        // A host that the others cannot reach must get no partition.
+        let was_called = self.replica.exchange.was_called();
+        let may_join = |directory: &Directory| was_called || directory.successor_of(job).is_none();
+        if let Some(entry) = joins_as.take_if(|_| !may_join(&round.directory)) {
+            self.replica.exchange.ask_for_calls(&entry, &round.directory);
+            if silent.is_empty() && stage == Stage::Serves {
+                return Ok(Next::Sleep(ROUND_OF_MOVES));
+            }
+        }
         if silent.is_empty() && joins_as.is_none() && stage == Stage::Serves {
             return Ok(self.rest(round.directory));
         }
         let has_host = self.hosted.is_some();
         let change = |directory: &mut Directory| {
             silent.iter().for_each(|replica| directory.evict(*replica));
-            joins_as.iter().for_each(|entry| directory.join_as_replica(entry.clone()));
+            if let Some(entry) = joins_as.as_ref().filter(|_| may_join(directory)) {
+                directory.join_as_replica(entry.clone());
+            }
             if stage >= Stage::Drains {
                 directory.drain_replica(job, has_host, stage >= Stage::Leaves);
             }
@@ -153,10 +164,12 @@ impl Presence {
             }
             return Ok(Next::Sleep(ROUND_OF_MOVES));
         }
-        if self.replica.roster.update(change).is_err() {
+        let Ok(changed) = self.replica.roster.update(change) else {
             return Ok(Next::Sleep(pace::jitter(job.0.into(), ROUND_OF_MOVES)));
+        };
+        if let Some(hosted) = &mut self.hosted {
+            hosted.joins_as.take_if(|entry| changed.member(entry.actor).is_some());
         }
-        self.hosted.iter_mut().for_each(|hosted| hosted.joins_as = None);
         for endpoint in round
             .directory
             .members

@@ -35,7 +35,13 @@ pub(crate) struct Schema {
 
 pub(crate) enum Affects {
     States,
-    Calls { method: String, in_events: bool, in_messages: bool },
+    /// The states that this build cannot decode.
+    Loads,
+    Calls {
+        method: String,
+        in_events: bool,
+        in_messages: bool,
+    },
 }
 
 /// A change that does harm if the storage has rows that it affects.
@@ -97,13 +103,20 @@ impl ClassSchema {
         let of_fields = renamed.map(|(old, new)| {
             (Affects::States, format!("the field `{old}` is gone, and `{new}` is new; add `#[serde(alias = {old:?})]`, or raise `version`"))
         });
+        let added: Vec<&str> = own.fields.difference(&self.fields).map(String::as_str).collect();
+        let of_added = (!added.is_empty()).then(|| {
+            (
+                Affects::Loads,
+                format!("they do not load with the new field `{}`; add `#[serde(default)]`", added.join("`, `")),
+            )
+        });
         let of_methods = self.methods.iter().filter_map(|(method, stored)| {
             let (change, in_messages) = stored.change(own.methods.get(method))?;
             let affects =
                 Affects::Calls { method: method.clone(), in_events: stored.event_code.is_some(), in_messages };
             Some((affects, format!("`{method}` {change}; raise `version`, and convert them in `upcast_event`")))
         });
-        of_fields.into_iter().chain(of_methods)
+        of_fields.into_iter().chain(of_added).chain(of_methods)
     }
 }
 

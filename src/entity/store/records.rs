@@ -132,7 +132,7 @@ pub(super) fn nests_values(entity: &Address) -> bool {
     entity.class_name() == "actinic.Run"
 }
 
-fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
+pub(in crate::entity) fn json_of(entity: &Address, stored: &[u8]) -> Option<Value> {
     match nests_values(entity) {
         true => from_stored(stored).map(|Json::<true>(value)| value).ok(),
         false => json(stored),

@@ -23,14 +23,13 @@ use tokio::{
 use tokio_postgres::{types::Type, Error};
 
 use super::database::{Connection, Database, Failure, BEGIN, TIMEOUT};
+use crate::storage::IN_USE;
 
 /// The time after its last write from which another runtime can take the namespace.
 pub(super) const DURATION: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// The age at which a process deletes the row of another one of its cluster. That one may only be waiting for the database.
 const FORGET_AFTER: Duration = Duration::from_secs(86_400);
-
-pub(super) const IN_USE: &str = "another runtime uses it; end that one, or set another `namespace`";
 
 const READ: &str =
     "SELECT substr(value, 9) FROM actinic_rows WHERE namespace = $1 AND partition = -1 AND key = $2 FOR UPDATE";
