@@ -31,7 +31,7 @@ pub(crate) trait Client {
     /// The longest wait for the shop to reach a state.
     const PATIENCE: Duration;
 
-    /// Repeats a request until its status is below 500. Returns the body, or fails unless the status is a success.
+    /// Repeats a request after a lost connection, and after the statuses 502 to 504. Returns the body, or fails unless the status is a success.
     async fn send(&self, request: Request) -> Outcome<Value>;
 
     /// All events of the topic.
@@ -67,11 +67,18 @@ pub(crate) async fn buy(client: &impl Client, number: usize, wait_seconds: Optio
     let wish = Wish { product: product.name.to_owned(), count, card: card.to_owned(), wait_seconds };
     let id = client.send(post(format!("/customers/c{}/orders", number % 101), json!(wish))).await?;
     let id: String = serde_json::from_value(id)?;
-    if expected == Stage::Shipped {
-        status(client, &id, |status| *status != Status::NotStarted).await?;
+    if expected == Stage::Shipped && !has_ended(&status(client, &id, is_paid_or_ended).await?) {
         client.send(post(format!("/orders/{id}/packed"), Value::Null)).await?;
     }
     Ok(Receipt { id, product, count, expected })
+}
+
+fn has_ended(status: &Status<Stage>) -> bool {
+    matches!(status, Status::Done(_) | Status::Failed(_))
+}
+
+fn is_paid_or_ended(status: &Status<Stage>) -> bool {
+    has_ended(status) || matches!(status, Status::Running { step, .. } if step == "packed")
 }
 
 /// Repeats an attempt, with growing pauses, until it succeeds or the patience of the client ends.
@@ -79,7 +86,7 @@ async fn eventually<C: Client, T>(_client: &C, attempt: impl AsyncFn() -> Outcom
     let began = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if began.elapsed() < C::PATIENCE => sleep(Duration::from_millis(20) + began.elapsed() / 4).await,
+            Err(_) if began.elapsed() < C::PATIENCE => sleep(Duration::from_millis(200) + began.elapsed() / 2).await,
             outcome => return outcome,
         }
     }
@@ -156,7 +163,6 @@ pub(crate) async fn audit(
     receipts: &[Receipt],
     payments: impl Fn() -> Vec<Payment>,
 ) -> Outcome<Totals> {
-    let has_ended = |status: &Status<Stage>| matches!(status, Status::Done(_) | Status::Failed(_));
     let ends = stream::iter(receipts).map(|receipt| status(client, &receipt.id, has_ended));
     let ends: Vec<_> = ends.buffered(16).try_collect().await?;
     let mut totals = Totals::default();
@@ -164,9 +170,9 @@ pub(crate) async fn audit(
         let Status::Done(end) = end else { return Err(format!("the order {} is {end:?}", receipt.id).into()) };
         totals.add(receipt, end)?;
     }
+    totals.check_provider(payments())?;
     // The last messages of an order arrive after its end.
-    let shop = eventually(client, async || totals.check_shop(client).await).await;
-    totals.check_provider(payments()).and(shop)?;
+    eventually(client, async || totals.check_shop(client).await).await?;
     Ok(totals)
 }
 

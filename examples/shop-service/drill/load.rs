@@ -1,4 +1,4 @@
-//! Clients that order without a pause. They send each attempt to a random replica, as a load balancer would.
+//! Clients that order again and again. They send each attempt to a random replica, as a load balancer would.
 
 use std::{
     cell::{Cell, RefCell},
@@ -53,7 +53,7 @@ impl Load {
                 receipts.push(buy(self, receipts.len() * CLIENTS + client, Some(2)).await?);
                 progress.set(receipts.len());
                 self.figures.borrow_mut().orders += 1;
-                // Without a pause, orders would arrive faster than their workflows end.
+                // The pause leaves the replicas time for the orders that no client waits for.
                 tokio::time::sleep(Duration::from_millis(fastrand::u64(..500))).await;
             }
             Outcome::Ok(receipts)

@@ -91,7 +91,7 @@ impl Drill<'_> {
 
     /// Lets the load run on, and prints the figures since the last report.
     async fn report(&self, phase: &str) -> Outcome<Figures> {
-        self.load.advance(10).await?;
+        self.load.advance(8).await?;
         let figures @ Figures { orders, retries, slowest } = self.load.figures.take();
         println!("{phase:<52} {orders:>7} {retries:>8} {:>14.2} s", slowest.as_secs_f64());
         Ok(figures)
@@ -124,9 +124,10 @@ impl Drill<'_> {
         let share = PARTITIONS * usize::from(percent);
         let mut partitions = 0;
         until(&format!("the release {} has {percent} % of the partitions", release.name), async || {
-            let replicas = self.operate(Service::status).await?.replicas.into_iter();
+            let status = self.operate(Service::status).await?;
+            let replicas = status.replicas.iter();
             partitions = replicas.filter(|one| one.release == release.name).map(|one| one.partitions).sum();
-            Ok((share / 100..=share.div_ceil(100)).contains(&partitions))
+            Ok(status.is_settled && (share / 100..=share.div_ceil(100)).contains(&partitions))
         })
         .await?;
         Ok(partitions)

@@ -44,10 +44,11 @@ async fn status(id: Path<String>) -> web::Result<HttpResponse> {
 /// It needs no key, since a second signal has no effect.
 async fn packed(id: Path<String>) -> web::Result<HttpResponse> {
     let run = fulfil(id.as_str());
-    if run.status().await? == Status::NotStarted {
-        return Ok(HttpResponse::NotFound().finish());
+    match run.status().await? {
+        Status::NotStarted => return Ok(HttpResponse::NotFound().finish()),
+        Status::Done(_) => {}
+        _ => run.signal("packed", ()).await?,
     }
-    run.signal("packed", ()).await?;
     Ok(HttpResponse::Accepted().json(()))
 }
 
