@@ -14,7 +14,7 @@ use crate::{
     until, Outcome,
 };
 
-const CLIENTS: usize = 16;
+const CLIENTS: usize = 8;
 
 /// The figures of a period.
 #[derive(Clone, Copy, Default)]

@@ -14,6 +14,7 @@ use std::{
 };
 
 use actinic::service::Service;
+use parking_lot::Mutex;
 use serde_json::Value;
 use shop_service::{
     mock::{self, Ledger},
@@ -50,10 +51,12 @@ struct Drill<'a> {
     replicas: Vec<Replica>,
     launcher: Launcher,
     storage: String,
+    /// It is last, so that it outlives the replicas.
+    postgres: Arc<Mutex<Postgres>>,
 }
 
 impl Drill<'_> {
-    async fn run(&mut self, mut postgres: Postgres) -> Outcome<Postgres> {
+    async fn run(&mut self) -> Outcome {
         println!("{:<52} {:>7} {:>8} {:>16}", "phase", "orders", "retries", "slowest request");
         self.report("three replicas").await?;
 
@@ -64,7 +67,8 @@ impl Drill<'_> {
         self.report("its replacement").await?;
 
         // The clients run on this thread.
-        let postgres = tokio::task::spawn_blocking(|| postgres.restart().map(|()| postgres)).await??;
+        let postgres = self.postgres.clone();
+        tokio::task::spawn_blocking(move || postgres.lock().restart()).await??;
         self.report("a crash and a restart of PostgreSQL").await?;
 
         // Without a selection, the first replica of the next release would take all entities.
@@ -86,12 +90,12 @@ impl Drill<'_> {
         self.stop_oldest(3).await?;
         self.report("the rollback").await?;
         self.load.is_ending.set(true);
-        Ok(postgres)
+        Ok(())
     }
 
     /// Lets the load run on, and prints the figures since the last report.
     async fn report(&self, phase: &str) -> Outcome<Figures> {
-        self.load.advance(8).await?;
+        self.load.advance(6).await?;
         let figures @ Figures { orders, retries, slowest } = self.load.figures.take();
         println!("{phase:<52} {orders:>7} {retries:>8} {:>14.2} s", slowest.as_secs_f64());
         Ok(figures)
@@ -163,9 +167,10 @@ async fn run() -> Outcome {
     let ledger = Arc::new(Ledger::default());
     let launcher = Launcher::new(postgres.url(), mock::serve(ledger.clone(), 5)?)?;
     let load = Load::new();
-    let mut drill = Drill { load: &load, replicas: Vec::new(), launcher, storage: postgres.url() };
+    let storage = postgres.url();
+    let mut drill = Drill { load: &load, replicas: Vec::new(), launcher, storage, postgres: Arc::new(postgres.into()) };
     drill.start(FIRST, 3).await?;
-    let (_postgres, receipts) = futures::try_join!(drill.run(postgres), load.run())?;
+    let ((), receipts) = futures::try_join!(drill.run(), load.run())?;
     print(&audit(&load, &receipts, || ledger.payments()).await?);
     drill.stop_oldest(3).await?;
     println!("\nthe drill has passed, after {:.0?}", began.elapsed());
