@@ -71,9 +71,9 @@ pub enum Fault {
     LoseNode,
     /// The worker's connections to processes of other machines break. Their sessions continue on new connections.
     LoseConnections,
-    /// For messages only: the handler does not run, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    /// For messages to plain Actix actors only: the handler does not run, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
     DropMessage,
-    /// For messages only: the handler runs, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
+    /// For messages to plain Actix actors only: the handler runs, and the sender gets [`AskError::Lost`](crate::message::AskError::Lost).
     DropAnswer,
 }
 
@@ -182,6 +182,11 @@ impl Chaos {
     /// Refuses rules that cannot take effect.
     pub(crate) fn check(&self, has_cluster: bool) -> Result<()> {
         for Rule { name, trigger, fault } in &self.rules {
+            if fault.needs_message() && name.contains('.') {
+                eprintln!(
+                    "actinic: {fault:?} has no effect on the method `{name}`; for entities, use `actinic::simulation`"
+                );
+            }
             let hint = match trigger {
                 Trigger::At(0) | Trigger::Every(0) => "the numbers of calls start at 1",
                 Trigger::Probability(part) if !(0.0..=1.0).contains(part) => "a probability is between 0 and 1",

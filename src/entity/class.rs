@@ -98,6 +98,7 @@ type AnyState = Box<dyn Any>;
 /// The stored fields of a state that this build does not have.
 pub(super) type Unknown = Option<Box<UnknownFields>>;
 type AddUnknown = fn(&UnknownFields, &dyn Any, &[u8], bool) -> Option<(Vec<u8>, Unknown)>;
+type LoadState = fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>;
 type UpcastState = Box<dyn Fn(Stored<'_>) -> Given<AnyState> + Send + Sync>;
 type CreateCell = fn(&ThreadState, Weak<Activation>, Vec<Arc<dyn Object>>) -> Cell;
 type UpcastEvent = Box<dyn Fn(&mut dyn Any, Stored<'_>) -> Given<bool> + Send + Sync>;
@@ -108,7 +109,7 @@ pub(crate) struct Durability {
     pub(super) save: fn(&dyn Any, &mut Vec<u8>) -> Result<(), TaskError>,
     /// See [`UnknownFields::add_to`].
     pub(super) add_unknown: AddUnknown,
-    load: fn(&[u8]) -> Result<(AnyState, Unknown), TaskError>,
+    load: LoadState,
     fields: fn() -> &'static [&'static str],
     upcast: Option<UpcastState>,
     upcast_event: Option<UpcastEvent>,

@@ -417,7 +417,7 @@ impl Client {
 
     /// Whether a request has no outcome.
     pub(super) fn has_requests(&self) -> bool {
-        self.lanes.iter().any(|lane| lane.core.lock().len() > 0)
+        self.lanes.iter().any(|lane| !lane.core.lock().is_empty())
     }
 
     pub(super) fn close(&self) {

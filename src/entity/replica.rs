@@ -246,8 +246,9 @@ impl Replica {
     }
 
     pub(super) fn close(&self, reason: &str, until: Instant) {
-        self.advance(Stage::Closed);
+        // Taken first, since the end of the presence gives a host no time for its writes.
         let member = self.member.lock().take();
+        self.advance(Stage::Closed);
         member.iter().for_each(|member| member.end(reason, until));
         self.exchange.close();
         wait_until(Some(until), || !self.bell.is_served() && !member.iter().any(|member| member.has_mover()));

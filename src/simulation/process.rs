@@ -21,7 +21,7 @@ use super::{
     database,
     faults::{self, Troubles},
     links,
-    world::{EventKey, Time, World},
+    world::{Event, EventKey, Time, World},
     Crashed,
 };
 use crate::{
@@ -198,6 +198,8 @@ impl Process {
             polled
         })
         .await
+        // A handler can respond before its work is stored.
+        .inspect(|_| faults::tempt(world, &self))
     }
 
     // --- components ------------------------------------------------------------------------------------------------
@@ -322,7 +324,7 @@ impl Process {
         self.clone().go_on_draining(world, world.now() + DRAIN_MAX, Box::new(then));
     }
 
-    fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Box<dyn FnOnce(&Rc<World>)>) {
+    fn go_on_draining(self: Rc<Self>, world: &Rc<World>, until: Time, then: Event) {
         let now = world.now();
         world.disturb(DRAIN_TICK);
         world.at(now + DRAIN_TICK, move |world| {

@@ -34,7 +34,7 @@ use crate::entity::pace::{self, Simulator};
 pub(super) type Time = u64;
 /// The time of an event, and a number that keeps the order of its creation.
 pub(super) type EventKey = (Time, u64);
-type Event = Box<dyn FnOnce(&Rc<World>)>;
+pub(super) type Event = Box<dyn FnOnce(&Rc<World>)>;
 
 /// The time without a disturbance after which the service is calm. It covers the removal of a silent replica.
 const CALM_AFTER: Time = 2_500;

@@ -48,7 +48,7 @@ const LINGER: Duration = Duration::from_millis(400);
 
 #[derive(Serialize, Deserialize)]
 pub(in crate::entity) enum Packet {
-    Call(Request),
+    Call(Box<Request>),
     Cancel(u16, RequestId),
     Withdraw(u16, RequestId),
     /// With the partition and the number of its request.
@@ -210,7 +210,7 @@ impl Exchange {
     pub(in crate::entity) fn call(&self, link: LinkId, request: Request) {
         let key = (request.message.to.partition(), request.id.1);
         let is_open = || self.links.lock().sent.get_mut(&link).map(|sent| sent.insert(key)).is_some();
-        match encode(&Packet::Call(request)) {
+        match encode(&Packet::Call(Box::new(request))) {
             Ok(packet) if is_open() => self.transmit(link, packet),
             Ok(_) => self.inbox.push(Event::Unsent(key, Outcome::Rejected)),
             Err(error) => self.inbox.push(Event::Unsent(key, Outcome::Failed(error))),
@@ -259,7 +259,7 @@ impl Dispatch {
                 let (replica, key) = (self.replica.clone(), (request.message.to.partition(), request.id.1));
                 let reply = move |outcome| replica.exchange.send(link, &Packet::Outcome(key, outcome));
                 let Some(member) = member else { return reply(Outcome::Rejected) };
-                let delivery = member.receive(request, None, reply);
+                let delivery = member.receive(*request, None, reply);
                 if let Some(received) = self.received.get_mut(&link) {
                     if received.len() == received.capacity() {
                         received.retain(|delivery| delivery.strong_count() > 0);

@@ -209,7 +209,7 @@ impl Component for Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        self.replica.member.lock().take();
-        self.hosted.iter().for_each(|hosted| hosted.member.end("its replica has ended", Instant::now()));
+        let member = self.replica.member.lock().take();
+        member.iter().for_each(|member| member.end("its replica has ended", Instant::now()));
     }
 }

@@ -83,6 +83,10 @@ impl<C: Clone, R: Clone> RouteCore<C, R> {
         self.calls.len() + self.direct
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The latest route. It stays the same while a direct call has no outcome.
     pub fn route(&self) -> Option<&R> {
         self.route.as_ref()
