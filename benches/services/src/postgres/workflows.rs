@@ -57,7 +57,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
         let first = runs.replace(runs.get() + count);
         database.rate(count, |number| async move {
             let number = first + number;
-            let run = three_steps(&number.to_string());
+            let run = three_steps(number.to_string());
             run.start(number).await.map_err(io::Error::other)?;
             let result = run.result().await.map_err(io::Error::other)?;
             (result == number + 6).then_some(()).ok_or_else(|| io::Error::other("a workflow has a wrong result"))
@@ -82,7 +82,7 @@ pub(super) fn run(database: &Database, scale: Scale) -> Outcome {
     // A new runtime has only what is stored.
     let _rt = database.runtime()?;
     let is_stored = async |number: u64| {
-        Outcome::Ok(u64::from(three_steps(&number.to_string()).status().await? == Status::Done(number + 6)))
+        Outcome::Ok(u64::from(three_steps(number.to_string()).status().await? == Status::Done(number + 6)))
     };
     let stored = stream::iter(0..runs.get()).map(is_stored).buffer_unordered(IN_FLIGHT);
     let stored: Vec<u64> = database.tokio.block_on(stored.try_collect())?;
