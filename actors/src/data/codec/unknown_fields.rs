@@ -1,4 +1,4 @@
-//! `UnknownFields`: the fields of a [stored](super::stored) state that its type ignores. They pass through the writes of an older build.
+//! `UnknownFields`: the fields of a stored state that its type ignores. They pass through the writes of an older build.
 //!
 //! A field is unknown only if the reader has seen the type ignore it. So nothing that the type has read can return.
 //!

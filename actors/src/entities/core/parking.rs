@@ -10,7 +10,7 @@
 //!
 //! | part of the time | parked calls that run |
 //! |---|---|
-//! | the first half | those from partitions that move; every [`UNBLOCK_EVERY`], those from any entity |
+//! | the first half | those from partitions that move; every `UNBLOCK_EVERY`, those from any entity |
 //! | the third quarter | those from partitions that move |
 //! | the last quarter | none, since entities can call each other for ever |
 //!
