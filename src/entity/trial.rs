@@ -17,8 +17,9 @@ use super::{
 };
 use crate::storage::successor;
 
-/// The number of trials that a message may leave unfinished.
-const CRASHES_MAX: u8 = 2;
+/// The number of trials that a message may leave unfinished. A kill from outside looks like a crash that the message has caused, as by
+/// its use of memory. So each further trial costs one crash for a bad message, and makes the verdict on a good one much rarer.
+const CRASHES_MAX: u8 = 3;
 /// The longest wait for the trial of another message, which may wait for this entity.
 const TURN_MAX: Duration = Duration::from_secs(1);
 

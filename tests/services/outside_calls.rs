@@ -203,7 +203,7 @@ fn a_service_starts_despite_a_message_that_ends_it() {
     service
         .args(["--exact", "outside_calls::a_service_starts_despite_a_message_that_ends_it"])
         .env(FOLDER, folder.path());
-    assert_eq!([(); 6].map(|()| service.status().unwrap().code()), [None, None, None, None, Some(0), Some(0)]);
+    assert_eq!([(); 7].map(|()| service.status().unwrap().code()), [None, None, None, None, None, Some(0), Some(0)]);
 }
 
 #[test]
