@@ -89,17 +89,26 @@ impl Connector {
     }
 }
 
+/// The class of SQLSTATE.
+const AUTHORIZATION_ERRORS: &str = "28";
+
+/// A server can offer TLS, and admit a user only without it. Its other refusals, as during its start, are no reason to give TLS up.
+fn may_concern_tls(error: &tokio_postgres::Error) -> bool {
+    error.code().is_none_or(|code| code.code().starts_with(AUTHORIZATION_ERRORS))
+}
+
 impl Connect for Connector {
     fn connect(&self, config: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), tokio_postgres::Error>> {
         let config = config.clone();
         Box::pin(async move {
             match self.0.connect(&config).await {
-                // A server can offer TLS, and admit this user only without it.
-                Err(error) if config.get_ssl_mode() == SslMode::Prefer => ConfigConnectImpl { tls: NoTls }
-                    .connect(&config)
-                    .await
-                    .inspect(|_| tracing::warn!(%error, "the connection to PostgreSQL has no TLS"))
-                    .map_err(|_| error),
+                Err(error) if config.get_ssl_mode() == SslMode::Prefer && may_concern_tls(&error) => {
+                    ConfigConnectImpl { tls: NoTls }
+                        .connect(&config)
+                        .await
+                        .inspect(|_| tracing::warn!(%error, "the connection to PostgreSQL has no TLS"))
+                        .map_err(|_| error)
+                }
                 connected => connected,
             }
         })
