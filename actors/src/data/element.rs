@@ -19,11 +19,25 @@ pub enum DType {
     U16,
     U32,
     U64,
+    F16,
+    Bf16,
 }
 
 impl DType {
-    const ALL: [Self; 10] =
-        [Self::F32, Self::F64, Self::I8, Self::I16, Self::I32, Self::I64, Self::U8, Self::U16, Self::U32, Self::U64];
+    const ALL: [Self; 12] = [
+        Self::F32,
+        Self::F64,
+        Self::I8,
+        Self::I16,
+        Self::I32,
+        Self::I64,
+        Self::U8,
+        Self::U16,
+        Self::U32,
+        Self::U64,
+        Self::F16,
+        Self::Bf16,
+    ];
 
     /// The code in encoded values.
     #[must_use]
@@ -51,6 +65,8 @@ impl fmt::Display for DType {
             Self::U16 => "u16",
             Self::U32 => "u32",
             Self::U64 => "u64",
+            Self::F16 => "f16",
+            Self::Bf16 => "bf16",
         })
     }
 }
@@ -93,6 +109,9 @@ elements! {
     u8 => U8, u16 => U16, u32 => U32, u64 => U64,
 }
 
+#[cfg(feature = "half")]
+elements! { half::f16 => F16, half::bf16 => Bf16 }
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,6 +121,6 @@ mod tests {
         for dtype in DType::ALL {
             assert_eq!(DType::from_code(dtype.code()), Some(dtype));
         }
-        assert_eq!(DType::from_code(10), None);
+        assert_eq!(DType::from_code(12), None);
     }
 }
