@@ -62,8 +62,8 @@ impl Postgres {
         let database = Settings::parse(location.url).and_then(|settings| Database::new(settings, location.namespace));
         let database = database.map_err(|error| executor.error(&error))?;
         let store = Self { lease: Arc::new(Lease::new(database.clone(), cluster)), database, executor };
+        store.executor.run(TIMEOUT, require_tables(store.database.clone(), location.role))?;
         if location.role != Role::Reader {
-            store.executor.run(TIMEOUT, create_tables(store.database.clone()))?;
             store.executor.run(TIMEOUT + lease::DURATION, store.lease.clone().acquire())?;
             store.executor.spawn(store.lease.clone().keep());
         }
@@ -78,10 +78,14 @@ impl Drop for Postgres {
     }
 }
 
-async fn create_tables(database: Database) -> Result<(), Failure> {
+/// A reader creates none.
+async fn require_tables(database: Database, role: Role) -> Result<(), Failure> {
     let client = database.connection().await?;
     // A user without the right to create tables can use existing ones.
     if client.query_typed("SELECT 1 WHERE to_regclass('actinic_rows') IS NOT NULL", &[]).await?.is_empty() {
+        if role == Role::Reader {
+            return Err("no service has used this database; check its URL".into());
+        }
         client.batch_execute(SCHEMA).await?;
     }
     client.reuse();

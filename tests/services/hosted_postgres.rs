@@ -182,3 +182,11 @@ fn a_namespace_has_one_cluster_at_a_time() {
     drop(first);
     wait_until("the lease expires", || join(&green).is_ok_and(|_rt| deposit(0) == Ok(1)));
 }
+
+#[test]
+fn a_reader_of_an_unused_database_gets_a_clear_error() {
+    let Some(server) = Server::start("a_reader_of_an_unused_database_gets_a_clear_error") else { return };
+    let error = actinic::service::Service::open(&server.url(), "default").err().unwrap().to_string();
+    assert!(error.contains("no service has used this database"), "{error}");
+    assert_eq!(query(&server, "5432", "SELECT to_regclass('actinic_rows') IS NULL"), "t");
+}
