@@ -84,6 +84,16 @@ fi
 tests "tests" "$cargo" nextest run --cargo-profile "${suite[@]:1}" --color never
 tests "doctests" bounded 900 "$cargo" test "${suite[@]}" --doc --no-fail-fast
 
+# The following steps mostly wait, and need no compiler. So this one uses the idle cores.
+nice -n 19 scripts/compatible.sh examples api >"$results/compatible" 2>&1 &
+compatible=$!
+show_compatible() {
+    local status=0
+    wait "$compatible" || status=$?
+    cat "$results/compatible"
+    return "$status"
+}
+
 if [[ -e $ACTINIC_PASSED_OVER ]]; then
     while read -r line; do
         skip "${line%% *}" "${line#*: }"
@@ -119,7 +129,7 @@ step "the page of benchmarks, short" bounded 600 benches/page.py "$target/suite"
 # It includes the short forms of failover, recovery and flushing.
 step "the figures of the paper, short" bounded 600 "$target/suite/actinic-paper" --quick --out "$results/paper"
 
-step "the examples and the API of the releases" scripts/compatible.sh examples api
+step "the examples and the API of the releases" show_compatible
 tests "tests of the comparison of APIs" scripts/compatible.sh test
 
 # Ray's side, as far as that goes without Ray.
