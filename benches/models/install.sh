@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Installs the Python tools that the models are compared with into a folder; FOLDER/bin/python has them. It takes about 2 GB.
+# Without micromamba, PyTorch comes from PyPI, whose build for Linux brings several gigabytes of CUDA.
+set -euo pipefail
+folder=${1:?usage: install.sh FOLDER}
+[[ -e $folder/installed ]] && exit 0
+torch=2.13.0
+
+if [[ ! -x $folder/bin/python ]]; then
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --no-pyc --prefix "$folder" --override-channels --channel conda-forge \
+            python=3.12 pip "pytorch-cpu=$torch"
+    else
+        "${PYTHON:-python3}" -m venv "$folder"
+    fi
+fi
+"$folder/bin/python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore --no-compile \
+    "torch==$torch" safetensors==0.8.0 tensorboard==2.22.0 sentence-transformers==6.3.0 transformers==5.27.1 openai==3.77.0
+touch "$folder/installed"
