@@ -1,0 +1,229 @@
+"""The encoded values of Actinic: MessagePack, with large data in separate buffers.
+
+A tensor is the list of a type code, a shape, and bytes or the index of a buffer. NumPy is imported for the first tensor.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import math
+import struct
+import sys
+from collections.abc import Callable, Mapping, Set
+from typing import Any
+
+# By the codes of `DType`.
+DTYPES = (
+    "float32", "float64", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "uint64", "float16", "bfloat16",
+)  # fmt: skip
+ITEM_BYTES = (4, 8, 1, 2, 4, 8, 1, 2, 4, 8, 2, 2)
+INLINE_BYTES_MAX = 256
+DEPTH_MAX = 128
+
+# The number that follows a marker: a value, or a length.
+NUMBERS = {marker: struct.Struct(">" + kind) for marker, kind in zip(range(0xCA, 0xD4), "fdBHIQbhiq")}
+LENGTHS = {marker: struct.Struct(">" + kind) for marker, kind in zip(b"\xc4\xc5\xc6\xd9\xda\xdb\xdc\xdd\xde\xdf", "BHIBHIHIHI")}
+CONSTANTS = {0xC0: None, 0xC2: False, 0xC3: True}
+BUFFER_INDEX = b"\xd6B"
+# A `None` within `Some`.
+MARK = b"\xd4S"
+
+pack_length = struct.Struct(">BI").pack
+pack_signed = struct.Struct(">Bq").pack
+pack_unsigned = struct.Struct(">BQ").pack
+pack_float = struct.Struct(">Bd").pack
+
+
+@functools.cache
+def numpy() -> Any:
+    return importlib.import_module("numpy")
+
+
+@functools.cache
+def dtype_of(code: int) -> Any:
+    name = DTYPES[code]
+    return numpy().dtype(importlib.import_module("ml_dtypes").bfloat16 if name == "bfloat16" else name)
+
+
+@functools.cache
+def code_of(dtype: Any) -> int:
+    name = "uint8" if dtype.name == "bool" else dtype.name
+    if name not in DTYPES:
+        raise TypeError(f"an array of {dtype} cannot be sent to Rust; convert it to numbers or to a list")
+    return DTYPES.index(name)
+
+
+class Reader:
+    """Decodes a value. `fill` copies the buffer with an index into a target of its size."""
+
+    def __init__(self, meta: bytes, sizes: tuple[int, ...], fill: Callable[[int, Any], None]) -> None:
+        self.meta = meta
+        self.at = 0
+        self.sizes = sizes
+        self.fill = fill
+
+    def read(self) -> Any:
+        marker = self.meta[self.at]
+        self.at += 1
+        if marker < 0x80:
+            return marker
+        if marker >= 0xE0:
+            return marker - 0x100
+        if marker < 0x90:
+            return self.read_map(marker - 0x80)
+        if marker < 0xA0:
+            return self.read_list(marker - 0x90)
+        if marker < 0xC0:
+            return self.take(marker - 0xA0).decode()
+        if marker in CONSTANTS:
+            return CONSTANTS[marker]
+        if marker in NUMBERS:
+            return self.number(NUMBERS[marker])
+        if marker not in LENGTHS:
+            return self.read_extension()
+        length = self.number(LENGTHS[marker])
+        if marker >= 0xDC:
+            return self.read_list(length) if marker <= 0xDD else self.read_map(length)
+        return self.take(length).decode() if marker >= 0xD9 else self.take(length)
+
+    def take(self, size: int) -> bytes:
+        self.at += size
+        return self.meta[self.at - size : self.at]
+
+    def number(self, form: struct.Struct) -> Any:
+        self.at += form.size
+        return form.unpack_from(self.meta, self.at - form.size)[0]
+
+    def read_extension(self) -> bytes | None:
+        self.at -= 1
+        kind = self.take(2)
+        if kind == MARK:
+            self.at += 1
+            return None
+        if kind != BUFFER_INDEX:
+            raise TypeError("a MessagePack extension cannot be sent to Python")
+        index = int.from_bytes(self.take(4), "little")
+        buffer = bytearray(self.sizes[index])
+        self.fill(index, buffer)
+        return bytes(buffer)
+
+    def read_map(self, length: int) -> dict[Any, Any]:
+        entries = {}
+        for _ in range(length):
+            key = hashable(self.read())
+            entries[key] = self.read()
+        return entries
+
+    def read_list(self, length: int) -> Any:
+        if length != 3:
+            return [self.read() for _ in range(length)]
+        code, shape = self.read(), self.read()
+        size = tensor_bytes(code, shape)
+        if self.meta.startswith(BUFFER_INDEX, self.at):
+            index = int.from_bytes(self.meta[self.at + 2 : self.at + 6], "little")
+            if self.sizes[index] == size:
+                self.at += 6
+                array = numpy().empty(size, "uint8")
+                self.fill(index, array)
+                return array.view(dtype_of(code)).reshape(shape)
+        last = self.read()
+        if type(last) is bytes and len(last) == size:
+            return numpy().ndarray(shape, dtype_of(code), bytearray(last))
+        return [code, shape, last]
+
+
+def tensor_bytes(code: Any, shape: Any) -> int | None:
+    """The size of the numbers, if a tensor can begin with these two values."""
+    if type(code) is not int or type(shape) is not list or not 0 <= code < len(DTYPES):
+        return None
+    for extent in shape:
+        if type(extent) is not int or extent < 0:
+            return None
+    return int(math.prod(shape)) * ITEM_BYTES[code]
+
+
+def hashable(key: Any) -> Any:
+    return tuple(map(hashable, key)) if type(key) is list else key
+
+
+class Writer:
+    """Encodes a value. Its buffers are views of the value's bytes and arrays."""
+
+    def __init__(self) -> None:
+        self.meta = bytearray()
+        self.buffers: list[Any] = []
+
+    def write(self, value: Any, depth: int = 0) -> None:
+        if depth > DEPTH_MAX:
+            raise ValueError(f"a value with a cycle or more than {DEPTH_MAX} levels cannot be sent to Rust")
+        if type(value) is getattr(sys.modules.get("numpy"), "ndarray", None):
+            self.write_array(value)
+        elif value is None:
+            self.meta.append(0xC0)
+        elif isinstance(value, bool):
+            self.meta.append(0xC3 if value else 0xC2)
+        elif isinstance(value, int):
+            self.write_int(value)
+        elif isinstance(value, float):
+            self.meta += pack_float(0xCB, value)
+        elif isinstance(value, str):
+            text = value.encode()
+            self.meta += pack_length(0xDB, len(text)) + text
+        elif isinstance(value, (list, tuple)):
+            self.write_length(0x90, 0xDD, len(value))
+            for item in value:
+                self.write(item, depth + 1)
+        elif isinstance(value, (dict, Mapping)):
+            self.write_length(0x80, 0xDF, len(value))
+            for key, item in value.items():
+                self.write(key, depth + 1)
+                self.write(item, depth + 1)
+        elif isinstance(value, (bytes, bytearray)):
+            self.write_bytes(value)
+        else:
+            self.write(plain(value), depth + 1)
+
+    def write_length(self, short: int, long: int, length: int) -> None:
+        """The codec accepts an enum only as a map with the short marker."""
+        if length < 16:
+            self.meta.append(short + length)
+        else:
+            self.meta += pack_length(long, length)
+
+    def write_int(self, value: int) -> None:
+        if 0 <= value < 0x80:
+            self.meta.append(value)
+        elif -(2**63) <= value < 2**64:
+            self.meta += pack_signed(0xD3, value) if value < 0 else pack_unsigned(0xCF, value)
+        else:
+            raise OverflowError("an integer of more than 64 bits cannot be sent to Rust")
+
+    def write_bytes(self, data: Any) -> None:
+        if len(data) <= INLINE_BYTES_MAX:
+            self.meta += pack_length(0xC6, len(data))
+            self.meta += data
+        else:
+            self.meta += BUFFER_INDEX + len(self.buffers).to_bytes(4, "little")
+            self.buffers.append(data)
+
+    def write_array(self, array: Any) -> None:
+        code = code_of(array.dtype)
+        self.meta += bytes((0x93, code))
+        self.write_length(0x90, 0xDD, array.ndim)
+        for extent in array.shape:
+            self.write_int(extent)
+        if not array.dtype.isnative:
+            array = array.astype(dtype_of(code))
+        self.write_bytes(array.tobytes() if array.nbytes <= INLINE_BYTES_MAX else array.ravel().view("uint8"))
+
+
+def plain(value: Any) -> Any:
+    """Converts a value into one of the types that have an encoded form."""
+    if isinstance(value, Set):
+        return list(value)
+    if hasattr(type(value), "__dataclass_fields__"):
+        return {field.name: getattr(value, field.name) for field in importlib.import_module("dataclasses").fields(value)}
+    if hasattr(type(value), "__array__"):
+        return value.item() if isinstance(value, numpy().generic) else numpy().asarray(value)
+    raise TypeError(f"a value of the type {type(value).__qualname__} cannot be sent to Rust")

@@ -1,0 +1,136 @@
+//! The messages between Rust and Python. `actinic_runner.py` has the other end.
+//!
+//! A message is a value of the engine's codec, in a file in memory that both processes have open. The file has no name, so nothing
+//! is left after a kill. Its sender then writes the size of the head to a socket. All numbers have 64 bits, in the machine's order.
+//!
+//! ```text
+//! head: number of buffers, size of each buffer, MessagePack | buffer 0 | buffer 1 | ..
+//! ```
+//!
+//! Invariants:
+//! - Requests and answers alternate, so only one process uses the file at a time, and a write to the socket never blocks.
+//! - Neither process maps the file. So no array refers to it, and the next message can overwrite it.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind, IoSlice, Read, Write},
+    mem::MaybeUninit,
+    net::Shutdown,
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::{fs::FileExt, net::UnixStream},
+    },
+    time::Duration,
+};
+
+use actinic_actors::data::codec::{Encoded, Parts};
+use rustix::net::{sendmsg, SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+
+/// After a larger message, the file returns its memory.
+const KEPT_BYTES_MAX: u64 = 64 << 20;
+
+/// The longest wait for an answer. The runtime has no event for the interruption of a task, so the caller checks between waits.
+const WAIT_MAX: Duration = Duration::from_millis(50);
+
+#[cfg(target_os = "linux")]
+fn anonymous_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("actinic-python", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn anonymous_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
+
+pub(crate) struct Channel {
+    socket: UnixStream,
+    memory: File,
+}
+
+impl Channel {
+    /// Also returns the socket of the child. Its first message has the file and `lifeline`.
+    pub(crate) fn open(lifeline: BorrowedFd<'_>) -> io::Result<(Self, UnixStream)> {
+        let (socket, of_child) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(WAIT_MAX))?;
+        let memory = anonymous_file()?;
+        let files = [memory.as_fd(), lifeline];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&files));
+        sendmsg(&socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+        Ok((Self { socket, memory }, of_child))
+    }
+
+    /// Returns a function that ends each wait for an answer. A process that Python has started may keep the other socket open.
+    pub(crate) fn closer(&self) -> io::Result<impl FnOnce() + Send + 'static> {
+        let socket = self.socket.try_clone()?;
+        Ok(move || drop(socket.shutdown(Shutdown::Both)))
+    }
+
+    /// Python exits when it reads the end of its socket.
+    pub(crate) fn close(&self) {
+        let _ = self.socket.shutdown(Shutdown::Write);
+    }
+
+    /// Writes a request into the file. Returns the size of its head.
+    pub(crate) fn store(&self, message: &Encoded) -> io::Result<u64> {
+        let mut head = Vec::with_capacity(8 * (1 + message.buffers.len()) + message.meta.len());
+        head.extend_from_slice(&(message.buffers.len() as u64).to_ne_bytes());
+        message.buffers.iter().for_each(|buffer| head.extend_from_slice(&(buffer.len() as u64).to_ne_bytes()));
+        head.extend_from_slice(&message.meta);
+        self.memory.write_all_at(&head, 0)?;
+        let mut offset = head.len() as u64;
+        for buffer in &message.buffers {
+            self.memory.write_all_at(buffer, offset)?;
+            offset += buffer.len() as u64;
+        }
+        Ok(head.len() as u64)
+    }
+
+    /// Passes the turn to Python.
+    pub(crate) fn notify(&self, head_bytes: u64) -> io::Result<()> {
+        (&self.socket).write_all(&head_bytes.to_ne_bytes())
+    }
+
+    /// Waits a short time for the answer, and returns the size of its head. An error means that no answer can come.
+    pub(crate) fn wait(&self) -> io::Result<Option<u64>> {
+        let mut head_bytes = [0; 8];
+        match (&self.socket).read(&mut head_bytes) {
+            Ok(8) => Ok(Some(u64::from_ne_bytes(head_bytes))),
+            Ok(_) => Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Copies the answer out of the file.
+    pub(crate) fn load(&self, head_bytes: u64) -> io::Result<Parts> {
+        let damaged = || io::Error::new(ErrorKind::InvalidData, "the answer in shared memory is damaged");
+        let file_bytes = self.memory.metadata()?.len();
+        let mut offset = 0;
+        let mut take = |size: u64| -> io::Result<Vec<u8>> {
+            if size > file_bytes - offset {
+                return Err(damaged());
+            }
+            let mut bytes = vec![0; usize::try_from(size).map_err(|_| damaged())?];
+            self.memory.read_exact_at(&mut bytes, offset)?;
+            offset += size;
+            Ok(bytes)
+        };
+        let head = take(head_bytes)?;
+        let mut meta = &head[..];
+        let mut number = || {
+            let (number, rest) = meta.split_first_chunk().ok_or_else(damaged)?;
+            meta = rest;
+            io::Result::Ok(u64::from_ne_bytes(*number))
+        };
+        let mut buffers = Vec::new();
+        for _ in 0..number()? {
+            buffers.push(take(number()?)?.into());
+        }
+        if file_bytes > KEPT_BYTES_MAX {
+            self.memory.set_len(0)?;
+        }
+        Ok(Encoded { meta: meta.to_vec(), buffers, refs: Vec::new() }.into())
+    }
+}

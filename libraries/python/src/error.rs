@@ -1,0 +1,93 @@
+//! The errors of Python objects.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// An error of a Python object. `TaskError::downcast_ref` finds it in the error of a call, also on a cluster.
+///
+/// A field `call` has the form `Class.method`, or `Class` for the constructor.
+#[derive(Clone, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Error {
+    /// The interpreter cannot be started.
+    #[error(
+        "cannot start the Python interpreter `{interpreter}`: {reason}; set ACTINIC_PYTHON to the path of Python 3.10 or later"
+    )]
+    Start {
+        /// Its name or path.
+        interpreter: String,
+        /// What has failed.
+        reason: String,
+    },
+    /// An import has failed.
+    #[error(
+        "`{call}` needs the Python module `{module}`; install its package with `{interpreter} -m pip install`, or set \
+         ACTINIC_PYTHON to an interpreter that has it\n{traceback}"
+    )]
+    MissingModule {
+        /// The call.
+        call: String,
+        /// The name of the module.
+        module: String,
+        /// The path of the interpreter.
+        interpreter: String,
+        /// As Python prints it.
+        traceback: String,
+    },
+    /// The code has raised an exception. The object continues.
+    #[error("`{call}` raised {class}: {message}\n{traceback}")]
+    Exception {
+        /// The call.
+        call: String,
+        /// The name of the exception's class, such as `ValueError`.
+        class: String,
+        /// Its first 4,000 characters.
+        message: String,
+        /// As Python prints it. The middle is left out if it has more than 12,000 characters.
+        traceback: String,
+    },
+    /// The process has ended, and the object is lost.
+    #[error("the Python process of `{call}` has ended ({status}); its error output may have the reason")]
+    Ended {
+        /// The call.
+        call: String,
+        /// The exit status or the signal.
+        status: String,
+    },
+    /// The call has exceeded [`Python::time_limit`](crate::Python::time_limit).
+    #[error("`{call}` has exceeded its time limit of {limit:?}\n{traceback}")]
+    TimedOut {
+        /// The call.
+        call: String,
+        /// The limit.
+        limit: Duration,
+        /// Where it was interrupted. Empty if the process had to be killed.
+        traceback: String,
+    },
+    /// The task of the caller was [interrupted](actinic::is_cancelled).
+    #[error("`{call}` was cancelled")]
+    Cancelled {
+        /// The call.
+        call: String,
+    },
+    /// A value cannot be converted or transferred.
+    #[error("cannot pass {what} between Rust and Python: {reason}")]
+    Value {
+        /// The value or its type.
+        what: String,
+        /// What has failed.
+        reason: String,
+    },
+}
+
+actinic_actors::debug_as_sentence!(Error);
+
+impl Error {
+    pub(crate) fn value(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::Value { what: what.into(), reason: actinic_actors::error::sentence(error) }
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -1,0 +1,56 @@
+//! Python code as supervised actors: an object in a child process, with tensors as NumPy arrays.
+//!
+//! | type | is |
+//! |---|---|
+//! | [`Python`] | the description of an object: its class, arguments and interpreter |
+//! | [`PythonActor`] | an actor with that object, embedded or on any node |
+//! | [`PythonProcess`] | the object without an actor, for the state of your own actor or for a task |
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_python::{Python, PythonActor};
+//!
+//! let rt = Runtime::init()?;
+//! let normal = PythonActor::remote(Python::module("statistics", "NormalDist").args((100, 15)));
+//! assert_eq!(rt.get(normal.call("cdf", (100,)))?.decode::<f64>()?, 0.5);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Values
+//!
+//! The arguments of a call are a tuple, or `()` for none. The fields of a struct or a map are keyword arguments.
+//!
+//! | Rust | Python | also from Python |
+//! |---|---|---|
+//! | `()`, `None` | `None` | |
+//! | `bool`, integers of up to 64 bits, floats, `String` | `bool`, `int`, `float`, `str` | NumPy's scalars |
+//! | [`Bytes`](actinic::Bytes) | `bytes` | `bytearray` |
+//! | `Vec`, tuple | `list` | `tuple`, `set` |
+//! | struct, map | `dict` | dataclasses |
+//! | enum | `"Variant"` or `{"Variant": content}` | |
+//! | [`Tensor`](actinic::Tensor) | `numpy.ndarray` | what has `__array__`, such as PyTorch's tensors; `bool` becomes `u8` |
+//!
+//! A tensor is copied into shared memory and out of it, so both sides may keep and change theirs. Its element type must match
+//! exactly. `bf16` needs the package `ml_dtypes`. A result has at most 128 levels of nesting. Only memory limits its size.
+//!
+//! The encoded form of a tensor is the triple of a type code, a shape and bytes of that size. Another triple with such contents also
+//! becomes an array.
+//!
+//! The interpreter is Python 3.10 or later. It needs NumPy only for tensors.
+#![deny(missing_docs)]
+
+mod actor;
+mod channel;
+mod child;
+mod error;
+mod process;
+mod settings;
+mod value;
+
+pub use self::{
+    actor::{PythonActor, PythonActorHandle},
+    error::{Error, Result},
+    process::PythonProcess,
+    settings::Python,
+    value::Value,
+};

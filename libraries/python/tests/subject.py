@@ -1,0 +1,77 @@
+"""The objects of the tests."""
+
+import ctypes
+import dataclasses
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+
+
+@dataclasses.dataclass
+class Point:
+    x: int
+    y: float
+
+
+class Subject:
+    def __init__(self, total=0, note=None):
+        if total < 0:
+            raise ValueError("the total is negative")
+        self.total = total
+        self.note = note
+        self.kept = []
+
+    def __del__(self):
+        if getattr(self, "note", None):
+            pathlib.Path(self.note).write_text("dropped")
+
+    def add(self, amount, times=1):
+        self.total += amount * times
+        return self.total
+
+    def echo(self, value):
+        return value
+
+    def evaluate(self, expression, value=None):
+        return eval(expression, globals() | {"self": self, "value": value})
+
+    def keep(self, array):
+        array += 1
+        self.kept.append(array)
+        return self.kept
+
+    def divide(self, by):
+        return self.total // by
+
+    def chatter(self):
+        print("a line from print")
+        os.write(1, b"a line from C\n")
+        print("a warning", file=sys.stderr)
+        return sys.stdin.read()
+
+    def family(self):
+        """The ids of this process, of a program that it starts, and of a fork with all its descriptors."""
+        self.helper = subprocess.Popen(["sleep", "600"])
+        fork = ctypes.PyDLL(None).fork()
+        if fork == 0:
+            time.sleep(600)
+            os._exit(0)
+        return os.getpid(), self.helper.pid, fork
+
+    def crash(self):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    def sleep(self, mark=None):
+        if mark:
+            pathlib.Path(mark).touch()
+        time.sleep(600)
+
+    def hang(self, mark=None):
+        """Blocks in C with the interpreter's lock, so no Python code runs any more."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        if mark:
+            pathlib.Path(mark).touch()
+        ctypes.PyDLL(None).sleep(600)
