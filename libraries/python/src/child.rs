@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use actinic_actors::{core_worker::CoreWorker, gpus, runtime::context};
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{kill_process, kill_process_group, Pid, Signal};
 
@@ -32,6 +33,13 @@ for name in 'actinic_codec', 'actinic_runner':
     module = sys.modules[name] = type(sys)(name)
     exec(compile(os.environ.pop(name), name, 'exec'), vars(module))
 module.main()";
+
+/// The devices of the current task or actor in an embedded runtime. On a cluster, the child inherits those of its worker.
+fn embedded_gpus() -> Option<String> {
+    let ids = Some(actinic::gpu_ids()).filter(|ids| !ids.is_empty())?;
+    let is_embedded = context::with_thread(|thread| CoreWorker::of(&thread.node).is_none()).ok()?;
+    gpus::visible(&ids, &gpus::DEVICES).filter(|_| is_embedded)
+}
 
 type OnEnd = Box<dyn FnOnce() + Send>;
 
@@ -55,6 +63,7 @@ impl Child {
         let close_channel = channel.closer()?;
         let mut process = Command::new(python.chosen_interpreter())
             .args(["-u", "-X", "faulthandler", "-c", BOOTSTRAP])
+            .envs(embedded_gpus().map(|devices| (gpus::VISIBLE_DEVICES, devices)))
             .envs(&python.variables)
             .envs(MODULES)
             .stdin(OwnedFd::from(socket))

@@ -20,6 +20,8 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The process writes to the output of this one, so on a cluster its lines appear in the logs. A drop lets Python exit normally, and
 /// waits up to two seconds for that. The process and those that it has started also end if this program is killed.
 ///
+/// If the task or actor that starts it has GPUs, `CUDA_VISIBLE_DEVICES` hides all others, also in an embedded runtime.
+///
 /// ```
 /// use actinic_python::{Python, PythonProcess};
 ///

@@ -381,3 +381,27 @@ fn output_reaches_the_driver_and_leaves_the_answer_intact() {
         }
     }
 }
+
+/// The test starts itself as a driver with two devices, which kills itself.
+#[test]
+fn embedded_actors_see_their_gpus_and_end_with_the_driver() {
+    const REPORT: &str = "TEST_REPORT";
+    if let Ok(report) = std::env::var(REPORT) {
+        let _rt = Runtime::builder().num_gpus(2).init().unwrap();
+        let actors = [(); 2].map(|()| PythonActor::options().num_gpus(1).remote(subject()));
+        let devices = |actor: &PythonActorHandle| get(actor.call("evaluate", ("os.environ['CUDA_VISIBLE_DEVICES']",)));
+        let mut devices: [String; 2] = actors.each_ref().map(devices);
+        devices.sort();
+        assert_eq!(devices, ["5", "7"]);
+        let family: Vec<i32> = get(actors[0].call("family", ()));
+        let _stuck = occupy(&actors[0], "hang");
+        fs::write(report, family.iter().map(i32::to_string).collect::<Vec<_>>().join(" ")).unwrap();
+        kill_process(rustix::process::getpid(), Signal::KILL).unwrap();
+    }
+    let report = tempfile::NamedTempFile::new().unwrap();
+    let mut driver = Command::new(std::env::current_exe().unwrap());
+    driver.arg("embedded_actors_see_their_gpus").env(REPORT, report.path()).env("CUDA_VISIBLE_DEVICES", "5,7");
+    assert_eq!(driver.status().unwrap().code(), None);
+    let family: Vec<i32> = fs::read_to_string(report).unwrap().split(' ').map(|pid| pid.parse().unwrap()).collect();
+    wait_for_end(&family);
+}
