@@ -83,6 +83,10 @@ impl Dataset {
         self.features.view().into_dimensionality().expect("invariant: features have two axes")
     }
 
+    pub(crate) fn features_mut(&mut self) -> &mut [f32] {
+        self.features.make_mut()
+    }
+
     /// The class of each sample.
     #[must_use]
     pub fn labels(&self) -> &[u8] {

@@ -1,7 +1,12 @@
-//! Small neural networks, and data-parallel training on Actinic.
+//! Data-parallel training on Actinic.
 //!
-//! [`nn`] has a multi-layer perceptron and optimisers, on flat vectors of parameters. [`sgd`] trains a classifier with several
-//! workers, through a sharded parameter server or an allreduce (Figure 13 of the Ray paper).
+//! | item | purpose |
+//! |---|---|
+//! | [`Trainer`] | runs your [`TrainLoop`] on several workers, and continues after a lost node |
+//! | [`Weights`] | named tensors in safetensors files, which PyTorch loads |
+//! | [`EventFile`] | curves that TensorBoard opens |
+//! | [`nn`] | a multi-layer perceptron and optimisers, on flat vectors of parameters |
+//! | [`sgd`] | a ready-made classifier, with a sharded parameter server or an allreduce (Figure 13 of the Ray paper) |
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -16,7 +21,18 @@
 #![deny(missing_docs)]
 
 mod dataset;
+mod events;
+mod files;
 pub mod nn;
 pub mod sgd;
+mod trainer;
+mod weights;
 
-pub use self::dataset::Dataset;
+#[doc(hidden)]
+pub use self::trainer::rank as __private;
+pub use self::{
+    dataset::Dataset,
+    events::EventFile,
+    trainer::{Batch, Checkpoint, Failure, Finished, Registered, Report, TrainError, TrainLoop, Trainer, Worker},
+    weights::{Weights, WeightsError},
+};

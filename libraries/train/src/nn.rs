@@ -3,6 +3,8 @@
 //! A network is only a shape. Its parameters are one flat slice, so they can be sent, sharded and summed as a whole. For each
 //! layer, the slice has the weights `[inputs, outputs]` in row-major order, then the biases `[outputs]`.
 
+mod state_dict;
+
 use fastrand::Rng;
 use ndarray::{linalg::general_mat_mul, Array2, ArrayView2, ArrayViewMut2, Axis};
 use serde::{Deserialize, Serialize};

@@ -1,28 +1,27 @@
 //! Data-parallel SGD for a classifier: Figure 13 of the Ray paper.
 //!
-//! Each worker is an actor with a replica of the model. In an epoch, all workers shuffle the samples with the same seed, and take
-//! different batches. The [`Strategy`] decides how their gradients meet. The driver takes no part in a step.
+//! Each worker of a [`Trainer`] has a replica of the model. In an epoch, all workers shuffle the samples with the same seed, and take
+//! different batches. The [`Strategy`] decides how their gradients meet. The driver takes no part in a step, and gets a checkpoint
+//! after each epoch.
 
+mod replica;
+mod scaling;
 mod shard;
-mod worker;
 
-use std::time::{Duration, Instant};
+use std::{io::Write, ops::ControlFlow};
 
-use actinic::{
-    collective::{segment, Group},
-    prelude::*,
-};
+use actinic::{collective::segment, prelude::*};
 use fastrand::Rng;
 use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use self::{
-    shard::{Shard, ShardHandle},
-    worker::{Peers, Worker, WorkerHandle},
+    replica::{Replica, State},
+    scaling::Scaling,
 };
 use crate::{
-    nn::{argmax, softmax, Activation, Mlp},
-    Dataset,
+    nn::{argmax, softmax, Activation, Mlp, Momentum},
+    Dataset, Report, TrainError, Trainer, Weights,
 };
 
 /// How the gradients of the workers are combined.
@@ -78,9 +77,20 @@ pub enum SgdError {
     /// A parameter is not finite.
     #[error("the training has diverged; check that the features are finite, or lower the learning rate")]
     Diverged,
-    /// A worker or a shard has failed or was lost.
+    /// A worker or a shard has failed, or the data cannot be read.
     #[error(transparent)]
     Task(#[from] TaskError),
+    /// The trainer has failed, as after too many lost workers.
+    #[error(transparent)]
+    Trainer(TrainError),
+}
+
+fn sgd_error(error: TrainError) -> SgdError {
+    match error {
+        TrainError::Settings(text) => SgdError::Settings(text),
+        TrainError::Failed { source: error, .. } | TrainError::Task(error) => SgdError::Task(error),
+        other => SgdError::Trainer(other),
+    }
 }
 
 /// A trained classifier.
@@ -101,6 +111,12 @@ impl Trained {
     #[must_use]
     pub fn accuracy(&self, data: &Dataset) -> f64 {
         accuracy(&self.network, self.parameters.as_slice(), data)
+    }
+
+    /// The parameters for PyTorch. See [`Mlp::to_weights`].
+    #[must_use]
+    pub fn weights(&self) -> Weights {
+        self.network.to_weights(self.parameters.as_slice())
     }
 }
 
@@ -131,51 +147,80 @@ pub fn cross_entropy(network: &Mlp, parameters: &[f32], batch: &Dataset, gradien
     loss / batch.len() as f32
 }
 
-/// The size of a data set: samples, features and classes.
-#[remote(num_returns = 1)]
-fn dimensions(data: Dataset) -> (usize, usize, usize) {
-    (data.len(), data.features().ncols(), data.classes())
+/// What the driver needs of a data set.
+#[derive(Clone, Serialize, Deserialize)]
+struct Summary {
+    samples: usize,
+    width: usize,
+    classes: usize,
+    scaling: Option<Scaling>,
+    /// The lowest loss of a model that ignores the features: the entropy of the labels.
+    guessing_loss: f32,
 }
 
-/// Ends the actors of a training, also those that wait for a lost one.
-struct Actors {
-    workers: Vec<WorkerHandle>,
-    shards: Vec<ShardHandle>,
-}
-
-impl Drop for Actors {
-    fn drop(&mut self) {
-        self.workers.iter().for_each(|worker| worker.raw().kill());
-        self.shards.iter().for_each(|shard| shard.raw().kill());
+#[remote]
+fn summarize(data: Dataset) -> Summary {
+    let mut counts = vec![0_usize; data.classes()];
+    data.labels().iter().for_each(|label| counts[usize::from(*label)] += 1);
+    let shares = counts.iter().filter(|count| **count > 0).map(|count| *count as f32 / data.len() as f32);
+    Summary {
+        samples: data.len(),
+        width: data.features().ncols(),
+        classes: counts.len(),
+        scaling: Scaling::of(&data),
+        guessing_loss: shares.map(|share| -share * share.ln()).sum(),
     }
 }
 
 impl Sgd {
     /// Trains a network with ReLU and momentum, on the runtime of this thread. On a cluster, the workers are spread over the nodes.
+    /// After a lost worker or a drained node, new workers continue from the last epoch.
+    ///
+    /// If features are far larger or smaller than 1, it standardises them. The trained network still takes them as they are. If the
+    /// last epoch is no better than guessing, it prints a warning.
     ///
     /// # Errors
-    /// [`SgdError`]. A lost worker or shard ends the training.
+    /// [`SgdError`].
     pub fn train(&self, data: &ObjectRef<Dataset>) -> Result<Trained, SgdError> {
-        let (samples, width, classes) = dimensions.remote(data).get()?;
-        let steps = self.steps(samples)?;
-        let network = Mlp::new(width, &self.hidden, classes, Activation::Relu);
-        let actors = self.start(&network, data);
-        let runtime = Runtime::current()?;
-        runtime.get(&actors.workers.iter().map(WorkerHandle::ready).collect::<Vec<_>>())?;
-        let (mut losses, mut elapsed) = (Vec::new(), Duration::ZERO);
-        for epoch in 0..self.epochs {
-            let began = Instant::now();
-            let running: Vec<_> = actors.workers.iter().map(|worker| worker.run_epoch(epoch, steps)).collect();
-            let sum: Result<f32, TaskError> = runtime.as_completed(&running).map(|loss| loss.get()).sum();
-            losses.push(sum? / self.workers as f32);
-            elapsed += began.elapsed();
+        self.train_with(data, None, |_| ControlFlow::Continue(()))
+    }
+
+    /// As [`Sgd::train`], from the parameters `start` instead of random ones. `progress` gets the metric `loss` after each epoch, and
+    /// `Break` returns the model of that epoch.
+    ///
+    /// # Errors
+    /// [`SgdError`].
+    pub fn train_with(
+        &self,
+        data: &ObjectRef<Dataset>,
+        start: Option<&[f32]>,
+        progress: impl FnMut(&Report) -> ControlFlow<()>,
+    ) -> Result<Trained, SgdError> {
+        let summary = summarize.remote(data).get()?;
+        let steps = self.steps(summary.samples)?;
+        let network = Mlp::new(summary.width, &self.hidden, summary.classes, Activation::Relu);
+        let first = self.first_state(&network, &summary, start)?;
+        let scaling = summary.scaling.clone();
+        let replica = Replica { settings: self.clone(), network, data: data.clone(), scaling, steps, first };
+        let finished = Trainer::new(self.workers).run_with(&replica, progress).map_err(sgd_error)?;
+        let last = finished.checkpoint.expect("invariant: a training has an epoch, and each epoch has a checkpoint");
+        let State { mut parameters, losses, elapsed, .. } = last.state().map_err(sgd_error)?;
+        if let Some(scaling) = &summary.scaling {
+            scaling.absorb(parameters.make_mut(), self.first_width(&summary));
         }
-        let samples_per_second = (self.epochs * steps * self.workers * self.batch) as f64 / elapsed.as_secs_f64();
-        let parameters = actors.workers[0].parameters().get()?;
         if !parameters.as_slice().iter().all(|parameter| parameter.is_finite()) {
             return Err(SgdError::Diverged);
         }
-        Ok(Trained { network, parameters, losses, samples_per_second })
+        if let Some(loss) = losses.last().filter(|loss| **loss > 0.98 * summary.guessing_loss) {
+            let _ = writeln!(
+                std::io::stderr(),
+                "actinic: SGD has learnt nothing: its last loss is {loss:.3}, and guessing gives {:.3}; check the features and \
+                 labels, or change the learning rate or the epochs",
+                summary.guessing_loss
+            );
+        }
+        let samples_per_second = (losses.len() * steps * self.workers * self.batch) as f64 / elapsed.as_secs_f64();
+        Ok(Trained { network: replica.network, parameters, losses, samples_per_second })
     }
 
     fn shards(&self) -> Option<usize> {
@@ -204,25 +249,27 @@ impl Sgd {
         }
     }
 
-    fn start(&self, network: &Mlp, data: &ObjectRef<Dataset>) -> Actors {
-        let first = network.initialize(1.0, &mut Rng::with_seed(self.seed));
-        let (count, spread) = (self.shards().unwrap_or(0), || SchedulingStrategy::Spread);
-        let quorum = if matches!(self.strategy, Strategy::ParameterServer { .. }) { self.workers } else { 1 };
-        let shard = |shard: usize| {
-            let options = Shard::options().scheduling_strategy(spread()).max_concurrency(2 * self.workers);
-            options.remote(first[segment(first.len(), count, shard)].to_vec(), quorum)
-        };
-        let shards: Vec<_> = (0..count).map(shard).collect();
-        let peers = if count == 0 { Peers::Group(Group::new(self.workers)) } else { Peers::Shards(shards.clone()) };
-        let worker = |rank: usize| {
-            Worker::options().scheduling_strategy(spread()).remote(
-                self.clone(),
-                network.clone(),
-                data,
-                peers.clone(),
-                rank,
-            )
-        };
-        Actors { workers: (0..self.workers).map(worker).collect(), shards }
+    /// The outputs of the first layer.
+    fn first_width(&self, summary: &Summary) -> usize {
+        self.hidden.first().copied().unwrap_or(summary.classes)
+    }
+
+    fn first_state(&self, network: &Mlp, summary: &Summary, start: Option<&[f32]>) -> Result<State, SgdError> {
+        let count = network.parameter_count();
+        let mut parameters = start.map_or_else(|| network.initialize(1.0, &mut Rng::with_seed(self.seed)), Vec::from);
+        if parameters.len() != count {
+            let Summary { width, classes, .. } = summary;
+            return Err(SgdError::Settings(format!(
+                "{} parameters are given, but {width} features, the hidden widths {:?} and {classes} classes need {count}",
+                parameters.len(),
+                self.hidden
+            )));
+        }
+        if let (Some(scaling), Some(_)) = (&summary.scaling, start) {
+            scaling.extract(&mut parameters, self.first_width(summary));
+        }
+        let parts = self.shards().unwrap_or(1);
+        let optimizers = (0..parts).map(|part| Momentum::new(segment(count, parts, part).len())).collect();
+        Ok(State { parameters: parameters.into(), optimizers, losses: Vec::new(), elapsed: Duration::ZERO })
     }
 }

@@ -1,7 +1,15 @@
-//! Gradients, data sets and the strategies of SGD.
+//! Gradients, data sets and the strategies of SGD; in modules, the trainer and its files.
 #![allow(clippy::unwrap_used)]
 
-use std::io::Write;
+#[path = "train/formats.rs"]
+mod formats;
+#[cfg(feature = "half")]
+#[path = "train/interop.rs"]
+mod interop;
+#[path = "train/trainer.rs"]
+mod trainer;
+
+use std::{io::Write, ops::ControlFlow};
 
 use actinic::{cluster::Cluster, prelude::*};
 use actinic_train::{
@@ -47,6 +55,62 @@ fn all_strategies_learn_the_same_embedded_and_on_a_cluster() {
     let embedded = synchronous(Runtime::builder().num_cpus(1).init().unwrap());
     let cluster = Cluster::local(2).unwrap();
     assert!(embedded == synchronous(Runtime::builder().address(cluster.address()).init().unwrap()));
+}
+
+#[test]
+fn lost_and_drained_nodes_do_not_change_the_parameters() {
+    for strategy in [Strategy::AllReduce, Strategy::ParameterServer { shards: 4 }] {
+        let mut cluster = Cluster::local(3).unwrap();
+        let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+        let data = rt.put(Dataset::digits().split(1_400).0).unwrap();
+        let settings = Sgd { strategy, workers: 3, epochs: 5, hidden: vec![16], ..Sgd::default() };
+        let calm = settings.train(&data).unwrap();
+        let mut epochs = Vec::new();
+        let trained = settings.train_with(&data, None, |report| {
+            epochs.push(report.step);
+            match report.step {
+                1 => cluster.nodes()[2].kill().unwrap(),
+                2 => {
+                    let _waits_for_its_ranks = cluster.nodes()[1].drain(Duration::ZERO);
+                    trainer::until(|| rt.available_resources_per_node().len() == 1);
+                }
+                4 => {
+                    let alive = || rt.list_nodes().unwrap().into_iter().filter(|node| node.is_alive()).count();
+                    trainer::until(|| alive() == 1);
+                }
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        });
+        let trained = trained.unwrap();
+        assert_eq!((epochs, &trained.losses), (vec![1, 2, 3, 4, 5], &calm.losses));
+        assert!(trained.parameters == calm.parameters);
+    }
+}
+
+/// An age, an income and a constant in these units. The class depends on the first two.
+fn people(units: [f32; 3]) -> Dataset {
+    let mut rng = fastrand::Rng::with_seed(5);
+    let rows: Vec<[f32; 3]> = (0..1_000).map(|_| [0.2 + 0.6 * rng.f32(), 0.2 + 0.6 * rng.f32(), 1.0]).collect();
+    let labels = rows.iter().map(|[age, income, _]| u8::from(age > income)).collect();
+    Dataset::new(Tensor::from_fn([rows.len(), 3], |at| rows[at[0]][at[1]] * units[at[1]]), labels).unwrap()
+}
+
+#[test]
+fn features_of_any_size_are_learnt_and_a_training_continues() {
+    let rt = Runtime::init().unwrap();
+    for units in [[1.0; 3], [100.0, 200_000.0, 2_024.0], [1e-4, 1e-6, 0.0]] {
+        let (train, test) = people(units).split(200);
+        let data = rt.put(train).unwrap();
+        let settings = Sgd { hidden: vec![16], ..Sgd::default() };
+        let trained = settings.train(&data).unwrap();
+        assert!(trained.accuracy(&test) > 0.93, "{units:?}: {}", trained.accuracy(&test));
+        let slow = Sgd { learning_rate: 1e-9, ..settings };
+        let again = slow.train_with(&data, Some(trained.parameters.as_slice()), |_| ControlFlow::Break(())).unwrap();
+        assert_eq!((again.losses.len(), again.accuracy(&test)), (1, trained.accuracy(&test)), "{units:?}");
+        let too_few = slow.train_with(&data, Some(&[0.0; 3]), |_| ControlFlow::Continue(()));
+        assert!(matches!(too_few, Err(SgdError::Settings(_))));
+    }
 }
 
 #[test]

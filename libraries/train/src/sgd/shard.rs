@@ -24,9 +24,8 @@ struct State {
 
 #[remote]
 impl Shard {
-    pub(super) fn new(parameters: Vec<f32>, quorum: usize) -> Self {
-        let optimizer = Momentum::new(parameters.len());
-        Self { state: Mutex::new(State { parameters: parameters.into(), optimizer, waiting: BTreeMap::new() }), quorum }
+    pub(super) fn new(parameters: Tensor<f32>, optimizer: Momentum, quorum: usize) -> Self {
+        Self { state: Mutex::new(State { parameters, optimizer, waiting: BTreeMap::new() }), quorum }
     }
 
     /// Returns the parameters after the update that contains this gradient.
@@ -42,8 +41,10 @@ impl Shard {
         updated.await
     }
 
-    pub(super) async fn parameters(&self) -> Tensor<f32> {
-        self.state.lock().parameters.clone()
+    #[remote(num_returns = 1)]
+    pub(super) async fn state(&self) -> (Tensor<f32>, Momentum) {
+        let state = self.state.lock();
+        (state.parameters.clone(), state.optimizer.clone())
     }
 }
 

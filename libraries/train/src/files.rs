@@ -1,0 +1,14 @@
+//! Replaces a file so that a crash leaves its old or its new content.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+};
+
+/// Writes and syncs `temporary`, which must not exist, and renames it to `path`.
+pub(crate) fn replace(path: &Path, temporary: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::create_new(temporary)?;
+    let written = file.write_all(content).and_then(|()| file.sync_data());
+    written.and_then(|()| fs::rename(temporary, path)).inspect_err(|_| drop(fs::remove_file(temporary)))
+}

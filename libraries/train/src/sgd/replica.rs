@@ -1,0 +1,140 @@
+//! The loop of [`Sgd`]: one replica of the model on each rank.
+
+use std::time::Instant;
+
+use actinic::{
+    collective::{segment, ReduceOp},
+    prelude::*,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    cross_entropy,
+    scaling::Scaling,
+    shard::{Shard, ShardHandle},
+    Sgd, Strategy,
+};
+use crate::{
+    nn::{Mlp, Momentum},
+    trainer::rank::KillOnDrop,
+    Dataset, Failure, TrainLoop, Worker,
+};
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Replica {
+    pub(super) settings: Sgd,
+    pub(super) network: Mlp,
+    pub(super) data: ObjectRef<Dataset>,
+    pub(super) scaling: Option<Scaling>,
+    /// The steps of an epoch.
+    pub(super) steps: usize,
+    pub(super) first: State,
+}
+
+/// The checkpoint after an epoch.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct State {
+    /// They apply to the scaled features.
+    pub(super) parameters: Tensor<f32>,
+    /// One for each shard, or one for an allreduce.
+    pub(super) optimizers: Vec<Momentum>,
+    /// One for each completed epoch.
+    pub(super) losses: Vec<f32>,
+    pub(super) elapsed: Duration,
+}
+
+crate::register!(Replica);
+
+impl TrainLoop for Replica {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        let Sgd { workers, batch, epochs, learning_rate, seed, .. } = self.settings;
+        let data = self.data.get()?;
+        let mut state = worker.restore()?.unwrap_or_else(|| self.first.clone());
+        let server = self.settings.shards().map(|count| Server::start(self, count, &state, worker)).transpose()?;
+        let mut gradient = Tensor::zeros([state.parameters.len()]);
+        worker.barrier()?;
+        let earlier = state.elapsed;
+        let began = Instant::now();
+        for epoch in state.losses.len()..epochs {
+            // Gradients are summed, so the rate contains the division by their number.
+            let rate = learning_rate * (1.0 - epoch as f32 / epochs as f32) / workers as f32;
+            let mut loss = 0.0;
+            for own in worker.batches(data.len(), batch * workers, seed.wrapping_add(epoch as u64 + 1)).take(self.steps)
+            {
+                let mut samples = data.select(&own.samples);
+                self.scaling.iter().for_each(|scaling| scaling.apply(&mut samples));
+                loss += cross_entropy(&self.network, state.parameters.as_slice(), &samples, gradient.make_mut());
+                if let Some(server) = &server {
+                    server.push(worker.rank(), gradient.as_slice(), rate, state.parameters.make_mut())?;
+                } else {
+                    worker.allreduce(&mut gradient, ReduceOp::Sum)?;
+                    state.optimizers[0].step(state.parameters.make_mut(), gradient.as_slice(), rate);
+                }
+            }
+            let loss = worker.sum((loss / self.steps as f32).into())? as f32 / workers as f32;
+            if let (Some(server), 0) = (&server, worker.rank()) {
+                server.read(&mut state)?;
+            }
+            state.losses.push(loss);
+            state.elapsed = earlier + began.elapsed();
+            worker.save(epoch as u64 + 1, &[("loss", loss.into())], &state)?;
+        }
+        // The shards of each rank last until rank 0 has read them.
+        Ok(worker.barrier()?)
+    }
+}
+
+/// The parameter server of one group. Each rank owns some shards, on its node, so they end and move with the group.
+struct Server {
+    shards: Vec<ShardHandle>,
+    _own: Vec<KillOnDrop>,
+}
+
+impl Server {
+    fn start(replica: &Replica, count: usize, state: &State, worker: &mut Worker) -> Result<Self, Failure> {
+        let runtime = Runtime::current()?;
+        let mut id = Tensor::from(vec![fastrand::u64(..)]);
+        worker.broadcast(&mut id, 0)?;
+        let name = |shard: usize| format!("sgd-{:016x}-{shard}", id.as_slice()[0]);
+        let is_synchronous = matches!(replica.settings.strategy, Strategy::ParameterServer { .. });
+        let quorum = if is_synchronous { worker.size() } else { 1 };
+        let mut own = Vec::new();
+        let mut started = Vec::new();
+        for shard in (worker.rank()..count).step_by(worker.size()) {
+            let here = SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true };
+            let options =
+                Shard::options().name(name(shard)).scheduling_strategy(here).max_concurrency(2 * worker.size());
+            let parameters = state.parameters.as_slice()[segment(state.parameters.len(), count, shard)].to_vec();
+            let handle = options.remote(Tensor::from(parameters), state.optimizers[shard].clone(), quorum);
+            started.push(handle.state());
+            own.push(KillOnDrop::new(handle));
+        }
+        runtime.get(&started)?;
+        worker.barrier()?;
+        let shards: actinic::Result<Vec<ShardHandle>> =
+            (0..count).map(|shard| runtime.get_actor(&name(shard))).collect();
+        // A name is missing if its rank was lost. The barrier reports that as a loss.
+        worker.barrier()?;
+        Ok(Self { shards: shards?, _own: own })
+    }
+
+    fn push(&self, rank: usize, gradient: &[f32], rate: f32, parameters: &mut [f32]) -> Result<(), TaskError> {
+        let range = |shard: usize| segment(gradient.len(), self.shards.len(), shard);
+        let part = |shard: usize| Tensor::from(gradient[range(shard)].to_vec());
+        let pushed: Vec<_> =
+            self.shards.iter().enumerate().map(|(at, shard)| shard.push(rank, part(at), rate)).collect();
+        for (shard, updated) in actinic::get(&pushed)?.iter().enumerate() {
+            parameters[range(shard)].copy_from_slice(updated.as_slice());
+        }
+        Ok(())
+    }
+
+    fn read(&self, state: &mut State) -> Result<(), TaskError> {
+        let parts = actinic::get(&self.shards.iter().map(ShardHandle::state).collect::<Vec<_>>())?;
+        state.parameters = parts.iter().flat_map(|(parameters, _)| parameters.as_slice()).copied().collect();
+        state.optimizers = parts.into_iter().map(|(_, optimizer)| optimizer).collect();
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Standardises features of a size at which gradient descent fails, such as ages beside incomes.
+//!
+//! The first layer absorbs the scaling after the training, so the trained network takes the features as they are.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Dataset;
+
+/// Features stay as they are if none has a larger root mean square, and one has at least the deviation below.
+const MAGNITUDE_MAX: f64 = 4.0;
+const DEVIATION_MIN: f64 = 0.02;
+/// A rare feature, such as a pixel at the border, gets a smaller factor, so that its values span at most this.
+const SPAN_MAX: f64 = 10.0;
+
+/// A scaled feature is `(x - mean) / scale`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Scaling {
+    means: Vec<f32>,
+    scales: Vec<f32>,
+}
+
+#[derive(Clone)]
+struct Column {
+    mean: f64,
+    variance: f64,
+    min: f32,
+    max: f32,
+}
+
+impl Scaling {
+    /// `None` if the features need none.
+    pub(super) fn of(data: &Dataset) -> Option<Self> {
+        let features = data.features();
+        let empty = Column { mean: 0.0, variance: 0.0, min: f32::INFINITY, max: f32::NEG_INFINITY };
+        let mut columns = vec![empty; features.ncols()];
+        let share = 1.0 / data.len() as f64;
+        for row in features.rows() {
+            for (column, value) in columns.iter_mut().zip(row) {
+                column.mean += f64::from(*value) * share;
+                column.min = column.min.min(*value);
+                column.max = column.max.max(*value);
+            }
+        }
+        for row in features.rows() {
+            for (column, value) in columns.iter_mut().zip(row) {
+                let distance = f64::from(*value) - column.mean;
+                column.variance += distance * distance * share;
+            }
+        }
+        let is_large = columns.iter().any(|column| column.mean.hypot(column.variance.sqrt()) > MAGNITUDE_MAX);
+        let is_small = columns.iter().all(|column| column.variance.sqrt() < DEVIATION_MIN);
+        let scale = |column: &Column| match f64::from(column.max) - f64::from(column.min) {
+            span if span > 0.0 => column.variance.sqrt().max(span / SPAN_MAX) as f32,
+            // The weights of a constant are not trained, and must not amplify its rounding.
+            _ => column.max.abs().max(1.0),
+        };
+        (is_large || is_small).then(|| Self {
+            means: columns.iter().map(|column| column.mean as f32).collect(),
+            scales: columns.iter().map(scale).collect(),
+        })
+    }
+
+    pub(super) fn apply(&self, batch: &mut Dataset) {
+        let columns = self.means.iter().zip(&self.scales).cycle();
+        batch
+            .features_mut()
+            .iter_mut()
+            .zip(columns)
+            .for_each(|(value, (mean, scale))| *value = (*value - mean) / scale);
+    }
+
+    /// Turns parameters for scaled features into those for the given ones. `outputs` is the width of the first layer.
+    pub(super) fn absorb(&self, parameters: &mut [f32], outputs: usize) {
+        let (weights, biases) = parameters.split_at_mut(self.means.len() * outputs);
+        for ((row, mean), scale) in weights.chunks_mut(outputs).zip(&self.means).zip(&self.scales) {
+            for (weight, bias) in row.iter_mut().zip(&mut *biases) {
+                *weight /= scale;
+                *bias -= *weight * mean;
+            }
+        }
+    }
+
+    /// The inverse of [`Self::absorb`].
+    pub(super) fn extract(&self, parameters: &mut [f32], outputs: usize) {
+        let (weights, biases) = parameters.split_at_mut(self.means.len() * outputs);
+        for ((row, mean), scale) in weights.chunks_mut(outputs).zip(&self.means).zip(&self.scales) {
+            for (weight, bias) in row.iter_mut().zip(&mut *biases) {
+                *bias += *weight * mean;
+                *weight *= scale;
+            }
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The trainer: runs a user's loop on a group of workers, and forms a new group when that one breaks.
+//!
+//! Each rank is an actor. Rank 0 sends its reports through an inbox to the caller, which keeps the last checkpoint.
+//!
+//! Invariants:
+//!
+//! - At most one group of a run exists. Its actors and its placement group end with it, also if the caller panics or is cancelled.
+//! - When `Worker::save` returns on rank 0, the caller has the checkpoint, and so has the folder.
+//! - A rank with a failed collective operation saves and returns nothing, since its tensors have unspecified values.
+
+mod checkpoint;
+mod core;
+mod folder;
+mod inbox;
+pub mod rank;
+mod run;
+mod worker;
+
+use std::{collections::BTreeMap, fmt, ops::ControlFlow, path::PathBuf};
+
+use actinic::{collective::CollectiveError, prelude::*, resources};
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    checkpoint::Checkpoint,
+    worker::{Batch, Worker},
+};
+
+const WORKERS_MAX: usize = 4_096;
+
+/// Any error of a loop.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The code that each rank runs, with its settings as fields. [`register!`](crate::register) makes it known to workers.
+///
+/// Each rank gets a copy. Pass large data as [`Tensor`], [`Bytes`] or [`ObjectRef`], which the ranks of a machine share.
+pub trait TrainLoop: Data {
+    /// The result of rank 0, such as the [`Weights`](crate::Weights) of the model.
+    type Output: Data;
+
+    /// Trains from [`Worker::restore`] to the end. It runs again in each new group, possibly with another rank and size.
+    ///
+    /// # Errors
+    /// An error or a panic ends the run. Only a [`TaskError`] for a lost actor, worker or object leads to a new group.
+    fn run(&self, worker: &mut Worker) -> Result<Self::Output, Failure>;
+}
+
+/// A [`TrainLoop`] that workers can run. Only [`register!`](crate::register) implements it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not registered as a training loop",
+    note = "implement `TrainLoop`, and add `actinic_train::register!({Self});`"
+)]
+pub trait Registered: TrainLoop {
+    #[doc(hidden)]
+    fn start(program: &ObjectRef<Self>, place: rank::Place, seat: rank::Seat) -> rank::Rank<Self::Output>;
+}
+
+/// Runs a [`TrainLoop`] on several workers.
+///
+/// After the loss of a worker, it forms a new group, which continues from the last checkpoint. It leaves a drained node at the next
+/// checkpoint if the other nodes have room. A group that has shrunk grows at a checkpoint, too.
+///
+/// ```
+/// use actinic::{collective::ReduceOp, prelude::*};
+/// use actinic_train::{Failure, TrainLoop, Trainer, Worker};
+///
+/// /// Finds the mean of some numbers by gradient descent.
+/// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+/// struct Mean(Tensor<f32>);
+///
+/// impl TrainLoop for Mean {
+///     type Output = f32;
+///
+///     fn run(&self, worker: &mut Worker) -> Result<f32, Failure> {
+///         let (done, mut mean) = worker.restore()?.unwrap_or((0_u64, 0.0_f32));
+///         let own = &self.0.as_slice()[worker.shard(self.0.len())];
+///         for step in done + 1..=20 {
+///             let mut slope = Tensor::from(vec![own.iter().map(|x| mean - x).sum::<f32>()]);
+///             worker.allreduce(&mut slope, ReduceOp::Sum)?;
+///             mean -= 0.5 * slope.as_slice()[0] / self.0.len() as f32;
+///             worker.save(step, &[("mean", mean.into())], &(step, mean))?;
+///         }
+///         Ok(mean)
+///     }
+/// }
+/// actinic_train::register!(Mean);
+///
+/// let _rt = Runtime::init()?;
+/// let finished = Trainer::new(2).run(&Mean(vec![1.0, 2.0, 6.0].into()))?;
+/// assert!(finished.output.is_some_and(|mean| (mean - 3.0).abs() < 1e-3));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[must_use]
+pub struct Trainer {
+    workers: usize,
+    workers_min: usize,
+    demand: ResourceSet,
+    failures_max: u32,
+    timeout: Duration,
+    folder: Option<PathBuf>,
+    start: Option<Checkpoint>,
+}
+
+/// What rank 0 has passed to [`Worker::report`] or [`Worker::save`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The loop's own count, such as its epoch. The steps after a checkpoint can come again from a new group.
+    pub step: u64,
+    /// The values by their names.
+    pub metrics: BTreeMap<String, f64>,
+    /// The state, if the loop has saved it with this report.
+    pub checkpoint: Option<Checkpoint>,
+    /// The size of the group.
+    pub workers: usize,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Finished<O> {
+    /// What rank 0 has returned. `None` if the callback has stopped the run.
+    pub output: Option<O>,
+    /// The last checkpoint.
+    pub checkpoint: Option<Checkpoint>,
+    /// The number of groups after the first.
+    pub restarts: u32,
+}
+
+/// Why a run, or an operation of a [`Worker`], failed.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum TrainError {
+    /// A setting is invalid.
+    #[error("invalid settings for the trainer: {0}")]
+    Settings(String),
+    /// The loop has returned an error or panicked.
+    #[error("rank {rank} of the training failed: {source}")]
+    Failed {
+        /// The rank.
+        rank: usize,
+        /// Its error.
+        source: TaskError,
+    },
+    /// A rank has returned, but another one makes a further collective call.
+    #[error(
+        "rank {ended} has returned while rank {waiting} waits for it; all ranks must make the same collective calls"
+    )]
+    Uneven {
+        /// The rank that has returned.
+        ended: usize,
+        /// A rank that waits.
+        waiting: usize,
+    },
+    /// Too many groups were lost without progress.
+    #[error("the training has lost {groups} groups in a row (see `Trainer::max_failures`); the last because {reason}")]
+    Lost {
+        /// Their number.
+        groups: u32,
+        /// The cause of the last loss.
+        reason: String,
+    },
+    /// The nodes lack the resources for the smallest group.
+    #[error(
+        "the nodes have resources for {possible} of {needed} workers; add a node, or lower `Trainer::min_workers`"
+    )]
+    Resources {
+        /// The size of the smallest group.
+        needed: usize,
+        /// The number of workers that the nodes can take.
+        possible: usize,
+    },
+    /// A state cannot be encoded or decoded.
+    #[error("invalid checkpoint: {0}")]
+    Checkpoint(String),
+    /// The folder cannot be used.
+    #[error("cannot use {} for the training: {reason}", .path.display())]
+    File {
+        /// The folder or its file.
+        path: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// A collective operation failed.
+    #[error(transparent)]
+    Collective(#[from] CollectiveError),
+    /// The caller was cancelled, or the runtime has failed.
+    #[error(transparent)]
+    Task(#[from] TaskError),
+}
+
+impl fmt::Debug for TrainError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Trainer {
+    /// A trainer with 1 to 4,096 workers. By default they reserve nothing, and are spread over the nodes.
+    pub fn new(workers: usize) -> Self {
+        Self {
+            workers,
+            workers_min: workers,
+            demand: ResourceSet::new(),
+            failures_max: 3,
+            timeout: Duration::from_secs(300),
+            folder: None,
+            start: None,
+        }
+    }
+
+    /// Allows a group of this size if resources are lost or in use. By default, the run waits until all workers fit.
+    pub fn min_workers(self, workers: usize) -> Self {
+        Self { workers_min: workers, ..self }
+    }
+
+    /// The CPUs of each worker. See [`Trainer::resource`].
+    pub fn num_cpus(self, units: impl Into<f64>) -> Self {
+        self.resource(resources::CPU, units)
+    }
+
+    /// The GPUs of each worker, which [`actinic::gpu_ids`] names in the loop. See [`Trainer::resource`].
+    pub fn num_gpus(self, units: impl Into<f64>) -> Self {
+        self.resource(resources::GPU, units)
+    }
+
+    /// A resource of each worker. A group reserves all or nothing, on few nodes, so several runs never block each other with a half.
+    pub fn resource(self, name: &str, units: impl Into<f64>) -> Self {
+        Self { demand: self.demand.with(name, units.into()), ..self }
+    }
+
+    /// How many lost groups in a row are replaced. A checkpoint at a later step resets the count. The default is 3.
+    pub fn max_failures(self, groups: u32) -> Self {
+        Self { failures_max: groups, ..self }
+    }
+
+    /// How long a rank waits for the others, and a cluster that is too small for a further node. The default is five minutes. The
+    /// wait for resources that are in use has no limit.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Writes the last checkpoint and TensorBoard's event files to this folder on the caller's machine. A new run resumes from it.
+    pub fn folder(self, path: impl Into<PathBuf>) -> Self {
+        Self { folder: Some(path.into()), ..self }
+    }
+
+    /// Starts from this checkpoint, unless the folder has one.
+    pub fn resume_from(self, checkpoint: Checkpoint) -> Self {
+        Self { start: Some(checkpoint), ..self }
+    }
+
+    /// Runs the loop to its end, on the runtime of this thread. The caller can be a task or an actor.
+    ///
+    /// # Errors
+    /// [`TrainError`].
+    pub fn run<L: Registered>(&self, program: &L) -> Result<Finished<L::Output>, TrainError> {
+        self.run_with(program, |_| ControlFlow::Continue(()))
+    }
+
+    /// As [`Trainer::run`], and passes each report to `progress` while rank 0 waits. `Break` ends the workers and the run.
+    ///
+    /// # Errors
+    /// [`TrainError`].
+    pub fn run_with<L: Registered>(
+        &self,
+        program: &L,
+        mut progress: impl FnMut(&Report) -> ControlFlow<()>,
+    ) -> Result<Finished<L::Output>, TrainError> {
+        self.check().map_err(TrainError::Settings)?;
+        run::Run::open(self, &mut progress)?.complete(program)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if !(1..=WORKERS_MAX).contains(&self.workers) {
+            return Err(format!("there are {} workers; choose 1 to {WORKERS_MAX}", self.workers));
+        }
+        if !(1..=self.workers).contains(&self.workers_min) {
+            return Err(format!("min_workers is {}; choose 1 to {}", self.workers_min, self.workers));
+        }
+        if self.timeout.is_zero() {
+            return Err("the timeout is zero".to_owned());
+        }
+        self.demand.check().map_err(|error| error.to_string())
+    }
+}

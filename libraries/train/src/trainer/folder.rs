@@ -1,0 +1,61 @@
+//! The folder of a run: `checkpoint.bin`, event files, and `lock`, which is locked while the run lasts.
+
+use std::{
+    fmt,
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use actinic::util::FileLock;
+
+use super::{Checkpoint, Report, TrainError};
+use crate::{files, EventFile};
+
+const CHECKPOINT: &str = "checkpoint.bin";
+
+pub(super) struct Folder {
+    path: PathBuf,
+    events: EventFile,
+    _lock: FileLock,
+}
+
+fn error(path: &Path, reason: impl fmt::Display) -> TrainError {
+    TrainError::File { path: path.to_owned(), reason: reason.to_string() }
+}
+
+impl Folder {
+    /// Opens or creates the folder. Also returns its checkpoint.
+    pub(super) fn open(path: &Path) -> Result<(Self, Option<Checkpoint>), TrainError> {
+        let open = || File::options().append(true).create(true).open(path.join("lock"));
+        let lock = FileLock::from(fs::create_dir_all(path).and_then(|()| open()).map_err(|cause| error(path, cause))?);
+        if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+            return Err(error(path, "another training is running in it"));
+        }
+        let file = path.join(CHECKPOINT);
+        let checkpoint = match fs::read(&file) {
+            Ok(bytes) => Some(Checkpoint::from_bytes(bytes).map_err(|cause| error(&file, cause))?),
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
+            Err(cause) => return Err(error(&file, cause)),
+        };
+        let events = EventFile::create(path).map_err(|cause| error(path, cause))?;
+        Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint))
+    }
+
+    /// A group starts. The points after its checkpoint are void.
+    pub(super) fn on_start(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), TrainError> {
+        let step = checkpoint.map_or(0, |checkpoint| checkpoint.step().saturating_add(1));
+        self.events.start_at(step).map_err(|cause| error(&self.path, cause))
+    }
+
+    pub(super) fn on_report(&mut self, report: &Report) -> Result<(), TrainError> {
+        let metrics = report.metrics.iter().map(|(name, value)| (name, *value));
+        self.events.scalars(report.step, metrics).map_err(|cause| error(&self.path, cause))?;
+        let Some(checkpoint) = &report.checkpoint else { return Ok(()) };
+        let file = self.path.join(CHECKPOINT);
+        let temporary = self.path.join("checkpoint.tmp");
+        // A killed run may have left it.
+        let _ = fs::remove_file(&temporary);
+        files::replace(&file, &temporary, &checkpoint.to_bytes()).map_err(|cause| error(&file, cause))
+    }
+}

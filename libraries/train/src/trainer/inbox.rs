@@ -1,0 +1,38 @@
+//! The actor through which rank 0 passes one report at a time to the caller of the trainer.
+
+use actinic::prelude::*;
+
+use super::Report;
+
+#[remote]
+pub(super) struct Inbox {
+    unread: Option<Report>,
+    sender: Option<Reply<()>>,
+    reader: Option<Reply<Report>>,
+}
+
+#[remote]
+impl Inbox {
+    pub(super) fn new() -> Self {
+        Self { unread: None, sender: None, reader: None }
+    }
+
+    /// Answers when the reader has handled the report, and requests the next one.
+    pub(super) fn deliver(&mut self, report: Report, reply: Reply<()>) {
+        self.sender = Some(reply);
+        match self.reader.take() {
+            Some(reader) => reader.send(report),
+            None => self.unread = Some(report),
+        }
+    }
+
+    pub(super) fn next_report(&mut self, reply: Reply<Report>) {
+        if let Some(report) = self.unread.take() {
+            return reply.send(report);
+        }
+        self.reader = Some(reply);
+        if let Some(sender) = self.sender.take() {
+            sender.send(());
+        }
+    }
+}

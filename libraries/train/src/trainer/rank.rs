@@ -1,0 +1,159 @@
+//! The actor of one rank. A class cannot be generic across crates, so [`register!`](crate::register) defines one for each loop.
+
+use std::{
+    error::Error,
+    panic::{self, AssertUnwindSafe},
+};
+
+use actinic::{collective::CollectiveError, collective::Group, prelude::*, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{core::is_loss, inbox::InboxHandle, Checkpoint, Failure, TrainError, TrainLoop, Worker};
+
+/// Makes a [`TrainLoop`] known to the workers of this program: `actinic_train::register!(MyLoop);`.
+///
+/// It takes the name of a type. For a generic type, register an alias.
+#[macro_export]
+macro_rules! register {
+    ($name:ident) => {
+        const _: () = {
+            type RegisteredLoop = $name;
+            type RegisteredOutput = <$name as $crate::TrainLoop>::Output;
+
+            // The class has the name of the loop, which makes it unique and shows in errors.
+            const _: () = {
+                #[::actinic::remote]
+                struct $name;
+
+                #[::actinic::remote]
+                impl $name {
+                    fn new() -> Self {
+                        Self
+                    }
+
+                    fn node(&self) -> ::std::result::Result<::actinic::NodeId, ::actinic::TaskError> {
+                        ::actinic::Runtime::current().map(|runtime_| runtime_.node_id())
+                    }
+
+                    fn train(
+                        &self,
+                        program_: RegisteredLoop,
+                        seat_: $crate::__private::Seat,
+                    ) -> ::std::result::Result<$crate::__private::Ended<RegisteredOutput>, $crate::Failure>
+                    {
+                        seat_.run(&program_)
+                    }
+                }
+
+                impl $crate::Registered for RegisteredLoop {
+                    fn start(
+                        program_: &::actinic::ObjectRef<Self>,
+                        place_: $crate::__private::Place,
+                        seat_: $crate::__private::Seat,
+                    ) -> $crate::__private::Rank<RegisteredOutput> {
+                        let mut options_ = $name::options().scheduling_strategy(place_.strategy);
+                        for (name_, quantity_) in place_.demand.iter() {
+                            options_ = options_.resource(name_, quantity_.units());
+                        }
+                        let actor_ = options_.remote();
+                        $crate::__private::Rank::new(actor_.node(), actor_.train(program_, seat_), actor_)
+                    }
+                }
+            };
+        };
+    };
+}
+
+/// Where the actor of a rank runs.
+pub struct Place {
+    /// Its bundle, or its rule without one.
+    pub strategy: SchedulingStrategy,
+    /// What it reserves.
+    pub demand: ResourceSet,
+}
+
+/// The membership of one rank in one group.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Seat {
+    pub(super) group: Group,
+    pub(super) rank: usize,
+    pub(super) inbox: InboxHandle,
+    pub(super) checkpoint: Option<ObjectRef<Checkpoint>>,
+}
+
+/// How a loop has ended, unless by a fault of its own.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Ended<O> {
+    /// Only rank 0 has the output.
+    Returned(Option<O>),
+    /// A collective operation has failed.
+    Interrupted(CollectiveError),
+    /// Something that it needs was lost.
+    Lost(String),
+}
+
+impl Seat {
+    /// Runs the loop.
+    ///
+    /// # Errors
+    /// That of the loop, unless it follows from a failure elsewhere.
+    pub fn run<L: TrainLoop>(self, program: &L) -> Result<Ended<L::Output>, Failure> {
+        let rank = self.rank;
+        let checkpoint = self.checkpoint.as_ref().map(ObjectRef::get).transpose()?;
+        let mut worker = Worker::new(self, checkpoint);
+        let result = panic::catch_unwind(AssertUnwindSafe(|| program.run(&mut worker)));
+        if let Some(failure) = worker.leave() {
+            return Ok(Ended::Interrupted(failure));
+        }
+        // The end of the group interrupts the loop. An error would be logged as unread.
+        if actinic::is_cancelled() {
+            return Ok(Ended::Lost("its actor was killed".to_owned()));
+        }
+        match result.unwrap_or_else(|payload| panic::resume_unwind(payload)) {
+            Ok(output) => Ok(Ended::Returned((rank == 0).then_some(output))),
+            Err(error) if comes_from_a_loss(error.as_ref()) => Ok(Ended::Lost(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn comes_from_a_loss(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source()).take(32).any(|error| {
+        // A transparent variant is not among the sources.
+        match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+            (Some(task), ..) | (_, Some(actinic::Error::Task(task)), _) | (.., Some(TrainError::Task(task))) => {
+                is_loss(task.origin())
+            }
+            _ => false,
+        }
+    })
+}
+
+/// A started rank. Its drop ends the actor.
+pub struct Rank<O: Data> {
+    pub(super) node: ObjectRef<NodeId>,
+    pub(super) ended: ObjectRef<Ended<O>>,
+    _actor: KillOnDrop,
+}
+
+impl<O: Data> Rank<O> {
+    /// The rank in `actor`, with its two calls.
+    pub fn new(node: ObjectRef<NodeId>, ended: ObjectRef<Ended<O>>, actor: impl Handle) -> Self {
+        Self { node, ended, _actor: KillOnDrop::new(actor) }
+    }
+}
+
+/// Ends an actor at its drop, also one that waits for a lost one.
+pub(crate) struct KillOnDrop(Box<dyn Fn()>);
+
+impl KillOnDrop {
+    pub(crate) fn new(actor: impl Handle) -> Self {
+        Self(Box::new(move || actor.raw().kill()))
+    }
+}
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0();
+    }
+}

@@ -1,0 +1,184 @@
+//! What a loop gets from the trainer: its rank, its data, the collective operations, reports and checkpoints.
+
+use std::ops::Range;
+
+use actinic::{
+    collective::{segment, CollectiveError, Communicator, ReduceOp},
+    data::Element,
+    TaskError, TaskErrorKind, Tensor,
+};
+use fastrand::Rng;
+use serde::{de::DeserializeOwned, Serialize};
+
+use super::{inbox::InboxHandle, rank::Seat, Checkpoint, Report, TrainError};
+
+/// One rank of a training. All ranks must make the same collective calls in the same order.
+///
+/// If the group breaks, each operation returns an error. Pass it on with `?`; the trainer finds the cause.
+#[derive(Debug)]
+pub struct Worker {
+    communicator: Communicator,
+    inbox: InboxHandle,
+    checkpoint: Option<Checkpoint>,
+    failure: Option<CollectiveError>,
+}
+
+/// The share of one rank in one step.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Batch {
+    /// The indices of its samples. If the step has none for this rank, it has one of another rank, with the weight 0.
+    pub samples: Vec<usize>,
+    /// Its part of the step's samples. Multiply the mean gradient of the batch by it; the sum over the ranks is the mean of the step.
+    pub weight: f32,
+}
+
+impl Worker {
+    pub(super) fn new(seat: Seat, checkpoint: Option<Checkpoint>) -> Self {
+        Self { communicator: seat.group.join(seat.rank), inbox: seat.inbox, checkpoint, failure: None }
+    }
+
+    /// Leaves the group. Returns its failure if an operation has met one.
+    pub(super) fn leave(self) -> Option<CollectiveError> {
+        self.failure
+    }
+
+    /// This rank, from 0.
+    #[must_use]
+    pub fn rank(&self) -> usize {
+        self.communicator.rank()
+    }
+
+    /// The number of ranks in the present group.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.communicator.size()
+    }
+
+    /// This rank's part of `len` items, such as files or samples to evaluate. Each item has one rank, and the lengths differ by at
+    /// most one.
+    #[must_use]
+    pub fn shard(&self, len: usize) -> Range<usize> {
+        segment(len, self.size(), self.rank())
+    }
+
+    /// One epoch: shuffles `len` samples by `seed`, and cuts them into steps of `batch` samples *for all ranks together*. The last
+    /// step has the rest.
+    ///
+    /// All ranks get the same number of steps. The samples of a step do not depend on the size of the group, so a new group can
+    /// `skip` the steps before its checkpoint.
+    ///
+    /// # Panics
+    /// If `batch` is zero.
+    pub fn batches(&self, len: usize, batch: usize, seed: u64) -> impl ExactSizeIterator<Item = Batch> + 'static {
+        assert!(batch > 0, "a batch needs at least one sample");
+        let rank = self.rank();
+        let size = self.size();
+        let mut order: Vec<usize> = (0..len).collect();
+        Rng::with_seed(seed).shuffle(&mut order);
+        (0..len).step_by(batch).map(move |start| {
+            let step = &order[start..len.min(start.saturating_add(batch))];
+            let own = &step[segment(step.len(), size, rank)];
+            let samples = if own.is_empty() { &step[..1] } else { own };
+            Batch { samples: samples.to_vec(), weight: own.len() as f32 / step.len() as f32 }
+        })
+    }
+
+    /// Combines the tensors of all ranks element by element. The result has the same bits on all.
+    ///
+    /// # Errors
+    /// If the group is broken.
+    pub fn allreduce<T: Element>(&mut self, tensor: &mut Tensor<T>, op: ReduceOp) -> Result<(), TrainError> {
+        self.collective(|communicator| communicator.allreduce(tensor, op))
+    }
+
+    /// The sum of one number of each rank, such as its weighted loss.
+    ///
+    /// # Errors
+    /// If the group is broken.
+    pub fn sum(&mut self, value: f64) -> Result<f64, TrainError> {
+        let mut tensor = Tensor::from(vec![value]);
+        self.allreduce(&mut tensor, ReduceOp::Sum)?;
+        Ok(tensor.as_slice()[0])
+    }
+
+    /// Replaces `tensor` by that of the rank `root`.
+    ///
+    /// # Errors
+    /// If the group is broken, or has no such rank.
+    pub fn broadcast<T: Element>(&mut self, tensor: &mut Tensor<T>, root: usize) -> Result<(), TrainError> {
+        self.collective(|communicator| communicator.broadcast(tensor, root))
+    }
+
+    /// The tensors of all ranks, in their order.
+    ///
+    /// # Errors
+    /// If the group is broken.
+    pub fn all_gather<T: Element>(&mut self, tensor: &Tensor<T>) -> Result<Vec<Tensor<T>>, TrainError> {
+        self.collective(|communicator| communicator.all_gather(tensor))
+    }
+
+    /// Waits until all ranks have called it.
+    ///
+    /// # Errors
+    /// If the group is broken.
+    pub fn barrier(&mut self) -> Result<(), TrainError> {
+        self.collective(Communicator::barrier)
+    }
+
+    /// The state of the checkpoint from which this group starts, on each rank. `None` if the training begins.
+    ///
+    /// # Errors
+    /// If the state has another type.
+    pub fn restore<T: DeserializeOwned>(&self) -> Result<Option<T>, TrainError> {
+        self.checkpoint.as_ref().map(Checkpoint::state).transpose()
+    }
+
+    /// Sends metrics to the caller of the trainer, and waits for its callback. Only rank 0 sends, so other ranks may omit the call.
+    ///
+    /// # Errors
+    /// If the group is broken, or the run has ended.
+    pub fn report(&mut self, step: u64, metrics: &[(&str, f64)]) -> Result<(), TrainError> {
+        self.send(step, metrics, || Ok(None))
+    }
+
+    /// As [`Worker::report`], with a checkpoint of rank 0's `state`. It must have all that the loop needs to continue: the position,
+    /// the model and the optimiser. Keep large arrays in [`Tensor`]s or [`Weights`](crate::Weights); each can have up to 4 GiB.
+    ///
+    /// # Errors
+    /// As [`Worker::report`] and [`Checkpoint::new`].
+    pub fn save<T: Serialize + DeserializeOwned>(
+        &mut self,
+        step: u64,
+        metrics: &[(&str, f64)],
+        state: &T,
+    ) -> Result<(), TrainError> {
+        self.send(step, metrics, || Checkpoint::new(step, state).map(Some))
+    }
+
+    fn send(
+        &self,
+        step: u64,
+        metrics: &[(&str, f64)],
+        checkpoint: impl FnOnce() -> Result<Option<Checkpoint>, TrainError>,
+    ) -> Result<(), TrainError> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone().into());
+        }
+        if actinic::is_cancelled() {
+            return Err(TaskError::from(TaskErrorKind::Cancelled { task: "the training".to_owned() }).into());
+        }
+        if self.rank() == 0 {
+            let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
+            self.inbox.deliver(Report { step, metrics, checkpoint: checkpoint()?, workers: self.size() }).get()?;
+        }
+        Ok(())
+    }
+
+    fn collective<R>(
+        &mut self,
+        operation: impl FnOnce(&mut Communicator) -> Result<R, CollectiveError>,
+    ) -> Result<R, TrainError> {
+        operation(&mut self.communicator).map_err(|failure| self.failure.insert(failure).clone().into())
+    }
+}
