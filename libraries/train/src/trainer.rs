@@ -18,7 +18,7 @@ mod worker;
 
 use std::{collections::BTreeMap, fmt, ops::ControlFlow, path::PathBuf};
 
-use actinic::{collective::CollectiveError, prelude::*, resources};
+use actinic::{collective::CollectiveError, prelude::*, resources, TaskErrorKind};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -193,6 +193,14 @@ pub enum TrainError {
 impl fmt::Debug for TrainError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+/// Fails if the current task is interrupted. Its waits do not, if they are for calls that it has made since.
+fn check_cancel() -> Result<(), TaskError> {
+    match actinic::is_cancelled() {
+        true => Err(TaskErrorKind::Cancelled { task: "training".to_owned() }.into()),
+        false => Ok(()),
     }
 }
 

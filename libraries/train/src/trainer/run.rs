@@ -5,6 +5,7 @@ use std::{ops::ControlFlow, time::Instant};
 use actinic::{collective::Group, prelude::*, NodeId, PlacementGroup};
 
 use super::{
+    check_cancel,
     core::{self, Losses, Room, Verdict},
     folder::Folder,
     inbox::{Inbox, InboxHandle},
@@ -118,6 +119,7 @@ impl<'a> Run<'a> {
         let mut reservation = self.request(capacity.clamp(workers_min, workers))?;
         let mut feasible_at = Instant::now();
         while !reservation.bundles.as_ref().map_or(Ok(true), |bundles| bundles.wait(START_CHECK))? {
+            check_cancel()?;
             let Some(nodes) = self.nodes(&[]) else { continue };
             let possible = core::capacity(&nodes);
             if possible >= workers_min {
@@ -161,6 +163,7 @@ impl<'a> Run<'a> {
         let mut ends = vec![None; size];
         let mut next = team.inbox.next_report();
         loop {
+            check_cancel()?;
             let running = team.ranks.iter().zip(&ends).filter(|(_, end)| end.is_none());
             let running: Vec<_> = running.map(|(rank, _)| rank.ended.clone()).collect();
             let is_starting = team.nodes().is_none();

@@ -5,12 +5,12 @@ use std::ops::Range;
 use actinic::{
     collective::{segment, CollectiveError, Communicator, ReduceOp},
     data::Element,
-    TaskError, TaskErrorKind, Tensor,
+    Tensor,
 };
 use fastrand::Rng;
 use serde::{de::DeserializeOwned, Serialize};
 
-use super::{inbox::InboxHandle, rank::Seat, Checkpoint, Report, TrainError};
+use super::{check_cancel, inbox::InboxHandle, rank::Seat, Checkpoint, Report, TrainError};
 
 /// One rank of a training. All ranks must make the same collective calls in the same order.
 ///
@@ -165,9 +165,7 @@ impl Worker {
         if let Some(failure) = &self.failure {
             return Err(failure.clone().into());
         }
-        if actinic::is_cancelled() {
-            return Err(TaskError::from(TaskErrorKind::Cancelled { task: "the training".to_owned() }).into());
-        }
+        check_cancel()?;
         if self.rank() == 0 {
             let metrics = metrics.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
             self.inbox.deliver(Report { step, metrics, checkpoint: checkpoint()?, workers: self.size() }).get()?;

@@ -6,6 +6,7 @@ use actinic::{
     cluster::Cluster,
     collective::{CollectiveError, ReduceOp},
     prelude::*,
+    util::Queue,
     TaskErrorKind,
 };
 use actinic_train::{register, Checkpoint, Failure, Report, TrainError, TrainLoop, Trainer, Worker};
@@ -258,16 +259,29 @@ fn runs_in_tasks_and_actors_take_turns_on_all_cpus() {
 }
 
 #[remote]
-fn hang_in_a_task() -> Result<(), TrainError> {
-    Trainer::new(2).num_gpus(1).run(&Count(Fault::Hang)).map(drop)
+fn hang_in_a_task(started: Queue<()>, is_late: bool) -> Result<(), TrainError> {
+    if is_late {
+        started.put(()).ok();
+        until(actinic::is_cancelled);
+    }
+    let progress = |_: &Report| {
+        started.put(()).ok();
+        ControlFlow::Continue(())
+    };
+    Trainer::new(2).num_gpus(u8::from(!is_late)).run_with(&Count(Fault::Hang), progress).map(drop)
 }
 
 #[test]
 fn a_cancelled_caller_ends_its_workers() {
     embedded_and_on_a_cluster(|rt| {
-        let run = hang_in_a_task.remote();
-        until(|| rt.available_resources().of("GPU").is_zero());
-        rt.cancel(&run);
+        for is_late in [false, true] {
+            let started = Queue::new(2);
+            let run = hang_in_a_task.remote(started.clone(), is_late);
+            started.get().unwrap();
+            rt.interrupt(&run);
+            let error = run.get().unwrap_err();
+            assert!(error.to_string().contains("cancelled"), "{error}");
+        }
         assert_eq!(Trainer::new(2).num_gpus(1).run(&Devices).unwrap().output.unwrap().1, 11);
     });
 }
