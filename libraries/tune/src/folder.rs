@@ -2,15 +2,18 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `_format` | the version; the first one has no such file, and no states, metrics, conditions or first points |
 //! | `study.json` | the settings |
 //! | `trials.jsonl` | one line for each ended trial; an incomplete last line is dropped |
 //! | `checkpoint-N.msgpack` | a running trial with its state; removed after the trial's line is written |
+//! | `winner-N.state` | the final state of the best trial; written before its line, and removed after the line of a better one |
 //!
 //! A file is replaced by renaming. Nothing is synced, so the files survive the end of the process, but the last seconds may not
 //! survive a loss of power.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
     fmt,
     fs::{self, File},
     io::{self, Read, Write},
@@ -20,10 +23,29 @@ use std::{
 use actinic::{util::FormatVersion, Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Result, Results, Study, Trial};
+use crate::{results::Record, Error, Metrics, Result, Results, Study, Trial};
 
-const FORMAT: FormatVersion = FormatVersion(1);
+const FORMAT: FormatVersion = FormatVersion(2);
 const JOURNAL: &str = "trials.jsonl";
+const CHECKPOINT: FileKind = FileKind { prefix: "checkpoint-", suffix: ".msgpack" };
+const WINNER: FileKind = FileKind { prefix: "winner-", suffix: ".state" };
+
+/// Files with the number of a trial in their names.
+struct FileKind {
+    prefix: &'static str,
+    suffix: &'static str,
+}
+
+impl FileKind {
+    fn name(&self, trial: usize) -> String {
+        format!("{}{trial}{}", self.prefix, self.suffix)
+    }
+
+    fn trial(&self, name: &str) -> Option<usize> {
+        let trial = name.strip_prefix(self.prefix)?.strip_suffix(self.suffix)?.parse().ok();
+        trial.filter(|trial| self.name(*trial) == name)
+    }
+}
 
 /// A trial as it was after some steps.
 #[derive(Clone, Serialize, Deserialize)]
@@ -32,6 +54,8 @@ pub(crate) struct Checkpoint {
     pub(crate) state: Bytes,
     /// Whether the trial waits for the rest of its population.
     pub(crate) is_waiting: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) metrics: Vec<Metrics>,
 }
 
 pub(crate) struct Folder {
@@ -54,7 +78,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 
 impl Folder {
     /// Opens or creates the folder. Also returns the ended trials.
-    pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Trial>)> {
+    pub(crate) fn open(path: &Path, study: &Study) -> Result<(Self, BTreeMap<usize, Record>)> {
         FORMAT.check_folder(path).map_err(|failure| error(path, failure))?;
         let open = || File::options().read(true).append(true).create(true).open(path.join(JOURNAL));
         let journal = fs::create_dir_all(path).and_then(|()| open()).map_err(|failure| error(path, failure))?;
@@ -64,27 +88,32 @@ impl Folder {
         let mut folder = Self { path: path.to_owned(), journal: journal.into() };
         let settings = serde_json::to_vec_pretty(study).map_err(|failure| error(path, failure))?;
         let trials = folder.ended_trials().map_err(|failure| error(&path.join(JOURNAL), failure))?;
-        match read(&path.join("study.json"))?.map(|saved| serde_json::from_slice::<Study>(&saved)) {
-            None if trials.is_empty() => folder.replace("study.json", &settings)?,
-            Some(Ok(saved)) if saved == *study => {}
+        let saved = read(&path.join("study.json"))?.map(|saved| serde_json::from_slice::<Study>(&saved));
+        match &saved {
+            None if trials.is_empty() => {}
+            Some(Ok(saved)) if saved == study => {}
             Some(Ok(_)) => return Err(error(path, "its study.json has other settings; choose another folder")),
             _ => return Err(error(path, "its study.json is missing or damaged; restore it, or choose another folder")),
+        }
+        folder.replace("_format", format!("{}\n", FORMAT.0).as_bytes())?;
+        if saved.is_none() {
+            folder.replace("study.json", &settings)?;
         }
         Ok((folder, trials))
     }
 
-    fn ended_trials(&mut self) -> io::Result<BTreeMap<usize, Trial>> {
+    fn ended_trials(&mut self) -> io::Result<BTreeMap<usize, Record>> {
         let mut bytes = Vec::new();
         self.journal.read_to_end(&mut bytes)?;
         bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
         self.journal.set_len(bytes.len() as u64)?;
-        let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Trial>();
+        let trials = serde_json::Deserializer::from_slice(&bytes).into_iter::<Record>();
         let damaged = |failure| {
             io::Error::other(format!(
                 "it is damaged ({failure}); repair that line, or move it to another file to run its trial again"
             ))
         };
-        trials.map(|trial| trial.map(|trial| (trial.id, trial)).map_err(damaged)).collect()
+        trials.map(|record| record.map(|record| (record.trial.id, record)).map_err(damaged)).collect()
     }
 
     fn replace(&self, name: &str, content: &[u8]) -> Result<()> {
@@ -94,35 +123,78 @@ impl Folder {
         written.and_then(|()| fs::rename(&new, &path)).map_err(|failure| error(&path, failure))
     }
 
-    pub(crate) fn checkpoint(&self, trial: usize) -> Result<Option<Checkpoint>> {
-        let path = self.path.join(checkpoint_name(trial));
-        let damaged = |failure| {
-            error(&path, format_args!("it is damaged ({failure}); restore it, or rename it to start its trial again"))
+    /// The trials that have a file of this kind, in order.
+    fn trials_with(&self, kind: &FileKind) -> Result<BTreeSet<usize>> {
+        let names = fs::read_dir(&self.path).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+        let names: Vec<OsString> = names.map_err(|failure| error(&self.path, failure))?;
+        Ok(names.iter().filter_map(|name| kind.trial(name.to_str()?)).collect())
+    }
+
+    /// A file that stays is removed by the next resume.
+    fn remove(&self, kind: &FileKind, trial: usize) {
+        let _ = fs::remove_file(self.path.join(kind.name(trial)));
+    }
+
+    /// Removes the files that a killed search has left: checkpoints of ended trials, and the states of former winners.
+    pub(crate) fn tidy(&self, ended: &BTreeMap<usize, Record>, winner: Option<usize>) -> Result<()> {
+        for trial in self.trials_with(&CHECKPOINT)?.into_iter().filter(|trial| ended.contains_key(trial)) {
+            self.remove_checkpoint(trial);
+        }
+        for trial in self.trials_with(&WINNER)?.into_iter().filter(|trial| Some(*trial) != winner) {
+            self.remove_state(trial);
+        }
+        Ok(())
+    }
+
+    /// The checkpoints of the trials that `is_open` selects.
+    pub(crate) fn checkpoints(&self, is_open: impl Fn(usize) -> bool) -> Result<Vec<Checkpoint>> {
+        let load = |id: usize| {
+            let path = self.path.join(CHECKPOINT.name(id));
+            let bytes = fs::read(&path).map_err(|failure| error(&path, failure))?;
+            let saved: Checkpoint = rmp_serde::from_slice(&bytes).map_err(|failure| {
+                error(
+                    &path,
+                    format_args!("it is damaged ({failure}); restore it, or rename it to start its trial again"),
+                )
+            })?;
+            Ok(Checkpoint { trial: Trial { id, ..saved.trial }, ..saved })
         };
-        read(&path)?.map(|bytes| rmp_serde::from_slice(&bytes).map_err(damaged)).transpose()
+        self.trials_with(&CHECKPOINT)?.into_iter().filter(|trial| is_open(*trial)).map(load).collect()
     }
 
     pub(crate) fn save(&self, checkpoint: &Checkpoint) -> Result<()> {
         let bytes = rmp_serde::to_vec(checkpoint).map_err(|failure| error(&self.path, failure))?;
-        self.replace(&checkpoint_name(checkpoint.trial.id), &bytes)
+        self.replace(&CHECKPOINT.name(checkpoint.trial.id), &bytes)
     }
 
-    pub(crate) fn on_ended(&mut self, trial: &Trial, has_checkpoint: bool) -> Result<()> {
-        let mut line = serde_json::to_vec(trial).map_err(|failure| error(&self.path, failure))?;
+    pub(crate) fn remove_checkpoint(&self, trial: usize) {
+        self.remove(&CHECKPOINT, trial);
+    }
+
+    pub(crate) fn state_file(&self, trial: usize) -> PathBuf {
+        self.path.join(WINNER.name(trial))
+    }
+
+    pub(crate) fn state(&self, trial: usize) -> Result<Option<Bytes>> {
+        Ok(read(&self.state_file(trial))?.map(Bytes::from))
+    }
+
+    pub(crate) fn save_state(&self, trial: usize, state: &[u8]) -> Result<()> {
+        self.replace(&WINNER.name(trial), state)
+    }
+
+    pub(crate) fn remove_state(&self, trial: usize) {
+        self.remove(&WINNER, trial);
+    }
+
+    pub(crate) fn append(&mut self, record: &Record) -> Result<()> {
+        let mut line = serde_json::to_vec(record).map_err(|failure| error(&self.path, failure))?;
         line.push(b'\n');
-        self.journal.write_all(&line).map_err(|failure| error(&self.path.join(JOURNAL), failure))?;
-        if has_checkpoint {
-            let _ = fs::remove_file(self.path.join(checkpoint_name(trial.id)));
-        }
-        Ok(())
+        self.journal.write_all(&line).map_err(|failure| error(&self.path.join(JOURNAL), failure))
     }
 
     pub(crate) fn finish(&self, results: &Results) -> Result<()> {
         self.replace("results.csv", results.csv().as_bytes())?;
         self.replace("results.json", results.json().as_bytes())
     }
-}
-
-fn checkpoint_name(trial: usize) -> String {
-    format!("checkpoint-{trial}.msgpack")
 }

@@ -2,7 +2,7 @@
 //!
 //! A *trial* runs one configuration from a [`Space`]. A [`Search`] proposes the configurations. A trial takes one or more *steps*,
 //! each with a score, and a [`Scheduler`] may stop or change it between them. A [`Trainable`] turns trials into tasks or actors. These
-//! may start tasks and actors of their own.
+//! may start tasks and actors of their own. The [`Results`] have the scores of all trials, and the final state of the best one.
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -23,6 +23,7 @@
 //! ```
 #![deny(missing_docs)]
 
+mod config;
 mod folder;
 mod results;
 mod run;
@@ -31,16 +32,17 @@ mod search;
 mod space;
 mod trainable;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    results::{Results, Status, Trial},
+    config::{Config, Value},
+    results::{Metrics, Results, Status, Trial},
     scheduler::Scheduler,
     search::Search,
-    space::{Config, Space, Value},
-    trainable::{actors, function, stepwise, Trainable},
+    space::Space,
+    trainable::{actors, function, reporting, stepwise, Reporter, Trainable},
 };
 
 /// Why a search failed. A failed trial is no such error: see [`Status::Failed`].
@@ -61,6 +63,9 @@ pub enum Error {
     /// This thread has no runtime, or the runtime has ended.
     #[error(transparent)]
     Runtime(#[from] actinic::TaskError),
+    /// The results lack the state of the best trial.
+    #[error("the search has no state of a best trial: {0}")]
+    NoState(String),
 }
 
 /// Prints the sentence, since `main` prints a returned error with `Debug`.
@@ -82,6 +87,8 @@ struct Study {
     scheduler: Scheduler,
     steps: usize,
     seed: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    first: Vec<Config>,
 }
 
 impl Study {
@@ -100,22 +107,43 @@ impl Study {
 #[must_use]
 pub struct Tuner {
     study: Study,
+    /// Replaces those of the study when the trainable is known.
+    steps: Option<usize>,
     trials: Option<usize>,
     concurrency: Option<usize>,
     checkpoint_every: Option<usize>,
+    trial_time_limit: Option<Duration>,
+    time_limit: Option<Duration>,
     folder: Option<PathBuf>,
     shows_table: bool,
 }
 
 impl Tuner {
-    /// A random search for the lowest score, with one step for each trial.
+    /// A random search for the lowest score.
     pub fn minimize(space: Space) -> Self {
-        let study =
-            Study { space, is_maximized: false, search: Search::Random, scheduler: Scheduler::Fifo, steps: 1, seed: 0 };
-        Self { study, trials: None, concurrency: None, checkpoint_every: None, folder: None, shows_table: true }
+        let study = Study {
+            space,
+            is_maximized: false,
+            search: Search::Random,
+            scheduler: Scheduler::Fifo,
+            steps: 1,
+            seed: 0,
+            first: Vec::new(),
+        };
+        Self {
+            study,
+            steps: None,
+            trials: None,
+            concurrency: None,
+            checkpoint_every: None,
+            trial_time_limit: None,
+            time_limit: None,
+            folder: None,
+            shows_table: true,
+        }
     }
 
-    /// A random search for the highest score, with one step for each trial.
+    /// A random search for the highest score.
     pub fn maximize(space: Space) -> Self {
         let mut tuner = Self::minimize(space);
         tuner.study.is_maximized = true;
@@ -139,13 +167,32 @@ impl Tuner {
         Self { trials: Some(trials), ..self }
     }
 
-    /// The steps of a trial that is not stopped early.
-    pub fn steps(mut self, steps: usize) -> Self {
-        self.study.steps = steps;
+    /// Adds a configuration that is tried before the search proposes any, as one of the trials. The search chooses the values that it lacks.
+    pub fn try_first(mut self, config: Config) -> Self {
+        self.study.first.push(config);
         self
     }
 
-    /// The number of trials that run at a time. The default is the number of CPUs. Population-based training runs all.
+    /// The steps of a trial that is not stopped early. The default is 1, and for [`reporting`] all steps of its loop.
+    pub fn steps(self, steps: usize) -> Self {
+        Self { steps: Some(steps), ..self }
+    }
+
+    /// Ends a trial after this time, also within a step. It then counts as stopped, or as failed if it has no score.
+    ///
+    /// The time includes waits for resources and repeated steps, but not the wait for a population. It starts anew after a resume.
+    /// While a trial is better than all ended ones, it is saved after each step.
+    pub fn trial_time_limit(self, limit: Duration) -> Self {
+        Self { trial_time_limit: Some(limit), ..self }
+    }
+
+    /// Ends [`Tuner::run`] after this time, also within steps. Unfinished trials with a score are in the results as [`Status::Running`],
+    /// and continue in a resume. While a trial is better than all ended ones, it is saved after each step.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..self }
+    }
+
+    /// The number of trials that run at a time. The default is the number of CPUs. The trials of a larger population take turns.
     pub fn concurrency(self, trials: usize) -> Self {
         Self { concurrency: Some(trials), ..self }
     }
@@ -162,8 +209,9 @@ impl Tuner {
         Self { checkpoint_every: Some(steps), ..self }
     }
 
-    /// Records the search in this folder, and writes `results.csv` and `results.json` there. If the folder has a search with the
-    /// same settings, that one resumes, also after `kill -9`: no ended trial runs again, including failed ones.
+    /// Records the search in this folder, and writes `results.csv`, `results.json` and the state of the best trial there. If
+    /// the folder has a search with the same settings, that one resumes, also after `kill -9`: no ended trial runs again,
+    /// including failed ones.
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into()), ..self }
     }

@@ -1,26 +1,36 @@
-//! Trials, and their forms as a table, CSV and JSON.
+//! Trials, their order, and the results of a search.
 
-use std::{cmp::Ordering, fmt};
+mod sheet;
 
-use comfy_table::{presets::UTF8_BORDERS_ONLY, Table};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use actinic::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Config, Study, Value};
+pub(crate) use self::sheet::table;
+use crate::{scheduler::Key, Config, Error, Result, Study};
 
 /// The trials in the table of [`Results`].
 const SHOWN_MAX: usize = 10;
+
+/// The values that a step has reported, by their names.
+pub type Metrics = BTreeMap<String, f64>;
 
 /// The state of a trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// It has not ended.
+    /// It has not ended. In results, the search has reached its time limit.
     Running,
     /// It has taken all steps.
     Finished,
-    /// The scheduler has ended it early.
+    /// The scheduler or its time limit has ended it early.
     Stopped,
-    /// A step has returned an error or a score that is not finite, or the trial was lost four times.
+    /// A step has returned an error or a score that is not finite, the trial was lost five times, or it has ended without a score.
     Failed(String),
 }
 
@@ -68,93 +78,155 @@ impl Trial {
         score.map_or(f64::INFINITY, |score| study.loss(score))
     }
 
-    /// Finished trials come first, and among them the better ones.
-    pub(crate) fn rank(&self, other: &Self, study: &Study) -> Ordering {
-        let is_unfinished = |trial: &Self| trial.status != Status::Finished;
-        is_unfinished(self).cmp(&is_unfinished(other)).then(self.loss(study).total_cmp(&other.loss(study)))
+    pub(crate) fn rank(&self, study: &Study) -> Rank {
+        self.rank_as(&self.status, study)
     }
 
-    fn cells(&self, study: &Study, number: fn(f64) -> String) -> Vec<String> {
-        let score = self.score().map(number).unwrap_or_default();
-        let value = |name: &str| match self.config.0.get(name) {
-            Some(Value::Float(value)) => number(*value),
-            other => other.map(Value::to_string).unwrap_or_default(),
-        };
-        let own = [self.id.to_string(), self.status.name().to_owned(), self.scores.len().to_string(), score];
-        own.into_iter().chain(study.space.names().map(value)).collect()
+    /// Its rank if it ended now with this status.
+    pub(crate) fn rank_as(&self, status: &Status, study: &Study) -> Rank {
+        Rank { is_unfinished: *status != Status::Finished, loss: Key::of(self.loss(study)), trial: self.id }
     }
 }
 
-fn header(study: &Study) -> impl Iterator<Item = String> + '_ {
-    const OWN: [&str; 4] = ["trial", "status", "steps", "score"];
-    let unique =
-        |name: &str| if OWN.contains(&name) || name == "error" { format!("config.{name}") } else { name.to_owned() };
-    OWN.map(str::to_owned).into_iter().chain(study.space.names().map(unique))
+/// Finished trials come first, among them the better ones, and among equal ones the earlier.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    is_unfinished: bool,
+    loss: Key,
+    pub(crate) trial: usize,
 }
 
-/// A text that cannot control a terminal.
-fn printable(text: String) -> String {
-    text.replace(char::is_control, " ")
+/// A trial with the metrics of each step, or of none. It is a line of the journal, and an element of `results.json`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Record<T = Trial, M: AsRef<[Metrics]> = Vec<Metrics>> {
+    #[serde(flatten)]
+    pub(crate) trial: T,
+    #[serde(default, skip_serializing_if = "is_empty")]
+    pub(crate) metrics: M,
 }
 
-pub(crate) fn table<'a>(study: &Study, trials: impl Iterator<Item = &'a Trial>) -> Table {
-    let short =
-        |x: f64| if x == 0.0 || (0.01..1e6).contains(&x.abs()) { format!("{x:.4}") } else { format!("{x:.3e}") };
-    let mut table = Table::new();
-    table
-        .load_preset(UTF8_BORDERS_ONLY)
-        .set_header(header(study).map(printable))
-        .add_rows(trials.map(|trial| trial.cells(study, short).into_iter().map(printable)));
-    table
+fn is_empty(metrics: &impl AsRef<[Metrics]>) -> bool {
+    metrics.as_ref().is_empty()
 }
+
+impl Record {
+    pub(crate) fn steps(&self) -> usize {
+        self.trial.scores.len()
+    }
+
+    pub(crate) fn push(&mut self, score: f64, metrics: Option<Metrics>) {
+        if let Some(mut metrics) = metrics {
+            // JSON has only finite numbers.
+            metrics.retain(|_, value| value.is_finite());
+            self.metrics.resize(self.steps(), Metrics::new());
+            self.metrics.push(metrics);
+        }
+        self.trial.scores.push(score);
+    }
+
+    pub(crate) fn truncate(&mut self, steps: usize) {
+        self.trial.scores.truncate(steps);
+        self.metrics.truncate(steps);
+    }
+}
+
+/// The last value of a metric.
+fn last_value(steps: &[Metrics], name: &str) -> Option<f64> {
+    steps.iter().rev().find_map(|metrics| metrics.get(name).copied())
+}
+
+/// The final state of a trial, or why there is none.
+pub(crate) type FinalState = Result<Bytes, String>;
 
 /// All trials of a search. `Display` shows the best ones as a table, and the first failure.
 #[derive(Clone, Debug)]
 pub struct Results {
-    pub(crate) study: Study,
+    study: Study,
     /// The trials, by number.
     pub trials: Vec<Trial>,
+    metrics: BTreeMap<usize, Vec<Metrics>>,
+    state: FinalState,
+    state_file: Option<PathBuf>,
 }
 
 impl Results {
-    /// The finished trial with the best last score, or else the best stopped one. `None` if all have failed.
+    pub(crate) fn new(
+        study: Study,
+        records: BTreeMap<usize, Record>,
+        state: FinalState,
+        state_file: Option<PathBuf>,
+    ) -> Self {
+        let mut results = Self { study, trials: Vec::new(), metrics: BTreeMap::new(), state, state_file };
+        for (id, Record { trial, metrics }) in records {
+            results.trials.push(trial);
+            results.metrics.extend((!metrics.is_empty()).then_some((id, metrics)));
+        }
+        results
+    }
+
+    /// The finished trial with the best last score, or else the best unfinished one. `None` if all have failed.
     #[must_use]
     pub fn best(&self) -> Option<&Trial> {
-        let best = self.trials.iter().min_by(|a, b| a.rank(b, &self.study));
+        let best = self.trials.iter().min_by_key(|trial| trial.rank(&self.study));
         best.filter(|trial| trial.loss(&self.study).is_finite())
     }
 
-    /// One row for each trial: `trial`, `status`, `steps`, the last `score`, the hyperparameters, and `error`. A hyperparameter with
-    /// one of these names gets the prefix `config.`.
-    #[must_use]
-    pub fn csv(&self) -> String {
-        let write = || {
-            let mut writer = csv::Writer::from_writer(Vec::new());
-            writer.write_record(header(&self.study).chain(["error".to_owned()])).ok()?;
-            for trial in &self.trials {
-                let cells = trial.cells(&self.study, |number| number.to_string());
-                writer.write_record(cells.iter().map(|cell| &**cell).chain([trial.status.error()])).ok()?;
-            }
-            String::from_utf8(writer.into_inner().ok()?).ok()
-        };
-        write().expect("invariant: rows of texts with one length can be written to memory")
+    /// The state of the search's best trial after its last step, such as the weights of its model.
+    ///
+    /// # Errors
+    /// [`Error::NoState`] if all trials have failed, the best one has no state, or its `save` has failed.
+    pub fn best_state(&self) -> Result<Bytes> {
+        self.state.clone().map_err(Error::NoState)
     }
 
-    /// An array of the trials, with all their scores.
+    /// The file with the bytes of [`Results::best_state`], if the search has a folder.
+    #[must_use]
+    pub fn best_state_file(&self) -> Option<&Path> {
+        self.state_file.as_deref()
+    }
+
+    /// The finite metrics of each step of a trial. It is empty unless the trials [report](crate::reporting) metrics.
+    #[must_use]
+    pub fn metrics(&self, trial: &Trial) -> &[Metrics] {
+        self.metrics.get(&trial.id).map_or(&[], Vec::as_slice)
+    }
+
+    /// The last finite value that a trial has reported with this name.
+    #[must_use]
+    pub fn metric(&self, trial: &Trial, name: &str) -> Option<f64> {
+        last_value(self.metrics(trial), name)
+    }
+
+    /// One row for each trial: `trial`, `status`, `steps`, the last `score`, the hyperparameters, the last value of each metric, and
+    /// `error`. A hyperparameter or metric with the name of another column gets the prefix `config.` or `metric.`.
+    ///
+    /// A text that a spreadsheet would take for a formula gets the prefix `'`. [`Results::json`] has the exact texts.
+    #[must_use]
+    pub fn csv(&self) -> String {
+        sheet::csv(&self.study, self.trials.iter().map(|trial| (trial, self.metrics(trial))).collect())
+    }
+
+    /// An array of the trials, with all their scores and metrics.
     #[must_use]
     pub fn json(&self) -> String {
-        serde_json::to_string(&self.trials).expect("invariant: trials contain only texts and numbers")
+        let records: Vec<_> = self.trials.iter().map(|trial| Record { trial, metrics: self.metrics(trial) }).collect();
+        serde_json::to_string(&records).expect("invariant: trials contain only texts and numbers")
     }
 }
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut ranked: Vec<&Trial> = self.trials.iter().collect();
-        ranked.sort_by(|a, b| a.rank(b, &self.study));
+        ranked.sort_by_key(|trial| trial.rank(&self.study));
+        let shown = ranked.into_iter().take(SHOWN_MAX).map(|trial| (trial, self.metrics(trial)));
+        writeln!(f, "{}", table(&self.study, shown.collect()))?;
         let with = |name: &'static str| self.trials.iter().filter(move |trial| trial.status.name() == name);
-        writeln!(f, "{}", table(&self.study, ranked.into_iter().take(SHOWN_MAX)))?;
-        let [finished, stopped, failed] = ["finished", "stopped", "failed"].map(|name| with(name).count());
+        let [finished, stopped, failed, running] =
+            ["finished", "stopped", "failed", "running"].map(|name| with(name).count());
         write!(f, "{} trials: {finished} finished, {stopped} stopped early, {failed} failed", self.trials.len())?;
+        if running > 0 {
+            write!(f, ", {running} unfinished at the time limit")?;
+        }
         with("failed").take(1).try_for_each(|trial| write!(f, "\ntrial {}: {}", trial.id, trial.status.error()))
     }
 }

@@ -1,17 +1,32 @@
 //! The loop of a search: starts trials, takes each score when it is ready, and carries out the decisions of the scheduler.
+//!
+//! All kinds of trial take the same path: a step, its score, the state if it is needed, and then the next step, a pause or the end.
+//! The loop never waits for one trial alone, so a stuck one delays no other.
 
+mod active;
+mod ledger;
 mod live;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Range,
+    panic::{self, AssertUnwindSafe},
+    time::Instant,
+};
 
-use actinic::{ids::ObjectId, prelude::*, AsCompleted, TaskErrorKind};
+use actinic::{prelude::*, TaskErrorKind};
 
-use self::live::LiveTable;
+use self::{
+    active::{next_events, ActiveTrial, Awaited, Event, OpenTrial},
+    ledger::Ledger,
+    live::LiveTable,
+};
 use crate::{
-    folder::{Checkpoint, Folder},
+    folder::Checkpoint,
+    results::{FinalState, Record},
     scheduler::{exploits, explore, History, Rungs},
     search::{rng_of, Searcher},
-    Error, Result, Results, Scheduler, Search, Status, Study, Trainable, Trial, Tuner,
+    Error, Metrics, Result, Results, Scheduler, Search, Status, Study, Trainable, Trial, Tuner,
 };
 
 const TRIALS_DEFAULT: usize = 100;
@@ -19,239 +34,348 @@ const TRIALS_DEFAULT: usize = 100;
 /// trial may have ended a process that they shared.
 const RESTARTS_MAX: u32 = 3;
 
-struct Running<I> {
-    trial: Trial,
-    /// `None` before the first step after a start.
-    instance: Option<I>,
-    checkpoint: Option<Checkpoint>,
-    /// What the scheduler has seen. After a restart it is ahead of the trial.
-    history: History,
-    restarts: u32,
-    is_waiting: bool,
-    /// It waits for its last start.
-    is_suspect: bool,
+/// The trials that have not ended, and do not run.
+#[derive(Default)]
+struct Queues {
+    ready: VecDeque<OpenTrial>,
+    /// They wait for their last start. Each takes the place of a running trial.
+    suspects: VecDeque<OpenTrial>,
+    /// They wait for the rest of their population.
+    waiting: Vec<OpenTrial>,
+    /// The numbers of new trials, except for the `resumed` ones.
+    unstarted: Range<usize>,
+    resumed: BTreeSet<usize>,
 }
 
 struct Run<'a, T: Trainable> {
     tuner: &'a Tuner,
     study: &'a Study,
+    runtime: Runtime,
     trainable: T,
-    searcher: Searcher,
+    searcher: Searcher<'a>,
     rungs: Rungs,
-    folder: Option<Folder>,
+    ledger: Ledger<'a>,
     table: LiveTable,
-    running: BTreeMap<usize, Running<T::Instance>>,
-    ended: BTreeMap<usize, Trial>,
-    scores: AsCompleted<f64>,
-    /// The trials that wait for each score. A trainable may return one reference for several.
-    awaited: BTreeMap<ObjectId, Vec<usize>>,
+    active: BTreeMap<usize, ActiveTrial<T::Instance>>,
+    queues: Queues,
 }
 
 pub(crate) fn run(tuner: &Tuner, trainable: impl Trainable) -> Result<Results> {
-    let (study, runtime) = (&tuner.study, Runtime::current()?);
-    let trials = checked_trials(tuner)?;
-    let concurrency = match study.scheduler {
-        Scheduler::Pbt { .. } => trials,
-        _ => tuner.concurrency.unwrap_or_else(|| (runtime.cluster_resources().of("CPU").units() as usize).max(1)),
-    };
-    let (folder, ended) = tuner.folder.as_deref().map(|path| Folder::open(path, study)).transpose()?.unzip();
-    let (searcher, rungs, running, awaited) = Default::default();
-    let (table, scores) = (LiveTable::new(trials, tuner.shows_table), runtime.as_completed(&[]));
+    let runtime = Runtime::current()?;
+    let deadline = tuner.time_limit.and_then(|limit| Instant::now().checked_add(limit));
+    let study = &Study { steps: tuner.steps.unwrap_or_else(|| trainable.default_steps()), ..tuner.study.clone() };
+    let trials = checked_trials(tuner, study)?;
+    let concurrency =
+        tuner.concurrency.unwrap_or_else(|| (runtime.cluster_resources().of("CPU").units() as usize).max(1));
+    let (ledger, checkpoints) = Ledger::open(study, tuner.folder.as_deref(), trials)?;
     let mut run = Run {
         tuner,
         study,
+        runtime,
         trainable,
-        searcher,
-        rungs,
-        folder,
-        table,
-        running,
-        ended: BTreeMap::new(),
-        scores,
-        awaited,
+        searcher: Searcher::new(study),
+        rungs: Rungs::default(),
+        ledger,
+        table: LiveTable::new(trials, tuner.shows_table),
+        active: BTreeMap::new(),
+        queues: Queues { unstarted: 0..trials, ..Queues::default() },
     };
-    for trial in ended.into_iter().flat_map(BTreeMap::into_values) {
-        run.replay(&trial);
-        run.keep(trial);
+    run.resume(checkpoints);
+    while deadline.is_none_or(|deadline| Instant::now() < deadline) && run.fill(concurrency)? {
+        run.table.draw(study, run.active.values().map(|active| &active.open.record.trial));
+        run.advance(deadline)?;
     }
-    let mut next = 0;
-    loop {
-        while run.running.len() < concurrency && next < trials {
-            if !run.ended.contains_key(&next) {
-                run.start(next)?;
-            }
-            next += 1;
-        }
-        run.table.draw(study, run.running.values().map(|running| &running.trial));
-        match run.scores.next() {
-            Some(score) => run.on_ready(&score)?,
-            None if run.running.is_empty() => break,
-            None if run.start_suspect() => {}
-            None => run.end_round()?,
-        }
-    }
-    let results = Results { study: study.clone(), trials: run.ended.into_values().collect() };
-    run.folder.map_or(Ok(()), |folder| folder.finish(&results))?;
-    Ok(results)
+    run.finish()
 }
 
-fn checked_trials(tuner: &Tuner) -> Result<usize> {
-    let study = &tuner.study;
+fn checked_trials(tuner: &Tuner, study: &Study) -> Result<usize> {
     study.space.check()?;
     study.scheduler.check()?;
+    study.first.iter().try_for_each(|config| study.space.check_first(config))?;
     if [Some(study.steps), tuner.concurrency, tuner.checkpoint_every].contains(&Some(0)) {
         return Err(Error::Invalid("steps, concurrency and checkpoint_every must be at least 1".to_owned()));
+    }
+    if [tuner.time_limit, tuner.trial_time_limit].contains(&Some(Duration::ZERO)) {
+        return Err(Error::Invalid("a time limit must be more than zero".to_owned()));
     }
     if study.scheduler != Scheduler::Fifo && study.steps == 1 {
         return Err(Error::Invalid(format!("{:?} decides between steps; set `steps` to more than 1", study.scheduler)));
     }
     let default = if study.search == Search::Grid { study.space.grid_len()? } else { TRIALS_DEFAULT };
-    Ok(tuner.trials.unwrap_or(default))
+    Ok(tuner.trials.unwrap_or(default.max(study.first.len())))
+}
+
+/// Shows the steps of an earlier run to the scheduler.
+fn replay(rungs: &mut Rungs, study: &Study, trial: &Trial) -> History {
+    let mut history = History::EMPTY;
+    for score in &trial.scores {
+        rungs.on_step(study.scheduler, &mut history, study.loss(*score));
+    }
+    history
+}
+
+fn is_loss(error: &TaskError) -> bool {
+    use TaskErrorKind::{ActorDied, ActorUnavailable, ObjectLost, OwnerDied, WorkerLost};
+    matches!(
+        error.kind(),
+        WorkerLost { .. } | ActorDied { .. } | ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. }
+    )
 }
 
 impl<T: Trainable> Run<'_, T> {
-    /// Shows the steps of an earlier run to the scheduler.
-    fn replay(&mut self, trial: &Trial) -> History {
-        let mut history = History::EMPTY;
-        for score in &trial.scores {
-            self.rungs.on_step(self.study.scheduler, &mut history, self.study.loss(*score));
+    /// Takes over the trials of an earlier run.
+    fn resume(&mut self, checkpoints: Vec<Checkpoint>) {
+        for trial in self.ledger.ended() {
+            replay(&mut self.rungs, self.study, trial);
+            self.searcher.on_tried(&trial.config);
+            self.searcher.on_ended(&trial.config, trial.loss(self.study));
+            self.table.on_ended(self.study, trial);
+            self.queues.resumed.insert(trial.id);
         }
-        history
-    }
-
-    fn keep(&mut self, trial: Trial) {
-        self.searcher.on_ended(self.study, &trial.config, trial.loss(self.study));
-        self.table.on_ended(self.study, &trial);
-        self.ended.insert(trial.id, trial);
-    }
-
-    fn start(&mut self, id: usize) -> Result<()> {
-        let checkpoint = self.folder.as_ref().map(|folder| folder.checkpoint(id)).transpose()?.flatten();
-        let trial = match &checkpoint {
-            Some(checkpoint) => Trial { id, ..checkpoint.trial.clone() },
-            None => {
-                Trial { id, config: self.searcher.propose(self.study, id), scores: Vec::new(), status: Status::Running }
+        for saved in checkpoints {
+            self.searcher.on_tried(&saved.trial.config);
+            self.queues.resumed.insert(saved.trial.id);
+            let is_waiting = saved.is_waiting;
+            let open = OpenTrial {
+                record: Record { trial: saved.trial.clone(), metrics: saved.metrics.clone() },
+                history: replay(&mut self.rungs, self.study, &saved.trial),
+                checkpoint: Some(saved),
+                restarts: 0,
+                spent: Duration::ZERO,
+            };
+            if is_waiting {
+                self.queues.waiting.push(open);
+            } else {
+                self.queues.ready.push_back(open);
             }
+        }
+    }
+
+    /// Starts trials while there is room. Returns whether any runs.
+    fn fill(&mut self, concurrency: usize) -> Result<bool> {
+        loop {
+            while self.active.len() + self.queues.suspects.len() < concurrency {
+                let Some(open) = self.queues.ready.pop_front().or_else(|| self.new_trial()) else { break };
+                self.start(open);
+            }
+            if !self.active.is_empty() {
+                return Ok(true);
+            }
+            match self.queues.suspects.pop_front() {
+                Some(suspect) => self.start(suspect),
+                None if self.queues.waiting.is_empty() => return Ok(false),
+                None => self.end_round()?,
+            }
+        }
+    }
+
+    fn new_trial(&mut self) -> Option<OpenTrial> {
+        let id = self.queues.unstarted.find(|id| !self.queues.resumed.contains(id))?;
+        let trial = Trial { id, config: self.searcher.propose(id), scores: Vec::new(), status: Status::Running };
+        let record = Record { trial, metrics: Vec::new() };
+        Some(OpenTrial { record, checkpoint: None, history: History::EMPTY, restarts: 0, spent: Duration::ZERO })
+    }
+
+    fn start(&mut self, open: OpenTrial) {
+        let began = Instant::now();
+        let config = open.record.trial.config.clone();
+        let mut instance = self.trainable.start_after(open.saved_steps(), config, open.saved_state());
+        let awaited = Awaited::Score(self.trainable.step(&mut instance));
+        let end = self.trainable.end(&instance);
+        self.keep_running(ActiveTrial { open, instance, began, awaited, end });
+    }
+
+    fn keep_running(&mut self, active: ActiveTrial<T::Instance>) {
+        self.active.insert(active.open.record.trial.id, active);
+    }
+
+    /// Handles the next events, and then ends the trials that have reached their time limit.
+    fn advance(&mut self, search_deadline: Option<Instant>) -> Result<()> {
+        let limit = self.tuner.trial_time_limit;
+        let deadline = self.active.values().filter_map(|active| active.deadline(limit)).chain(search_deadline).min();
+        for (id, event) in next_events(&self.runtime, &self.active, deadline)? {
+            let Some(active) = self.active.remove(&id) else { continue };
+            self.on_event(active, event)?;
+        }
+        let Some(limit) = limit else { return Ok(()) };
+        let now = Instant::now();
+        let is_late = |active: &ActiveTrial<_>| active.deadline(Some(limit)).is_some_and(|deadline| deadline <= now);
+        let late: Vec<usize> = self.active.iter().filter(|(_, active)| is_late(active)).map(|(id, _)| *id).collect();
+        for id in late {
+            let Some(active) = self.active.remove(&id) else { continue };
+            let open = active.interrupt(&mut self.trainable, &self.runtime);
+            let status = match open.record.steps() {
+                0 => Status::Failed(format!("it has no score within its time limit of {limit:?}")),
+                _ => Status::Stopped,
+            };
+            let state = open.final_state();
+            self.end(open, status, state)?;
+        }
+        Ok(())
+    }
+
+    fn on_event(&mut self, active: ActiveTrial<T::Instance>, event: Event) -> Result<()> {
+        match (event, &active.awaited) {
+            (Event::End, _) => match active.end.as_ref().map(ObjectRef::get).transpose() {
+                Ok(_) if active.open.record.steps() == 0 => {
+                    self.fail(active, "it has ended without a report".to_owned())
+                }
+                Ok(_) => {
+                    let steps = active.open.record.steps();
+                    self.request_state(active, Status::Finished, steps)
+                }
+                Err(error) => self.on_error(active, error),
+            },
+            (Event::Awaited, Awaited::Score(score)) => {
+                let mut metrics = || self.trainable.metrics(&active.instance).map(|metrics| metrics.get()).transpose();
+                match score.get().and_then(|score| Ok((score, metrics()?))) {
+                    Ok((score, metrics)) if score.is_finite() => self.on_score(active, score, metrics),
+                    Ok((score, _)) => self.fail(active, format!("its score is {score}")),
+                    Err(error) => self.on_error(active, error),
+                }
+            }
+            (Event::Awaited, Awaited::State { state, status, .. }) => match (state.get(), status.clone()) {
+                (Ok(state), status) => self.on_state(active, status, Some(state)),
+                (Err(error), status) if status == Status::Running || is_loss(&error) => self.on_error(active, error),
+                // The scores are valid without the final state.
+                (Err(error), status) => {
+                    let reason = format!("trial {} cannot be saved: {error}", active.open.record.trial.id);
+                    self.end(active.pause(), status, Err(reason))
+                }
+            },
+        }
+    }
+
+    fn on_score(&mut self, mut active: ActiveTrial<T::Instance>, score: f64, metrics: Option<Metrics>) -> Result<()> {
+        let open = &mut active.open;
+        open.record.push(score, metrics);
+        let steps = open.record.steps();
+        let is_repeated = steps <= open.history.steps;
+        let goes_on =
+            is_repeated || self.rungs.on_step(self.study.scheduler, &mut open.history, self.study.loss(score));
+        let status = match goes_on {
+            _ if steps >= self.study.steps => Status::Finished,
+            true => Status::Running,
+            false => Status::Stopped,
         };
-        let (history, is_waiting) = (self.replay(&trial), checkpoint.as_ref().is_some_and(|saved| saved.is_waiting));
-        let running =
-            Running { trial, instance: None, checkpoint, history, restarts: 0, is_waiting, is_suspect: false };
-        self.proceed(running);
-        Ok(())
+        self.request_state(active, status, steps - 1)
     }
 
-    /// Begins the next step of a trial, unless it waits for its population.
-    fn proceed(&mut self, mut running: Running<T::Instance>) {
-        if !running.is_waiting && !running.is_suspect {
-            let instance = running.instance.get_or_insert_with(|| {
-                let state = running.checkpoint.as_ref().map(|checkpoint| checkpoint.state.clone());
-                self.trainable.start(running.trial.config.clone(), state.unwrap_or_default())
-            });
-            let score = self.trainable.step(instance);
-            self.awaited.entry(score.id()).or_default().push(running.trial.id);
-            self.scores.push(score);
-        }
-        self.running.insert(running.trial.id, running);
-    }
-
-    fn on_ready(&mut self, score: &ObjectRef<f64>) -> Result<()> {
-        let mut trials = self.awaited.remove(&score.id()).unwrap_or_default().into_iter();
-        let Some(running) = trials.next().and_then(|id| self.running.remove(&id)) else { return Ok(()) };
-        if trials.len() > 0 {
-            self.awaited.insert(score.id(), trials.collect());
-        }
-        match score.get() {
-            Ok(score) if score.is_finite() => self.on_score(running, score),
-            Ok(score) => self.end(running, Status::Failed(format!("its score is {score}"))),
-            Err(error) => self.on_error(running, error),
-        }
-    }
-
-    fn on_score(&mut self, mut running: Running<T::Instance>, score: f64) -> Result<()> {
-        running.trial.scores.push(score);
-        let (steps, scheduler) = (running.trial.scores.len(), self.study.scheduler);
-        let is_repeated = steps <= running.history.steps;
-        let goes_on = is_repeated || self.rungs.on_step(scheduler, &mut running.history, self.study.loss(score));
-        if steps >= self.study.steps || !goes_on {
-            return self.end(running, if steps >= self.study.steps { Status::Finished } else { Status::Stopped });
-        }
-        running.is_waiting = scheduler.is_barrier(steps);
-        if running.is_waiting || self.tuner.checkpoint_every.is_some_and(|every| steps.is_multiple_of(every)) {
-            let state = running.instance.as_ref().and_then(|instance| self.trainable.save(instance));
-            match state.map(|state| state.get()).transpose() {
-                Ok(state) => self.save(&mut running, state.unwrap_or_default())?,
-                Err(error) => return self.on_error(running, error),
+    /// Requests the state for a checkpoint, or if the trial can become the winner with the steps that it has now.
+    fn request_state(&mut self, active: ActiveTrial<T::Instance>, status: Status, sure_steps: usize) -> Result<()> {
+        let record = &active.open.record;
+        let is_due = status == Status::Running
+            && (self.study.scheduler.is_barrier(record.steps())
+                || self.tuner.checkpoint_every.is_some_and(|every| record.steps().is_multiple_of(every)));
+        let may_end = status != Status::Running || self.tuner.trial_time_limit.or(self.tuner.time_limit).is_some();
+        let is_needed = is_due || (may_end && self.ledger.would_win(&record.trial, &status));
+        match is_needed.then(|| self.save(&active.instance)).flatten() {
+            Some(state) => {
+                self.keep_running(ActiveTrial { awaited: Awaited::State { state, status, sure_steps }, ..active });
+                Ok(())
             }
+            None => self.on_state(active, status, is_due.then(Bytes::new)),
         }
-        if running.is_waiting {
+    }
+
+    /// A program without checkpoints may have a `save` that panics.
+    fn save(&mut self, instance: &T::Instance) -> Option<ObjectRef<Bytes>> {
+        panic::catch_unwind(AssertUnwindSafe(|| self.trainable.save(instance))).unwrap_or_else(|_| {
+            let node = self.runtime.node_id().short();
+            Some(ObjectRef::failed(TaskError::failed("save", &node, "it has panicked in the search's thread".into())))
+        })
+    }
+
+    /// Takes the next step of a trial, or pauses or ends it.
+    fn on_state(&mut self, mut active: ActiveTrial<T::Instance>, status: Status, state: Option<Bytes>) -> Result<()> {
+        if status != Status::Running {
+            return self.end(active.pause(), status, Ok(state.unwrap_or_default()));
+        }
+        let is_waiting = self.study.scheduler.is_barrier(active.open.record.steps());
+        if let Some(state) = state {
+            self.checkpoint(&mut active.open, state, is_waiting)?;
+        }
+        if is_waiting {
             // Its resources are free meanwhile, so a population may be larger than the cluster.
-            running.instance = None;
+            self.queues.waiting.push(active.pause());
+        } else {
+            active.awaited = Awaited::Score(self.trainable.step(&mut active.instance));
+            self.keep_running(active);
         }
-        self.proceed(running);
         Ok(())
     }
 
-    fn save(&self, running: &mut Running<T::Instance>, state: Bytes) -> Result<()> {
-        let checkpoint = Checkpoint { trial: running.trial.clone(), state, is_waiting: running.is_waiting };
-        self.folder.iter().try_for_each(|folder| folder.save(&checkpoint))?;
-        running.checkpoint = Some(checkpoint);
+    fn checkpoint(&self, open: &mut OpenTrial, state: Bytes, is_waiting: bool) -> Result<()> {
+        let Record { trial, metrics } = &open.record;
+        let checkpoint = Checkpoint { trial: trial.clone(), state, is_waiting, metrics: metrics.clone() };
+        self.ledger.save(&checkpoint)?;
+        open.checkpoint = Some(checkpoint);
         Ok(())
     }
 
-    fn on_error(&mut self, mut running: Running<T::Instance>, error: TaskError) -> Result<()> {
-        use TaskErrorKind::{ActorDied, ActorUnavailable, ObjectLost, OwnerDied, WorkerLost};
+    fn on_error(&mut self, active: ActiveTrial<T::Instance>, error: TaskError) -> Result<()> {
         // After the end of the runtime all trials would fail, and count as ended in a resume.
-        actinic::put(())?;
+        self.runtime.put(())?;
         if matches!(error.kind(), TaskErrorKind::NoRuntime { .. }) {
             return Err(error.into());
         }
-        let is_loss = matches!(
-            error.kind(),
-            WorkerLost { .. } | ActorDied { .. } | ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. }
-        );
-        if !is_loss || running.restarts > RESTARTS_MAX {
-            return self.end(running, Status::Failed(error.to_string()));
+        if !is_loss(&error) || active.open.restarts > RESTARTS_MAX {
+            return self.fail(active, error.to_string());
         }
-        running.trial.scores.truncate(running.checkpoint.as_ref().map_or(0, |saved| saved.trial.scores.len()));
-        let (restarts, is_suspect) = (running.restarts + 1, running.restarts == RESTARTS_MAX);
-        self.proceed(Running { instance: None, restarts, is_waiting: false, is_suspect, ..running });
+        let mut open = active.pause();
+        open.record.truncate(open.saved_steps());
+        open.restarts += 1;
+        if open.restarts > RESTARTS_MAX {
+            self.queues.suspects.push_back(open);
+        } else {
+            self.queues.ready.push_front(open);
+        }
         Ok(())
     }
 
-    /// No trial runs. Returns whether one waited for that.
-    fn start_suspect(&mut self) -> bool {
-        let id = self.running.values().find(|running| running.is_suspect).map(|running| running.trial.id);
-        let suspect = id.and_then(|id| self.running.remove(&id));
-        suspect.map(|running| self.proceed(Running { is_suspect: false, ..running })).is_some()
+    fn fail(&mut self, active: ActiveTrial<T::Instance>, reason: String) -> Result<()> {
+        self.end(active.pause(), Status::Failed(reason), Ok(Bytes::new()))
     }
 
-    fn end(&mut self, running: Running<T::Instance>, status: Status) -> Result<()> {
-        let trial = Trial { status, ..running.trial };
-        self.folder.iter_mut().try_for_each(|folder| folder.on_ended(&trial, running.checkpoint.is_some()))?;
-        self.keep(trial);
-        Ok(())
+    fn end(&mut self, open: OpenTrial, status: Status, state: FinalState) -> Result<()> {
+        let mut record = open.record;
+        record.trial.status = status;
+        self.searcher.on_ended(&record.trial.config, record.trial.loss(self.study));
+        self.table.on_ended(self.study, &record.trial);
+        self.ledger.on_ended(record, state, open.checkpoint.is_some())
     }
 
     /// The whole population waits. After a resume some trials may be a round ahead; these wait on.
     fn end_round(&mut self) -> Result<()> {
-        let steps = self.running.values().map(|running| running.trial.scores.len()).min().unwrap_or(0);
-        let in_round = self.running.values().map(|running| &running.trial).filter(|trial| trial.scores.len() == steps);
-        let population: Vec<(usize, f64)> = in_round.map(|trial| (trial.id, trial.loss(self.study))).collect();
-        let pairs = exploits(population.clone(), &mut rng_of(self.study, usize::MAX, steps as u64));
-        let donors: BTreeMap<_, _> =
-            pairs.into_iter().map(|(worse, better)| (worse, self.running[&better].checkpoint.clone())).collect();
-        for (id, _) in population {
-            let Some(mut running) = self.running.remove(&id) else { continue };
-            let donor = donors.get(&id).cloned().flatten();
-            if let Some(donor) = &donor {
-                running.trial.config =
-                    explore(&self.study.space, &donor.trial.config, &mut rng_of(self.study, id, steps as u64));
+        let steps = self.queues.waiting.iter().map(|open| open.record.steps()).min().unwrap_or(0);
+        let in_round = self.queues.waiting.extract_if(.., |open| open.record.steps() == steps);
+        let population: BTreeMap<usize, OpenTrial> = in_round.map(|open| (open.record.trial.id, open)).collect();
+        let losses = population.iter().map(|(id, open)| (*id, open.record.trial.loss(self.study)));
+        let pairs = exploits(losses.collect(), &mut rng_of(self.study, usize::MAX, steps as u64));
+        let donation = |open: &OpenTrial| (open.record.trial.config.clone(), open.saved_state());
+        let mut donations: BTreeMap<_, _> =
+            pairs.into_iter().map(|(worse, better)| (worse, donation(&population[&better]))).collect();
+        for (id, mut open) in population {
+            let mut state = open.saved_state();
+            if let Some((config, donated)) = donations.remove(&id) {
+                open.record.trial.config =
+                    explore(&self.study.space, &config, &mut rng_of(self.study, id, steps as u64));
+                state = donated;
             }
-            running.is_waiting = false;
-            let state = donor.or(running.checkpoint.take()).map(|checkpoint| checkpoint.state);
-            self.save(&mut running, state.unwrap_or_default())?;
-            self.proceed(running);
+            self.checkpoint(&mut open, state, false)?;
+            self.queues.ready.push_back(open);
         }
         Ok(())
+    }
+
+    /// Trials are left only at the time limit of the search.
+    fn finish(mut self) -> Result<Results> {
+        let Queues { ready, suspects, waiting, .. } = self.queues;
+        let interrupted = self.active.into_values().map(|active| active.interrupt(&mut self.trainable, &self.runtime));
+        let unfinished = interrupted.chain(ready).chain(suspects).chain(waiting).map(|open| {
+            let state = open.final_state();
+            (open.record, state)
+        });
+        self.ledger.finish(unfinished.collect())
     }
 }

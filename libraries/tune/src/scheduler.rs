@@ -60,13 +60,13 @@ impl Scheduler {
     }
 }
 
-/// A finite loss with a total order.
+/// A loss with a total order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Key(i64);
+pub(crate) struct Key(i64);
 
 impl Key {
     /// As `f64::total_cmp`, but both zeros are equal.
-    fn of(loss: f64) -> Self {
+    pub(crate) fn of(loss: f64) -> Self {
         let bits = (loss + 0.0).to_bits() as i64;
         Self(bits ^ (((bits >> 63) as u64) >> 1) as i64)
     }
@@ -147,15 +147,19 @@ pub(crate) fn exploits(mut population: Vec<(usize, f64)>, rng: &mut Rng) -> Vec<
     pairs.filter(|(worse, better)| better.1 < worse.1).map(|(worse, better)| (worse.0, better.0)).collect()
 }
 
-/// Perturbs a configuration.
+/// Perturbs a configuration. A part of the space that it did not use is sampled.
 pub(crate) fn explore(space: &Space, config: &Config, rng: &mut Rng) -> Config {
-    let perturb = |(dimension, unit): (&Dimension, f64)| match dimension {
-        _ if rng.usize(..4) == 0 => rng.f64(),
-        Dimension::Choice(_) => unit,
-        _ => {
-            let distance = dimension.count().map_or(0.0, |count| 1.0 / count as f64).max(0.1);
-            (if rng.bool() { unit + distance } else { unit - distance }).clamp(0.0, 1.0)
-        }
-    };
-    space.config(space.dimensions().zip(space.point(config)).map(perturb))
+    let used = space.parts(config);
+    space.complete(Config::default(), |path, part| {
+        let is_new = used.iter().all(|(other, _)| other != path);
+        let perturb = |(dimension, unit): (&Dimension, f64)| match dimension {
+            _ if is_new || rng.usize(..4) == 0 => rng.f64(),
+            Dimension::Choice(_) => unit,
+            _ => {
+                let distance = dimension.count().map_or(0.0, |count| 1.0 / count as f64).max(0.1);
+                (if rng.bool() { unit + distance } else { unit - distance }).clamp(0.0, 1.0)
+            }
+        };
+        part.dimensions().zip(part.point(config)).map(perturb).collect()
+    })
 }

@@ -1,168 +1,51 @@
-//! Search spaces and their configurations.
+//! Search spaces.
 //!
-//! Searches work in the unit cube. Each dimension maps a coordinate from 0 to 1 to a value, and back.
+//! A space is a tree of *parts*: the root, and each space that [`Space::when`] has added. A configuration *uses* the root, and each
+//! part under a used one if its condition holds. Searches work in the unit cube of each part.
 
-use std::{collections::BTreeMap, fmt};
+mod dimension;
+mod grid;
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Result};
+pub(crate) use self::dimension::Dimension;
+use crate::{Config, Error, Result, Value};
 
-/// The value of a hyperparameter.
+/// The numbers of the branches that lead from the root to a part.
+pub(crate) type PartPath = Vec<usize>;
+
+/// What a space holds under the name of a hyperparameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum Value {
-    /// A truth value.
-    Bool(bool),
-    /// An integer.
-    Int(i64),
-    /// A real number.
-    Float(f64),
-    /// A text.
-    Text(String),
+enum Entry {
+    When(Vec<Value>, Space),
+    #[serde(untagged)]
+    Range(Dimension),
 }
 
-macro_rules! value_from {
-    ($($source:ty => $variant:ident),*) => {$(
-        impl From<$source> for Value {
-            fn from(value: $source) -> Self {
-                Self::$variant(value.into())
-            }
-        }
-    )*};
+/// A part with its condition: the hyperparameter `name` has one of the `values`.
+#[derive(Clone, Copy)]
+struct Branch<'a> {
+    name: &'a str,
+    values: &'a [Value],
+    part: &'a Space,
 }
 
-value_from!(bool => Bool, i32 => Int, u32 => Int, i64 => Int, f64 => Float, &str => Text, String => Text);
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Bool(value) => value.fmt(f),
-            Self::Int(value) => value.fmt(f),
-            Self::Float(value) => value.fmt(f),
-            Self::Text(value) => value.fmt(f),
-        }
-    }
-}
-
-/// The hyperparameters of one trial, by name.
-///
-/// # Panics
-/// The accessors panic if the name is missing or has another type. In a task or an actor, that fails the trial.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Config(pub BTreeMap<String, Value>);
-
-impl Config {
-    #[track_caller]
-    fn read<'a, T>(&'a self, name: &str, kind: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> T {
-        let Some(value) = self.0.get(name).and_then(read) else {
-            panic!("there is no {kind} `{name}` in {:?}", self.0)
-        };
-        value
+impl Branch<'_> {
+    fn holds(&self, config: &Config) -> bool {
+        config.0.get(self.name).is_some_and(|value| self.values.contains(value))
     }
 
-    /// A real number, or an integer as one.
-    #[must_use]
-    #[track_caller]
-    pub fn float(&self, name: &str) -> f64 {
-        self.read(name, "number", Value::number)
-    }
-
-    /// An integer.
-    #[must_use]
-    #[track_caller]
-    pub fn int(&self, name: &str) -> i64 {
-        self.read(name, "integer", |value| if let Value::Int(value) = value { Some(*value) } else { None })
-    }
-
-    /// A truth value.
-    #[must_use]
-    #[track_caller]
-    pub fn flag(&self, name: &str) -> bool {
-        self.read(name, "truth value", |value| if let Value::Bool(value) = value { Some(*value) } else { None })
-    }
-
-    /// A text.
-    #[must_use]
-    #[track_caller]
-    pub fn text(&self, name: &str) -> &str {
-        self.read(name, "text", |value| if let Value::Text(value) = value { Some(&**value) } else { None })
-    }
-}
-
-impl Value {
-    fn number(&self) -> Option<f64> {
-        match self {
-            Self::Int(value) => Some(*value as f64),
-            Self::Float(value) => Some(*value),
-            Self::Bool(_) | Self::Text(_) => None,
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Dimension {
-    Uniform(f64, f64),
-    LogUniform(f64, f64),
-    Int(i64, i64),
-    Choice(Vec<Value>),
-}
-
-impl Dimension {
-    /// The number of values, unless it is continuous.
-    pub(crate) fn count(&self) -> Option<usize> {
-        match self {
-            Self::Uniform(..) | Self::LogUniform(..) => None,
-            Self::Int(low, high) => Some((high.abs_diff(*low) as usize).saturating_add(1)),
-            Self::Choice(values) => Some(values.len()),
-        }
-    }
-
-    pub(crate) fn value(&self, unit: f64) -> Value {
-        let index = self.count().map_or(0, |count| ((unit * count as f64) as usize).min(count - 1));
-        match self {
-            Self::Uniform(low, high) => Value::Float((low + unit * (high - low)).clamp(*low, *high)),
-            Self::LogUniform(low, high) => {
-                Value::Float((low.ln() + unit * (high.ln() - low.ln())).exp().clamp(*low, *high))
-            }
-            Self::Int(low, _) => Value::Int(low.saturating_add_unsigned(index as u64)),
-            Self::Choice(values) => values[index].clone(),
-        }
-    }
-
-    /// A discrete value is in the middle of its interval.
-    fn unit(&self, value: &Value) -> f64 {
-        let (number, count) = (value.number().unwrap_or(0.0), self.count().unwrap_or(1) as f64);
-        match self {
-            Self::Uniform(low, high) => (number - low) / (high - low),
-            Self::LogUniform(low, high) => (number.ln() - low.ln()) / (high.ln() - low.ln()),
-            Self::Int(low, _) => (number - *low as f64 + 0.5) / count,
-            Self::Choice(values) => (values.iter().position(|other| other == value).unwrap_or(0) as f64 + 0.5) / count,
-        }
-    }
-
-    fn fault(&self) -> Option<&'static str> {
-        let is_finite = |value: &Value| value.number().is_none_or(f64::is_finite);
-        match self {
-            Self::Uniform(low, high) | Self::LogUniform(low, high) if low == high => {
-                Some("has equal bounds; use `choice` for a fixed value")
-            }
-            Self::Uniform(low, high) | Self::LogUniform(low, high) if !(low < high && (high - low).is_finite()) => {
-                Some("needs finite bounds with a finite distance, the lower one first")
-            }
-            Self::LogUniform(low, _) if *low <= 0.0 => Some("needs positive bounds"),
-            Self::Int(low, high) if low > high => Some("needs the lower bound first"),
-            Self::Choice(values) if values.is_empty() => Some("needs at least one value"),
-            Self::Choice(values) if !values.iter().all(is_finite) => Some("needs finite values"),
-            _ => None,
-        }
+    fn excludes(&self, other: &Self) -> bool {
+        self.name == other.name && !self.values.iter().any(|value| other.values.contains(value))
     }
 }
 
 /// The hyperparameters of a search, with their ranges. All bounds are included.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[must_use]
-pub struct Space(Vec<(String, Dimension)>);
+pub struct Space(Vec<(String, Entry)>);
 
 impl Space {
     /// A space without hyperparameters.
@@ -171,7 +54,7 @@ impl Space {
     }
 
     fn with(mut self, name: &str, dimension: Dimension) -> Self {
-        self.0.push((name.to_owned(), dimension));
+        self.0.push((name.to_owned(), Entry::Range(dimension)));
         self
     }
 
@@ -190,43 +73,149 @@ impl Space {
         self.with(name, Dimension::Int(low, high))
     }
 
-    /// Adds one of these values, which have no order.
+    /// Adds one of these values, which have no order. They can be lists: `choice("hidden", [vec![64], vec![64, 32]])`.
     pub fn choice(self, name: &str, values: impl IntoIterator<Item = impl Into<Value>>) -> Self {
         self.with(name, Dimension::Choice(values.into_iter().map(Into::into).collect()))
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(name, _)| &**name)
+    /// Adds the hyperparameters of `space` to the trials in which `name` has one of these values. `name` is a `choice` or an `int` of
+    /// this space, and `space` can have conditions on its own ones. Two spaces can share a name if their conditions exclude each other.
+    ///
+    /// ```
+    /// # use actinic_tune::Space;
+    /// let space = Space::new()
+    ///     .choice("model", ["forest", "network"])
+    ///     .when("model", ["forest"], Space::new().int("trees", 10, 500))
+    ///     .when("model", ["network"], Space::new().log_uniform("rate", 1e-5, 0.1));
+    /// ```
+    pub fn when(mut self, name: &str, values: impl IntoIterator<Item = impl Into<Value>>, space: Self) -> Self {
+        self.0.push((name.to_owned(), Entry::When(values.into_iter().map(Into::into).collect(), space)));
+        self
     }
 
-    pub(crate) fn dimensions(&self) -> impl ExactSizeIterator<Item = &Dimension> {
-        self.0.iter().map(|(_, dimension)| dimension)
-    }
-
-    pub(crate) fn config(&self, point: impl IntoIterator<Item = f64>) -> Config {
-        Config(
-            self.0.iter().zip(point).map(|((name, dimension), unit)| (name.clone(), dimension.value(unit))).collect(),
-        )
-    }
-
-    pub(crate) fn point(&self, config: &Config) -> Vec<f64> {
-        self.0.iter().map(|(name, dimension)| config.0.get(name).map_or(0.5, |value| dimension.unit(value))).collect()
-    }
-
-    /// The number of configurations in the grid.
-    pub(crate) fn grid_len(&self) -> Result<usize> {
-        self.0.iter().try_fold(1_usize, |len, (name, dimension)| {
-            let continuous = || Error::Invalid(format!("`{name}` is continuous; a grid needs `choice` or `int`"));
-            Ok(len.saturating_mul(dimension.count().ok_or_else(continuous)?))
+    /// The hyperparameters of this part, without those of its branches.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &Dimension)> {
+        self.0.iter().filter_map(|(name, entry)| match entry {
+            Entry::Range(dimension) => Some((&**name, dimension)),
+            Entry::When(..) => None,
         })
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
-        for (at, (name, dimension)) in self.0.iter().enumerate() {
-            let is_repeated = self.names().take(at).any(|other| other == name);
-            if let Some(fault) = dimension.fault().or(is_repeated.then_some("is in the space twice")) {
-                return Err(Error::Invalid(format!("`{name}` {fault}")));
+    pub(crate) fn dimensions(&self) -> impl Iterator<Item = &Dimension> {
+        self.parameters().map(|(_, dimension)| dimension)
+    }
+
+    fn dimension(&self, name: &str) -> Option<&Dimension> {
+        self.parameters().find(|(other, _)| *other == name).map(|(_, dimension)| dimension)
+    }
+
+    fn branches(&self) -> impl Iterator<Item = Branch<'_>> {
+        self.0.iter().filter_map(|(name, entry)| match entry {
+            Entry::When(values, part) => Some(Branch { name, values, part }),
+            Entry::Range(_) => None,
+        })
+    }
+
+    pub(crate) fn has_condition_on(&self, name: &str) -> bool {
+        self.branches().any(|branch| branch.name == name)
+    }
+
+    /// The hyperparameters of all parts.
+    fn all_parameters(&self) -> Vec<(&str, &Dimension)> {
+        self.parameters().chain(self.branches().flat_map(|branch| branch.part.all_parameters())).collect()
+    }
+
+    /// Each name of any part, once.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let mut known = BTreeSet::new();
+        self.all_parameters().into_iter().map(|(name, _)| name).filter(|name| known.insert(*name)).collect()
+    }
+
+    /// The parts directly under this one that a configuration uses. `path` leads to this one.
+    fn parts_under<'a>(&'a self, path: &[usize], config: &Config) -> Vec<(PartPath, &'a Self)> {
+        let used = self.branches().enumerate().filter(|(_, branch)| branch.holds(config));
+        used.map(|(at, branch)| ([path, &[at]].concat(), branch.part)).collect()
+    }
+
+    /// The parts that a configuration uses.
+    pub(crate) fn parts(&self, config: &Config) -> Vec<(PartPath, &Self)> {
+        let mut parts = vec![(PartPath::new(), self)];
+        let mut next = 0;
+        while let Some((path, part)) = parts.get(next) {
+            let under = part.parts_under(path, config);
+            parts.extend(under);
+            next += 1;
+        }
+        parts
+    }
+
+    /// Adds the values that a configuration lacks. `choose` gives a point for each part that it then uses.
+    pub(crate) fn complete(&self, mut config: Config, mut choose: impl FnMut(&[usize], &Self) -> Vec<f64>) -> Config {
+        let mut open = vec![(PartPath::new(), self)];
+        while let Some((path, part)) = open.pop() {
+            for ((name, dimension), unit) in part.parameters().zip(choose(&path, part)) {
+                config.0.entry(name.to_owned()).or_insert_with(|| dimension.value(unit));
             }
+            open.extend(part.parts_under(&path, &config));
+        }
+        config
+    }
+
+    /// The coordinates of a configuration in this part.
+    pub(crate) fn point(&self, config: &Config) -> Vec<f64> {
+        self.parameters()
+            .map(|(name, dimension)| config.0.get(name).map_or(0.5, |value| dimension.unit(value)))
+            .collect()
+    }
+
+    /// What distinguishes a configuration from all others. `None` if it has a continuous value.
+    pub(crate) fn key(&self, config: &Config) -> Option<Vec<usize>> {
+        let own = self.parameters().map(|(name, dimension)| dimension.index(config.0.get(name)?));
+        let mut key: Vec<usize> = own.collect::<Option<_>>()?;
+        for branch in self.branches().filter(|branch| branch.holds(config)) {
+            key.extend(branch.part.key(config)?);
+        }
+        Some(key)
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        let invalid = |name: &str, fault: &str| Err(Error::Invalid(format!("`{name}` {fault}")));
+        let mut own = BTreeSet::new();
+        for (name, dimension) in self.parameters() {
+            if let Some(fault) = dimension.fault().or((!own.insert(name)).then_some("is in the space twice")) {
+                return invalid(name, fault);
+            }
+        }
+        for (at, branch) in self.branches().enumerate() {
+            let Some(dimension) = self.dimension(branch.name).filter(|dimension| dimension.count().is_some()) else {
+                return invalid(branch.name, "has a `when`, so it must be a `choice` or an `int` of the same space");
+            };
+            if branch.values.is_empty() {
+                return invalid(branch.name, "has a `when` without values");
+            }
+            if let Some(value) = branch.values.iter().find(|value| !dimension.contains(value)) {
+                return invalid(branch.name, &format!("has a `when` for {value:?}, which is none of its values"));
+            }
+            branch.part.check()?;
+            let beside = self.branches().take(at).filter(|other| !other.excludes(&branch));
+            let taken: BTreeSet<&str> = beside.flat_map(|other| other.part.names()).collect();
+            if let Some(name) = branch.part.names().iter().find(|name| own.contains(*name) || taken.contains(*name)) {
+                return invalid(name, "is in the space twice");
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the values of a first point. It may lack some.
+    pub(crate) fn check_first(&self, config: &Config) -> Result<()> {
+        let parts = self.parts(config);
+        for (name, value) in &config.0 {
+            let fault = match parts.iter().find_map(|(_, part)| part.dimension(name)) {
+                Some(dimension) if dimension.contains(value) => continue,
+                Some(dimension) => format!("is not in {dimension:?}"),
+                None => "is not in the space, or the point does not meet its condition".to_owned(),
+            };
+            return Err(Error::Invalid(format!("`{name}` = {value:?} of a first point {fault}")));
         }
         Ok(())
     }

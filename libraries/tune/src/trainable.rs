@@ -1,12 +1,17 @@
 //! How trials become tasks or actors.
 
-use actinic::prelude::*;
+mod reporter;
 
-use crate::Config;
+use std::cell::Cell;
+
+use actinic::{ids::ObjectId, prelude::*};
+
+pub use self::reporter::{reporting, Reporter};
+use crate::{Config, Metrics};
 
 /// Starts the remote work of trials. The methods run in the search's thread, and should return at once.
 ///
-/// [`function`], [`stepwise`] and [`actors`] implement it with closures.
+/// [`function`], [`reporting`], [`stepwise`] and [`actors`] implement it with closures.
 pub trait Trainable {
     /// A running trial. It is dropped when the trial ends or is replaced.
     type Instance;
@@ -17,6 +22,29 @@ pub trait Trainable {
     fn step(&mut self, instance: &mut Self::Instance) -> ObjectRef<f64>;
     /// The state after the last step. `None` if trials have no state.
     fn save(&mut self, instance: &Self::Instance) -> Option<ObjectRef<Bytes>>;
+
+    /// As [`Self::start`], with the number of steps before the checkpoint. The search calls this one.
+    fn start_after(&mut self, _steps: usize, config: Config, checkpoint: Bytes) -> Self::Instance {
+        self.start(config, checkpoint)
+    }
+
+    /// The metrics of the last step. They must be ready when its score is.
+    fn metrics(&mut self, _instance: &Self::Instance) -> Option<ObjectRef<Metrics>> {
+        None
+    }
+
+    /// For trials that end by themselves: a reference that becomes ready then, instead of the score of a further step.
+    fn end(&mut self, _instance: &Self::Instance) -> Option<ObjectRef<()>> {
+        None
+    }
+
+    /// Ends a trial by force, at a time limit. The search then cancels the step or the `save` that has not ended.
+    fn kill(&mut self, _instance: Self::Instance) {}
+
+    /// The default of [`Tuner::steps`](crate::Tuner::steps).
+    fn default_steps(&self) -> usize {
+        1
+    }
 }
 
 /// Each step is a task that depends only on the configuration: `function(|config| objective.remote(config))`.
@@ -89,8 +117,8 @@ pub fn stepwise(submit: impl FnMut(Config, ObjectRef<Bytes>) -> (ObjectRef<f64>,
 
 /// Each trial is an actor: `actors(|config, checkpoint| Model::remote(config, checkpoint), ModelHandle::step, ModelHandle::save)`.
 ///
-/// The actor ends with its trial. `save` is called only for checkpoints and population-based training. Give the actor no restarts:
-/// the search creates a lost one again, from its last checkpoint.
+/// The actor ends with its trial. `save` is called only for checkpoints, and for a trial that may be the best one. Give the actor no
+/// restarts: the search creates a lost one again, from its last checkpoint.
 pub fn actors<H>(
     create: impl FnMut(Config, Bytes) -> H,
     step: impl FnMut(&H) -> ObjectRef<f64>,
@@ -104,20 +132,38 @@ pub fn actors<H>(
         S: FnMut(&H) -> ObjectRef<f64>,
         V: FnMut(&H) -> ObjectRef<Bytes>,
     {
-        type Instance = H;
+        /// The handle, and the result of its last call.
+        type Instance = (H, Cell<Option<ObjectId>>);
 
-        fn start(&mut self, config: Config, checkpoint: Bytes) -> H {
-            self.0(config, checkpoint)
+        fn start(&mut self, config: Config, checkpoint: Bytes) -> Self::Instance {
+            (self.0(config, checkpoint), Cell::new(None))
         }
 
-        fn step(&mut self, actor: &mut H) -> ObjectRef<f64> {
-            self.1(actor)
+        fn step(&mut self, (actor, last): &mut Self::Instance) -> ObjectRef<f64> {
+            let score = self.1(actor);
+            last.set(Some(score.id()));
+            score
         }
 
-        fn save(&mut self, actor: &H) -> Option<ObjectRef<Bytes>> {
-            Some(self.2(actor))
+        fn save(&mut self, (actor, last): &Self::Instance) -> Option<ObjectRef<Bytes>> {
+            let state = self.2(actor);
+            last.set(Some(state.id()));
+            Some(state)
+        }
+
+        fn kill(&mut self, (_actor, last): Self::Instance) {
+            last.get().and_then(kill_actor_of);
         }
     }
 
     Actors(create, step, save)
+}
+
+/// Kills the actor that owes this result. The handle of a trial can have any type, so only its call identifies the actor. `None` if
+/// the call or the actor has ended.
+fn kill_actor_of(result: ObjectId) -> Option<()> {
+    let runtime = Runtime::current().ok()?;
+    let call = result.task.to_string();
+    let actor = runtime.graph().tasks.into_iter().find(|task| task.id == call)?.actor?;
+    runtime.state().kill_actor(&actor).ok()
 }

@@ -1,12 +1,21 @@
 //! Searches and schedulers, embedded and on a cluster, and after `kill -9`.
 #![allow(clippy::unwrap_used)]
 
-use std::{collections::BTreeSet, path::Path, process::Command};
+use std::{collections::BTreeSet, path::Path, process::Command, time::Instant};
 
 use actinic::{cluster::Cluster, prelude::*};
 use actinic_tune::{
     actors, function, stepwise, Config, Error, Results, Scheduler, Search, Space, Status, Trial, Tuner,
 };
+
+#[path = "tune/limits.rs"]
+mod limits;
+#[path = "tune/loops.rs"]
+mod loops;
+#[path = "tune/spaces.rs"]
+mod spaces;
+#[path = "tune/states.rs"]
+mod states;
 
 #[remote]
 fn bowl(config: Config) -> f64 {
@@ -65,6 +74,28 @@ fn climbing(scheduler: Scheduler, trials: usize) -> Tuner {
 
 fn as_tasks(tuner: &Tuner) -> Results {
     tuner.run(stepwise(|config, state| climb_step.remote(config, state))).unwrap()
+}
+
+/// The state of a climber is its height, and so is its score.
+#[track_caller]
+fn assert_has_winners_state(results: &Results) {
+    assert_eq!(height_in(&results.best_state().unwrap()), best(results), "{results}");
+}
+
+#[track_caller]
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(100);
+    while !holds() {
+        assert!(Instant::now() < deadline, "still not true: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[track_caller]
+fn wait_until_idle(rt: &Runtime) {
+    let lives = |actor: &actinic::state::ActorRow| actor.state != actinic::state::ActorState::Dead;
+    wait_until("all actors have ended", || !rt.state().snapshot().unwrap().actors.iter().any(lives));
+    wait_until("all CPUs are free", || rt.available_resources().of("CPU") == rt.cluster_resources().of("CPU"));
 }
 
 #[test]
@@ -197,7 +228,9 @@ fn a_search_resumes_after_its_process_is_killed() {
         assert_eq!(resumed.trials, as_tasks(&climbing(scheduler, 8)).trials, "{name}");
         assert!(steps <= 8 * 27 - 90, "{name}: {steps}");
         assert_eq!(std::fs::read_to_string(folder.join("results.csv")).unwrap(), resumed.csv());
-        assert_eq!(search_in(&folder, scheduler, 0).1, 0);
+        assert_has_winners_state(&resumed);
+        let (again, steps) = search_in(&folder, scheduler, 0);
+        assert_eq!((again.best_state().unwrap(), steps), (resumed.best_state().unwrap(), 0));
         let other = climbing(scheduler, 8).seed(1).folder(&folder).run(function(|config| bowl.remote(config)));
         assert!(other.unwrap_err().to_string().contains("other settings"));
     }

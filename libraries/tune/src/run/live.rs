@@ -31,7 +31,7 @@ impl LiveTable {
 
     pub(super) fn on_ended(&mut self, study: &Study, trial: &Trial) {
         self.bar.inc(1);
-        let place = self.best.partition_point(|other| other.rank(trial, study).is_le());
+        let place = self.best.partition_point(|other| other.rank(study) <= trial.rank(study));
         if place < BEST_SHOWN {
             self.best.insert(place, trial.clone());
             self.best.truncate(BEST_SHOWN);
@@ -42,7 +42,8 @@ impl LiveTable {
     pub(super) fn draw<'a>(&'a mut self, study: &Study, running: impl Iterator<Item = &'a Trial>) {
         if !self.bar.is_hidden() && self.spent <= Duration::from_millis(20) + self.bar.elapsed() / TIME_SHARE {
             let began = Instant::now();
-            self.bar.set_message(table(study, self.best.iter().chain(running.take(RUNNING_SHOWN))).to_string());
+            let shown = self.best.iter().chain(running.take(RUNNING_SHOWN));
+            self.bar.set_message(table(study, shown.map(|trial| (trial, &[][..])).collect()).to_string());
             self.spent += began.elapsed();
         }
     }

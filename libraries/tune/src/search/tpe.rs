@@ -15,7 +15,6 @@ use crate::space::{Dimension, Space};
 const STARTUP_TRIALS: usize = 10;
 const BEST_MAX: usize = 25;
 const OTHERS_MAX: usize = 100;
-const CANDIDATES: usize = 24;
 /// The smallest deviation of a kernel is this, divided by the number of observations.
 const DEVIATION_SCALE: f64 = 3.0;
 
@@ -43,7 +42,7 @@ impl Tpe {
         self.observed >= STARTUP_TRIALS && self.best[0].0.is_finite()
     }
 
-    pub(super) fn propose(&self, space: &Space, rng: &mut Rng) -> Vec<f64> {
+    pub(super) fn propose(&self, space: &Space, candidates: usize, rng: &mut Rng) -> Vec<f64> {
         let scored = self.best.partition_point(|(loss, _)| loss.is_finite());
         let (good, rest) = self.best.split_at(self.observed.div_ceil(10).min(scored));
         let others: Vec<&[f64]> =
@@ -56,7 +55,7 @@ impl Tpe {
             |rank| 2.0 * (points.len() - rank) as f64 / points.len() as f64,
             self.observed,
         );
-        let rated = (0..CANDIDATES).map(|_| {
+        let rated = (0..candidates).map(|_| {
             let point = good.sample(rng);
             (good.log_density(&point) - bad.log_density(&point), point)
         });

@@ -1,0 +1,100 @@
+//! Trials as rows and columns: a table for the terminal, and CSV.
+//!
+//! Names, values and errors are texts of the user or of a library. None of them can control a terminal, or become a formula in a
+//! spreadsheet.
+
+use std::collections::BTreeSet;
+
+use comfy_table::{presets::UTF8_BORDERS_ONLY, Table};
+
+use super::last_value;
+use crate::{Metrics, Study, Trial, Value};
+
+const OWN_COLUMNS: [&str; 4] = ["trial", "status", "steps", "score"];
+const ERROR_COLUMN: &str = "error";
+
+/// A trial with the metrics of its steps.
+type Row<'a> = (&'a Trial, &'a [Metrics]);
+
+struct Columns<'a> {
+    parameters: Vec<&'a str>,
+    metrics: BTreeSet<&'a str>,
+}
+
+impl<'a> Columns<'a> {
+    fn new(study: &'a Study, rows: &[Row<'a>]) -> Self {
+        let steps = rows.iter().flat_map(|(_, steps)| *steps);
+        Self { parameters: study.space.names(), metrics: steps.flat_map(Metrics::keys).map(String::as_str).collect() }
+    }
+
+    fn header(&self) -> Vec<String> {
+        let mut header: Vec<String> = OWN_COLUMNS.map(str::to_owned).into();
+        let parameters = self.parameters.iter().map(|name| ("config.", name));
+        for (prefix, name) in parameters.chain(self.metrics.iter().map(|name| ("metric.", name))) {
+            let mut name = (*name).to_owned();
+            while name == ERROR_COLUMN || header.contains(&name) {
+                name.insert_str(0, prefix);
+            }
+            header.push(name);
+        }
+        header
+    }
+
+    fn cells(&self, (trial, steps): Row<'_>, number: fn(f64) -> String, text: fn(&str) -> String) -> Vec<String> {
+        let score = trial.score().map(number).unwrap_or_default();
+        let parameters = self.parameters.iter().map(|name| match trial.config.0.get(*name) {
+            Some(Value::Float(value)) => number(*value),
+            Some(Value::Text(value)) => text(value),
+            other => other.map(Value::to_string).unwrap_or_default(),
+        });
+        let metrics = self.metrics.iter().map(|name| last_value(steps, name).map(number).unwrap_or_default());
+        let own = [trial.id.to_string(), trial.status.name().to_owned(), trial.scores.len().to_string(), score];
+        own.into_iter().chain(parameters).chain(metrics).collect()
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Puts `'` before a sign that would begin a formula. A spreadsheet with another separator than the comma also begins a cell after a
+/// semicolon, a tab or a line break. It may skip spaces and quotes.
+fn inert(text: &str) -> String {
+    let mut inert = String::with_capacity(text.len());
+    let mut begins_cell = true;
+    for letter in text.chars() {
+        if begins_cell && "=+-@＝＋－＠".contains(letter) {
+            inert.push('\'');
+        }
+        let is_skipped = letter.is_whitespace() || letter.is_control() || letter == '"';
+        begins_cell = matches!(letter, ';' | '\t' | '\r' | '\n') || (begins_cell && is_skipped);
+        inert.push(letter);
+    }
+    inert
+}
+
+pub(crate) fn table(study: &Study, rows: Vec<Row<'_>>) -> Table {
+    let short =
+        |x: f64| if x == 0.0 || (0.01..1e6).contains(&x.abs()) { format!("{x:.4}") } else { format!("{x:.3e}") };
+    let columns = Columns::new(study, &rows);
+    let mut table = Table::new();
+    table
+        .load_preset(UTF8_BORDERS_ONLY)
+        .set_header(columns.header().iter().map(|name| printable(name)))
+        .add_rows(rows.into_iter().map(|row| columns.cells(row, short, printable)));
+    table
+}
+
+pub(super) fn csv(study: &Study, rows: Vec<Row<'_>>) -> String {
+    let columns = Columns::new(study, &rows);
+    let write = || {
+        let mut writer = csv::Writer::from_writer(Vec::new());
+        writer.write_record(columns.header().iter().map(|name| inert(name)).chain([ERROR_COLUMN.to_owned()])).ok()?;
+        for row in rows {
+            let cells = columns.cells(row, |number| number.to_string(), inert);
+            writer.write_record(cells.into_iter().chain([inert(row.0.status.error())])).ok()?;
+        }
+        String::from_utf8(writer.into_inner().ok()?).ok()
+    };
+    write().expect("invariant: rows of texts with one length can be written to memory")
+}

@@ -1,0 +1,120 @@
+//! A trial that has not ended, and the wait for the next event of those that run.
+
+use std::{collections::BTreeMap, time::Instant};
+
+use actinic::prelude::*;
+
+use crate::{
+    folder::Checkpoint,
+    results::{FinalState, Record},
+    scheduler::History,
+    Status, Trainable,
+};
+
+/// A trial that has not ended. It holds no resources.
+pub(super) struct OpenTrial {
+    pub(super) record: Record,
+    pub(super) checkpoint: Option<Checkpoint>,
+    /// What the scheduler has seen. After a restart it is ahead of the trial.
+    pub(super) history: History,
+    pub(super) restarts: u32,
+    /// The time of its earlier instances.
+    pub(super) spent: Duration,
+}
+
+impl OpenTrial {
+    pub(super) fn saved_steps(&self) -> usize {
+        self.checkpoint.as_ref().map_or(0, |saved| saved.trial.scores.len())
+    }
+
+    /// The state of its checkpoint, or an empty one.
+    pub(super) fn saved_state(&self) -> Bytes {
+        self.checkpoint.as_ref().map(|saved| saved.state.clone()).unwrap_or_default()
+    }
+
+    /// Its state, if it was saved after its last step.
+    pub(super) fn final_state(&self) -> FinalState {
+        Ok(if self.saved_steps() == self.record.steps() { self.saved_state() } else { Bytes::new() })
+    }
+}
+
+/// What a running trial waits for.
+pub(super) enum Awaited {
+    Score(ObjectRef<f64>),
+    /// The trial then has this status. Until then, only its first `sure_steps` count.
+    State {
+        state: ObjectRef<Bytes>,
+        status: Status,
+        sure_steps: usize,
+    },
+}
+
+/// A trial with an instance.
+pub(super) struct ActiveTrial<I> {
+    pub(super) open: OpenTrial,
+    pub(super) instance: I,
+    pub(super) began: Instant,
+    pub(super) awaited: Awaited,
+    /// See [`Trainable::end`].
+    pub(super) end: Option<ObjectRef<()>>,
+}
+
+impl<I> ActiveTrial<I> {
+    pub(super) fn deadline(&self, limit: Option<Duration>) -> Option<Instant> {
+        self.began.checked_add(limit?.saturating_sub(self.open.spent))
+    }
+
+    /// Drops the instance.
+    pub(super) fn pause(self) -> OpenTrial {
+        OpenTrial { spent: self.open.spent + self.began.elapsed(), ..self.open }
+    }
+
+    /// Ends the instance within its step. A step that waits for its state is dropped, so that score and state belong together.
+    pub(super) fn interrupt(mut self, trainable: &mut impl Trainable<Instance = I>, runtime: &Runtime) -> OpenTrial {
+        trainable.kill(self.instance);
+        match &self.awaited {
+            Awaited::Score(score) => _ = runtime.force_cancel(score),
+            Awaited::State { state, sure_steps, .. } => {
+                runtime.force_cancel(state);
+                self.open.record.truncate(*sure_steps);
+            }
+        }
+        self.open
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Event {
+    /// The score or the state is ready.
+    Awaited,
+    /// The trial has ended by itself, instead of a further score.
+    End,
+}
+
+/// Waits until a trial has an event, or until the deadline. Returns one event for each trial that has any, so the cost of a wait is
+/// shared by all results that have come meanwhile.
+pub(super) fn next_events<I>(
+    runtime: &Runtime,
+    active: &BTreeMap<usize, ActiveTrial<I>>,
+    deadline: Option<Instant>,
+) -> Result<BTreeMap<usize, Event>, TaskError> {
+    let mut ends = (Vec::new(), Vec::new());
+    let mut scores = (Vec::new(), Vec::new());
+    let mut states = (Vec::new(), Vec::new());
+    for (id, trial) in active {
+        match &trial.awaited {
+            Awaited::Score(score) => {
+                ends.extend(trial.end.clone().map(|end| ((*id, Event::End), end)));
+                scores.extend([((*id, Event::Awaited), score.clone())]);
+            }
+            Awaited::State { state, .. } => states.extend([((*id, Event::Awaited), state.clone())]),
+        }
+    }
+    let timeout = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+    let ready = runtime.wait_any((ends.1, scores.1, states.1), 1, timeout)?;
+    // A score replaces the end of the same trial, which comes again later.
+    let events = ends.0.into_iter().chain(scores.0).chain(states.0).zip(ready);
+    let mut by_trial = BTreeMap::new();
+    by_trial.extend(events.filter_map(|(event, is_ready)| is_ready.then_some(event)));
+    Ok(by_trial)
+}

@@ -1,0 +1,108 @@
+//! The ended trials of a search and the state of the best one, in memory and in the folder.
+//!
+//! Invariants:
+//!
+//! - The winner only improves. So a trial that does not beat it now needs no final state.
+//! - The folder has the state of the best trial in its journal, at any moment at which the process can be killed.
+
+use std::{collections::BTreeMap, path::Path};
+
+use actinic::Bytes;
+
+use crate::{
+    folder::{Checkpoint, Folder},
+    results::{FinalState, Rank, Record},
+    Result, Results, Status, Study, Trial,
+};
+
+struct Winner {
+    rank: Rank,
+    state: FinalState,
+}
+
+pub(super) struct Ledger<'a> {
+    study: &'a Study,
+    folder: Option<Folder>,
+    ended: BTreeMap<usize, Record>,
+    winner: Option<Winner>,
+}
+
+impl<'a> Ledger<'a> {
+    /// Also returns the checkpoints of those of the first `trials` that have not ended.
+    pub(super) fn open(study: &'a Study, path: Option<&Path>, trials: usize) -> Result<(Self, Vec<Checkpoint>)> {
+        let Some(path) = path else {
+            return Ok((Self { study, folder: None, ended: BTreeMap::new(), winner: None }, Vec::new()));
+        };
+        let (folder, ended) = Folder::open(path, study)?;
+        let checkpoints = folder.checkpoints(|trial| trial < trials && !ended.contains_key(&trial))?;
+        let scored = ended.values().map(|record| &record.trial).filter(|trial| trial.loss(study).is_finite());
+        let best = scored.map(|trial| trial.rank(study)).min();
+        folder.tidy(&ended, best.map(|rank| rank.trial))?;
+        let load = |rank: Rank| -> Result<Winner> {
+            let missing = || format!("trial {} has ended in an earlier run, which has kept no state", rank.trial);
+            Ok(Winner { rank, state: folder.state(rank.trial)?.ok_or_else(missing) })
+        };
+        let winner = best.map(load).transpose()?;
+        Ok((Self { study, folder: Some(folder), ended, winner }, checkpoints))
+    }
+
+    pub(super) fn ended(&self) -> impl Iterator<Item = &Trial> {
+        self.ended.values().map(|record| &record.trial)
+    }
+
+    /// Whether a trial would be the best one if it ended now with this status.
+    pub(super) fn would_win(&self, trial: &Trial, status: &Status) -> bool {
+        let rank = trial.rank_as(status, self.study);
+        trial.loss(self.study).is_finite() && self.winner.as_ref().is_none_or(|winner| rank < winner.rank)
+    }
+
+    pub(super) fn save(&self, checkpoint: &Checkpoint) -> Result<()> {
+        self.folder.iter().try_for_each(|folder| folder.save(checkpoint))
+    }
+
+    /// Makes a trial the winner if it is better. Returns the former one.
+    fn compete(&mut self, trial: &Trial, state: FinalState) -> Result<Option<Winner>> {
+        if !self.would_win(trial, &trial.status) {
+            return Ok(None);
+        }
+        let state = match state {
+            Ok(state) if state.is_empty() => Err(format!("trial {} has saved none after its last step", trial.id)),
+            // A view of the object store would depend on the runtime.
+            state => state.map(|state| Bytes::copy_from_slice(&state)),
+        };
+        if let (Some(folder), Ok(state)) = (&self.folder, &state) {
+            folder.save_state(trial.id, state)?;
+        }
+        Ok(self.winner.replace(Winner { rank: trial.rank(self.study), state }))
+    }
+
+    pub(super) fn on_ended(&mut self, record: Record, state: FinalState, has_checkpoint: bool) -> Result<()> {
+        let former = self.compete(&record.trial, state)?;
+        if let Some(folder) = &mut self.folder {
+            folder.append(&record)?;
+            former.iter().for_each(|former| folder.remove_state(former.rank.trial));
+            if has_checkpoint {
+                folder.remove_checkpoint(record.trial.id);
+            }
+        }
+        self.ended.insert(record.trial.id, record);
+        Ok(())
+    }
+
+    /// `unfinished` has the trials that the time limit of the search has interrupted. They stay out of the journal. If one of them is
+    /// the best, the folder also keeps the state of the best ended trial, since a resume may need it.
+    pub(super) fn finish(mut self, mut unfinished: Vec<(Record, FinalState)>) -> Result<Results> {
+        unfinished.sort_by_key(|(record, _)| record.trial.rank(self.study));
+        for (record, state) in unfinished.into_iter().filter(|(record, _)| record.steps() > 0) {
+            self.compete(&record.trial, state)?;
+            self.ended.insert(record.trial.id, record);
+        }
+        let saved = self.winner.as_ref().filter(|winner| winner.state.is_ok());
+        let file = self.folder.as_ref().zip(saved).map(|(folder, winner)| folder.state_file(winner.rank.trial));
+        let state =
+            self.winner.map_or_else(|| Err("each trial has failed or lacks a score".to_owned()), |winner| winner.state);
+        let results = Results::new(self.study.clone(), self.ended, state, file);
+        self.folder.iter().try_for_each(|folder| folder.finish(&results))?;
+        Ok(results)
+    }
+}

@@ -1,0 +1,81 @@
+//! Numbers the *cells* of a space: the combinations of its discrete values. A continuous hyperparameter counts as one value.
+//!
+//! A value has one cell for each combination within the branches that it selects. Counts saturate, so a huge space has only its first
+//! `usize::MAX` cells.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+
+use super::{Dimension, Space};
+use crate::{Config, Error, Result};
+
+impl Space {
+    /// The cells of each value that selects branches, by the index of that value.
+    fn cells_by_value(&self, name: &str, dimension: &Dimension) -> BTreeMap<usize, usize> {
+        let mut by_value = BTreeMap::<usize, usize>::new();
+        for branch in self.branches().filter(|branch| branch.name == name) {
+            let within = branch.part.cells();
+            let indices: BTreeSet<usize> = branch.values.iter().filter_map(|value| dimension.index(value)).collect();
+            for index in indices {
+                let cells = by_value.entry(index).or_insert(1);
+                *cells = cells.saturating_mul(within);
+            }
+        }
+        by_value
+    }
+
+    pub(crate) fn cells(&self) -> usize {
+        let of_each =
+            self.parameters().map(|(name, dimension)| total(dimension, &self.cells_by_value(name, dimension)));
+        of_each.fold(1, usize::saturating_mul)
+    }
+
+    /// The configuration of a cell, with random continuous values. The first hyperparameter changes fastest.
+    pub(crate) fn cell(&self, cell: usize, rng: &mut Rng) -> Config {
+        let mut config = Config::default();
+        self.fill(cell, &mut config, rng);
+        config
+    }
+
+    fn fill(&self, mut cell: usize, config: &mut Config, rng: &mut Rng) {
+        for (name, dimension) in self.parameters() {
+            let by_value = self.cells_by_value(name, dimension);
+            let cells = total(dimension, &by_value);
+            let (index, mut within) = locate(cell % cells, &by_value);
+            cell /= cells;
+            config.0.insert(name.to_owned(), dimension.value_at(index, rng.f64()));
+            for branch in self.branches().filter(|branch| branch.name == name) {
+                if branch.holds(config) {
+                    branch.part.fill(within, config, rng);
+                    within /= branch.part.cells();
+                }
+            }
+        }
+    }
+
+    /// The number of configurations in the grid.
+    pub(crate) fn grid_len(&self) -> Result<usize> {
+        match self.all_parameters().into_iter().find(|(_, dimension)| dimension.count().is_none()) {
+            Some((name, _)) => Err(Error::Invalid(format!("`{name}` is continuous; a grid needs `choice` or `int`"))),
+            None => Ok(self.cells()),
+        }
+    }
+}
+
+/// The cells of all values of a hyperparameter.
+fn total(dimension: &Dimension, by_value: &BTreeMap<usize, usize>) -> usize {
+    by_value.values().fold(dimension.count().unwrap_or(1), |total, cells| total.saturating_add(cells - 1))
+}
+
+/// The index of the value that has this cell of its hyperparameter, and the cell among those of that value.
+fn locate(mut cell: usize, by_value: &BTreeMap<usize, usize>) -> (usize, usize) {
+    for (index, cells) in by_value {
+        match cell.checked_sub(*index) {
+            None => break,
+            Some(within) if within < *cells => return (*index, within),
+            Some(_) => cell -= cells - 1,
+        }
+    }
+    (cell, 0)
+}

@@ -1,0 +1,228 @@
+//! Trials that run the user's own loop.
+//!
+//! Such a loop is a task, and cannot be called for a step. So each trial has a relay: an actor that the search calls for the next step,
+//! and that answers with the next report.
+//!
+//! Invariant: the loop runs only while the search waits for a step. So the relay has the state of the last step that the search has
+//! received, and the task ends only after the search has received all reports.
+
+use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::{Config, Metrics, Trainable};
+
+const METRICS_MAX: usize = 256;
+
+#[remote]
+struct Relay {
+    /// The number of the last report.
+    steps: usize,
+    state: Bytes,
+    unread: Option<Metrics>,
+    search: Option<Reply<Metrics>>,
+    /// Calls of the loop that wait for the next step. One can be from a lost attempt of its task.
+    held: Vec<Reply<()>>,
+}
+
+impl Relay {
+    fn settle(&mut self) {
+        if let Some(search) = self.search.take_if(|_| self.unread.is_some()) {
+            search.send(self.unread.take().unwrap_or_default());
+        }
+        if self.search.is_some() {
+            self.held.drain(..).for_each(|call| call.send(()));
+        }
+    }
+}
+
+#[remote]
+impl Relay {
+    fn new(steps: usize, state: Bytes) -> Self {
+        Self { steps, state, unread: None, search: None, held: Vec::new() }
+    }
+
+    /// A loop that starts again from an earlier step repeats reports. These are dropped.
+    fn report(&mut self, step: usize, metrics: Metrics, state: Bytes, reply: Reply<()>) {
+        if step > self.steps {
+            self.steps = step;
+            self.state = state;
+            self.unread = Some(metrics);
+        }
+        self.held.push(reply);
+        self.settle();
+    }
+
+    fn next_report(&mut self, reply: Reply<Metrics>) {
+        self.search = Some(reply);
+        self.settle();
+    }
+
+    fn score(&self, metrics: Metrics, name: String) -> Result<f64, String> {
+        if metrics.len() > METRICS_MAX {
+            return Err(format!("a report has {} metrics, and the limit is {METRICS_MAX}", metrics.len()));
+        }
+        let missing = || format!("a report lacks the metric `{name}`, which is the score; it has {:?}", metrics.keys());
+        metrics.get(&name).copied().ok_or_else(missing)
+    }
+
+    fn steps(&self) -> usize {
+        self.steps
+    }
+
+    fn state(&self) -> Bytes {
+        self.state.clone()
+    }
+}
+
+/// Passes the steps of a loop to its search: see [`reporting`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Reporter {
+    relay: RelayHandle,
+    steps: usize,
+}
+
+impl Reporter {
+    /// The number of steps that the trial has taken, and the state after them. `None` if the loop starts from the beginning.
+    ///
+    /// A trial has such a state after a loss, a resume, or a round of population-based training. A loop that does not call this
+    /// method repeats its steps, and the search ignores their reports.
+    ///
+    /// # Errors
+    /// If the trial has ended.
+    pub fn resume(&mut self) -> Result<Option<(usize, Bytes)>, TaskError> {
+        // A report with the number 0 only waits until the loop may run.
+        self.relay.report(0_usize, Metrics::new(), Bytes::new()).get()?;
+        let (steps, state) = actinic::get((self.relay.steps(), self.relay.state()))?;
+        if state.is_empty() {
+            return Ok(None);
+        }
+        self.steps = steps;
+        Ok(Some((steps, state)))
+    }
+
+    /// Ends a step, with up to 256 metrics and the state after it. Waits until the search has decided that the trial continues.
+    ///
+    /// The state can be empty: `Bytes::new()`. The trial then cannot continue from this step, and has no state if it ends there.
+    ///
+    /// # Errors
+    /// If the trial has ended, or waits for its population. Return from the loop then.
+    pub fn report(
+        &mut self,
+        metrics: impl IntoIterator<Item = (impl Into<String>, f64)>,
+        state: impl Into<Bytes>,
+    ) -> Result<(), TaskError> {
+        let metrics: Metrics = metrics.into_iter().map(|(name, value)| (name.into(), value)).collect();
+        let state: Bytes = state.into();
+        self.relay.report(self.steps + 1, metrics, state).get()?;
+        self.steps += 1;
+        Ok(())
+    }
+}
+
+/// A started loop. Its drop ends the task, with all tasks that it has started.
+struct Loop {
+    relay: RelayHandle,
+    task: ObjectRef<()>,
+    step: Option<(ObjectRef<Metrics>, ObjectRef<f64>)>,
+}
+
+impl Loop {
+    fn cancel_step(&self) {
+        let open = self.step.as_ref().filter(|(_, score)| !score.is_ready());
+        if let (Some((metrics, score)), Ok(runtime)) = (open, Runtime::current()) {
+            runtime.force_cancel(score);
+            runtime.force_cancel(metrics);
+        }
+    }
+}
+
+impl Drop for Loop {
+    fn drop(&mut self) {
+        if let Ok(runtime) = Runtime::current() {
+            runtime.force_cancel(&self.task);
+        }
+        // Otherwise the errors of the kill would be logged as unread.
+        self.cancel_step();
+        self.relay.kill();
+    }
+}
+
+struct Reporting<F> {
+    score: String,
+    submit: F,
+}
+
+impl<F: FnMut(Config, Reporter) -> ObjectRef<()>> Trainable for Reporting<F> {
+    type Instance = Loop;
+
+    fn start(&mut self, config: Config, checkpoint: Bytes) -> Loop {
+        self.start_after(0, config, checkpoint)
+    }
+
+    fn start_after(&mut self, steps: usize, config: Config, checkpoint: Bytes) -> Loop {
+        // The search does not survive the loss of its own node, so a relay there adds no risk.
+        let here =
+            Runtime::current().map(|runtime| SchedulingStrategy::NodeAffinity { node: runtime.node_id(), soft: true });
+        let options = Relay::options().share_process(true).scheduling_strategy(here.unwrap_or_default());
+        let relay = options.remote(steps, checkpoint);
+        let task = (self.submit)(config, Reporter { relay: relay.clone(), steps: 0 });
+        Loop { relay, task, step: None }
+    }
+
+    fn step(&mut self, instance: &mut Loop) -> ObjectRef<f64> {
+        let metrics = instance.relay.next_report();
+        let score = instance.relay.score(&metrics, self.score.clone());
+        instance.step = Some((metrics, score.clone()));
+        score
+    }
+
+    fn save(&mut self, instance: &Loop) -> Option<ObjectRef<Bytes>> {
+        // After the end of the task, the calls for a further step would delay this one for ever.
+        instance.cancel_step();
+        Some(instance.relay.state())
+    }
+
+    fn metrics(&mut self, instance: &Loop) -> Option<ObjectRef<Metrics>> {
+        instance.step.as_ref().map(|(metrics, _)| metrics.clone())
+    }
+
+    fn end(&mut self, instance: &Loop) -> Option<ObjectRef<()>> {
+        Some(instance.task.clone())
+    }
+
+    fn default_steps(&self) -> usize {
+        usize::MAX
+    }
+}
+
+/// Each trial is a task with a loop of its own. Each report is a step, and the metric with the name `score` is its score.
+///
+/// The trial is finished when the task returns, or after [`Tuner::steps`](crate::Tuner::steps) reports if that is set. If the search
+/// ends the trial, it cancels the task [by force](actinic::Runtime::force_cancel).
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_tune::{reporting, Config, Reporter, Scheduler, Space, Tuner};
+///
+/// /// Gradient descent on x², from x = 1.
+/// #[remote]
+/// fn descend(config: Config, mut reporter: Reporter) -> Result<(), TaskError> {
+///     let mut x = 1.0_f64;
+///     for _ in 0..30 {
+///         x -= config.float("rate") * 2.0 * x;
+///         reporter.report([("loss", x * x), ("x", x)], x.to_le_bytes().to_vec())?;
+///     }
+///     Ok(())
+/// }
+///
+/// let _rt = Runtime::init()?;
+/// let tuner = Tuner::minimize(Space::new().log_uniform("rate", 1e-4, 0.4));
+/// let asha = tuner.scheduler(Scheduler::Asha { grace: 1, reduction: 3 });
+/// let results = asha.run(reporting("loss", |config, reporter| descend.remote(config, reporter)))?;
+/// let x = results.metric(results.best().ok_or("all trials have failed")?, "x").ok_or("x is not finite")?;
+/// assert_eq!(results.best_state()?[..], x.to_le_bytes());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn reporting(score: &str, submit: impl FnMut(Config, Reporter) -> ObjectRef<()>) -> impl Trainable {
+    Reporting { score: score.to_owned(), submit }
+}

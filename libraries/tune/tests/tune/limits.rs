@@ -1,0 +1,108 @@
+//! Time limits. The steps that must end in time need no other process.
+
+use actinic_tune::{reporting, Reporter};
+
+use super::*;
+
+const LIMIT: Duration = Duration::from_secs(2);
+
+/// Neither waits for an object nor checks for a cancel.
+fn hang() -> ! {
+    loop {
+        std::thread::park();
+    }
+}
+
+#[remote]
+fn stuck_function() -> f64 {
+    hang()
+}
+
+#[remote]
+fn stuck_loop(_reporter: Reporter) {
+    hang()
+}
+
+#[remote(num_cpus = 1)]
+struct Stuck;
+
+#[remote]
+impl Stuck {
+    fn new() -> Self {
+        Self
+    }
+
+    fn ping(&self) {}
+
+    fn step(&self) -> f64 {
+        hang()
+    }
+
+    fn save(&self) -> Bytes {
+        hang()
+    }
+}
+
+#[test]
+fn stuck_trials_end_at_their_limit_and_free_their_cpus() {
+    let cluster = Cluster::local(1).unwrap();
+    let rt = Runtime::builder().address(cluster.address()).init().unwrap();
+    let tuner = Tuner::minimize(bowl_space()).trials(1).trial_time_limit(LIMIT);
+    let check = |results: Results| {
+        let status = &results.trials[0].status;
+        assert!(matches!(status, Status::Failed(error) if error.contains("time limit of 2s")), "{status:?}");
+        wait_until_idle(&rt);
+    };
+    check(tuner.run(function(|_| stuck_function.remote())).unwrap());
+    check(tuner.run(reporting("loss", |_, reporter| stuck_loop.remote(reporter))).unwrap());
+    for step in [StuckHandle::step, |_: &StuckHandle| actinic::put(1.0).unwrap()] {
+        let actor = Stuck::remote();
+        actor.ping().get().unwrap();
+        check(tuner.run(actors(|_, _| actor.clone(), step, StuckHandle::save)).unwrap());
+    }
+}
+
+#[remote]
+async fn never() -> (f64, Bytes) {
+    std::future::pending().await
+}
+
+/// A climb in which no step above this height ends. Also returns the number of steps that have ended.
+fn climb_up_to(tuner: &Tuner, height_max: f64) -> (Results, usize) {
+    let mut steps = 0;
+    let step = |config: Config, state: ObjectRef<Bytes>| {
+        let height = climb(&config, height_in(&state.get().unwrap()));
+        if height > height_max {
+            return never.remote();
+        }
+        steps += 1;
+        (actinic::put(height).unwrap(), actinic::put(Bytes::copy_from_slice(&height.to_le_bytes())).unwrap())
+    };
+    (tuner.run(stepwise(step)).unwrap(), steps)
+}
+
+fn three_climbers() -> Tuner {
+    Tuner::maximize(Space::new().choice("gain", [0.6, 0.7, 0.8])).search(Search::Grid).steps(27)
+}
+
+#[test]
+fn a_trial_that_wins_at_its_time_limit_has_its_state() {
+    let _rt = Runtime::init().unwrap();
+    let (results, _) = climb_up_to(&three_climbers().concurrency(3).trial_time_limit(LIMIT), 3.0);
+    assert!(results.trials.iter().all(|trial| trial.status == Status::Stopped), "{results}");
+    assert_has_winners_state(&results);
+}
+
+#[test]
+fn a_search_ends_at_its_time_limit_and_resumes() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let tuner = three_climbers().concurrency(2).folder(folder.path());
+    let (cut, steps_before) = climb_up_to(&tuner.clone().time_limit(LIMIT), 3.0);
+    assert_eq!(cut.trials.iter().map(|trial| &trial.status).collect::<Vec<_>>(), [&Status::Running; 2]);
+    assert_has_winners_state(&cut);
+    assert_eq!(std::fs::read(cut.best_state_file().unwrap()).unwrap(), cut.best_state().unwrap()[..]);
+
+    let (resumed, steps) = climb_up_to(&tuner, f64::INFINITY);
+    assert_eq!((&resumed.trials, steps_before + steps), (&as_tasks(&three_climbers()).trials, 3 * 27));
+    assert_has_winners_state(&resumed);
+}
