@@ -17,7 +17,7 @@
 //! let space = Space::new().log_uniform("rate", 1e-6, 1.0).int("layers", 1, 4);
 //! let results = Tuner::minimize(space).search(Search::Tpe).trials(200).run(function(|config| loss.remote(config)))?;
 //! let best = results.best().ok_or("all trials have failed")?;
-//! assert_eq!(best.config.int("layers"), 1);
+//! assert!((1e-4..1e-2).contains(&best.config.float("rate")));
 //! println!("{results}");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -16,6 +16,9 @@ mod loops;
 mod spaces;
 #[path = "tune/states.rs"]
 mod states;
+#[cfg(feature = "train")]
+#[path = "tune/trainings.rs"]
+mod trainings;
 
 #[remote]
 fn bowl(config: Config) -> f64 {

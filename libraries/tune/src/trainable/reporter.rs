@@ -117,6 +117,32 @@ impl Reporter {
         self.steps += 1;
         Ok(())
     }
+
+    /// Runs a distributed training as this trial. Each [`Worker::save`](actinic_train::Worker::save) is a step, and the state of the
+    /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. It needs the feature `train`.
+    ///
+    /// # Errors
+    /// Those of the training, and of [`Reporter::report`].
+    #[cfg(feature = "train")]
+    pub fn train<L: actinic_train::Registered>(
+        &mut self,
+        mut trainer: actinic_train::Trainer,
+        program: &L,
+    ) -> Result<(), actinic_train::TrainError> {
+        use std::ops::ControlFlow;
+
+        if let Some((_, state)) = self.resume()? {
+            trainer = trainer.resume_from(actinic_train::Checkpoint::from_bytes(state)?);
+        }
+        let mut reported = Ok(());
+        trainer.run_with(program, |report| {
+            if let Some(checkpoint) = &report.checkpoint {
+                reported = self.report(report.metrics.clone(), checkpoint.to_bytes());
+            }
+            reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
+        })?;
+        Ok(reported?)
+    }
 }
 
 /// A started loop. Its drop ends the task, with all tasks that it has started.

@@ -1,0 +1,88 @@
+//! Trials that are distributed trainings.
+
+use actinic::collective::ReduceOp;
+use actinic_train::{Checkpoint, Failure, TrainError, TrainLoop, Trainer, Weights, Worker};
+use actinic_tune::{reporting, Reporter};
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+const EPOCHS: u64 = 12;
+const POINTS: usize = 40;
+
+/// A point of the line y = 3x − 1.
+fn point(index: usize) -> (f32, f32) {
+    let x = 4.0 * index as f32 / POINTS as f32 - 2.0;
+    (x, 3.0 * x - 1.0)
+}
+
+fn loss_of(line: &[f32]) -> f64 {
+    (0..POINTS).map(point).map(|(x, y)| f64::from(line[0] * x + line[1] - y).powi(2)).sum::<f64>() / POINTS as f64
+}
+
+/// Fits a line by gradient descent. Each rank has a part of the points.
+#[derive(Clone, Serialize, Deserialize)]
+struct Fit {
+    rate: f32,
+}
+
+impl TrainLoop for Fit {
+    type Output = ();
+
+    fn run(&self, worker: &mut Worker) -> Result<(), Failure> {
+        let (done, mut line) = match worker.restore::<(u64, Weights)>()? {
+            Some((done, weights)) => (done, weights.get::<f32>("line")?.as_slice().to_vec()),
+            None => (0, vec![0.0; 2]),
+        };
+        for epoch in done + 1..=EPOCHS {
+            let errors = worker.shard(POINTS).map(point).map(|(x, y)| (x, line[0] * x + line[1] - y));
+            let sums = errors.fold([0.0; 2], |sums, (x, error)| [sums[0] + error * x, sums[1] + error]);
+            let mut slope = Tensor::from(sums.to_vec());
+            worker.allreduce(&mut slope, ReduceOp::Sum)?;
+            line.iter_mut().zip(slope.as_slice()).for_each(|(value, sum)| *value -= self.rate * sum / POINTS as f32);
+            let mut weights = Weights::new();
+            weights.insert("line", &Tensor::from(line.clone()));
+            worker.report(epoch, &[("not a step", 0.0)])?;
+            worker.save(epoch, &[("loss", loss_of(&line)), ("epoch", epoch as f64)], &(epoch, weights))?;
+        }
+        Ok(())
+    }
+}
+actinic_train::register!(Fit);
+
+/// The task takes a CPU, and each of its two workers takes half of all.
+#[remote]
+fn fit(config: Config, mut reporter: Reporter, cpus: f64) -> Result<(), TrainError> {
+    reporter.train(Trainer::new(2).num_cpus(cpus / 2.0), &Fit { rate: config.float("rate") as f32 })
+}
+
+fn search(rt: &Runtime, tuner: &Tuner) -> Results {
+    let cpus = rt.cluster_resources().of("CPU").units();
+    let results = tuner.run(reporting("loss", |config, reporter| fit.remote(config, reporter, cpus))).unwrap();
+    let (epoch, weights): (u64, Weights) =
+        Checkpoint::from_bytes(results.best_state().unwrap()).unwrap().state().unwrap();
+    assert_eq!((epoch, loss_of(weights.get::<f32>("line").unwrap().as_slice())), (EPOCHS, best(&results)));
+    assert!(best(&results) < 1e-4, "{results}");
+    for trial in &results.trials {
+        let epochs = results.metrics(trial).iter().map(|metrics| metrics["epoch"] as usize);
+        assert!(!matches!(trial.status, Status::Failed(_)) && epochs.eq(1..=trial.scores.len()), "{results}");
+    }
+    wait_until_idle(rt);
+    results
+}
+
+#[test]
+fn a_search_over_trainings_needs_no_spare_cpus() {
+    let run = |rt: Runtime| {
+        // One training fits at a time. The worst rate starts last, when a better one has ended.
+        let rates = Space::new().choice("rate", [0.6, 0.03, 0.02, 0.01, 0.001]);
+        let tuner = Tuner::minimize(rates).search(Search::Grid);
+        let asha = tuner.clone().scheduler(Scheduler::Asha { grace: 2, reduction: 5 });
+        let results = search(&rt, &asha.concurrency(4));
+        assert_eq!((&results.trials[4].status, results.trials[4].scores.len()), (&Status::Stopped, 2), "{results}");
+        search(&rt, &tuner.scheduler(Scheduler::Pbt { interval: 7 }).trials(2).concurrency(2));
+    };
+    run(Runtime::builder().num_cpus(2).init().unwrap());
+    let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
+    run(Runtime::builder().address(cluster.address()).init().unwrap());
+}
