@@ -20,15 +20,15 @@ pub use self::{
 };
 use crate::{
     check_fractions, check_positive,
-    env::{ActionSpace, EnvSpec},
+    env::with_instances,
     gather::{is_loss, Gather},
-    Algorithm, Error, Iteration, Policy, Result,
+    Algorithm, Iteration, Policy, Result,
 };
 
 /// The settings of DQN.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DqnSettings {
-    /// The name of the environment. Its actions must be discrete.
+    /// The name of the environment. Its actions must be discrete, and have no masks.
     pub env: String,
     /// The seed of the first parameters and of all sampling. Timing also affects the result.
     pub seed: u64,
@@ -81,12 +81,6 @@ impl DqnSettings {
     }
 
     fn check(&self) -> Result<()> {
-        if !matches!(EnvSpec::find(&self.env)?.actions, ActionSpace::Discrete(_)) {
-            return Err(Error::Invalid(format!(
-                "DQN needs discrete actions, but those of {} are not; use PPO",
-                self.env
-            )));
-        }
         let Self { actors, envs, horizon, capacity, updates, minibatch, target_every, .. } = *self;
         check_positive(&[("actors", actors), ("envs", envs), ("horizon", horizon), ("capacity", capacity)], &[])?;
         let counts = [("updates", updates), ("minibatch", minibatch), ("target_every", target_every)];
@@ -130,8 +124,9 @@ impl DqnCollector {
 
     /// Returns the returns of the episodes that have ended.
     fn collect(&mut self, policy: Policy, epsilon: f32, seed: u64) -> Result<Vec<f32>> {
-        let collector = self.collector.take().map_or_else(|| Collector::new(&self.settings, seed), Ok)?;
-        let (transitions, returns) = self.collector.insert(collector).collect(&policy, epsilon);
+        let create = || Collector::new(&self.settings, seed);
+        let (transitions, returns) =
+            with_instances(&mut self.collector, create, |collector| collector.try_collect(&policy, epsilon))?;
         // Waiting bounds the mailbox of the replay actor.
         match self.replay.add(transitions).get() {
             Err(error) if !is_loss(&error) => Err(error.into()),
@@ -162,7 +157,7 @@ impl Dqn {
         let actor = |_| {
             DqnCollector::options().scheduling_strategy(SchedulingStrategy::Spread).remote(settings.clone(), &replay)
         };
-        let collectors = Gather::new((0..settings.actors).map(actor).collect());
+        let collectors = Gather::new((0..settings.actors).map(actor).collect(), u32::MAX, false);
         Ok(Self {
             learner,
             replay,
@@ -181,14 +176,14 @@ impl Algorithm for Dqn {
     fn iterate(&mut self) -> Result<Iteration> {
         let (settings, policy) = (&self.settings, self.learner.policy());
         let epsilon = self.learner.epsilon(settings);
-        let returns = self.collectors.next(|actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
+        let returns = self.collectors.take(1, |actor| actor.collect(policy.clone(), epsilon, self.seeds.u64(..)))?;
         let next = self.replay.sample(settings.updates * settings.minibatch, self.seeds.u64(..));
         match self.sample.replace(next).map(|sample| sample.get()) {
             Some(Ok(sample)) => self.learner.update(settings, &sample),
             Some(Err(error)) if !is_loss(&error) => return Err(error.into()),
             _ => {}
         }
-        Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns })
+        Ok(Iteration { steps: (settings.envs * settings.horizon) as u64, returns: returns.fresh.concat() })
     }
 
     fn policy(&self) -> &Policy {

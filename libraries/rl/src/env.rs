@@ -7,10 +7,13 @@
 //! | `Acrobot-v1` | cos and sin of two angles, two angular velocities | torque: 0, 1, 2 for −1, 0, 1 | 500 | Sutton, 1996 |
 //! | `MountainCar-v0` | position, velocity | 0 left, 1 none, 2 right | 200 | Moore, 1990 |
 //! | `Crane-v0` | position and velocity of trolley and load | acceleration, −1 to 1 | 100 | a rope of 32 masses; a step takes real time |
+//! | `gymnasium:ID` | | | | any environment of Gymnasium, with the feature `gymnasium` |
 //!
 //! The first four follow Gymnasium step by step, in `f32`. Their random start states have the same distribution, but other values.
 //!
-//! An environment is found by its name, so every process of a cluster can create it. To add one, implement [`Env`] and register it:
+//! An environment is found by its name, so every process of a cluster can create it. The algorithms step it through [`Envs`].
+//! A simulator with settings, errors, images or shapes that are known only at run time implements [`BatchEnv`]. A simple one
+//! implements [`Env`], and [`VectorEnv`] makes a `BatchEnv` of it:
 //!
 //! ```
 //! use actinic_rl::{env::{ActionSpace, Env, EnvSpec, VectorEnv}, register_env, Rng};
@@ -43,14 +46,23 @@
 //! # Ok::<(), actinic_rl::Error>(())
 //! ```
 
+mod batch;
 mod classic;
 mod crane;
+mod envs;
+#[cfg(feature = "gymnasium")]
+pub mod gymnasium;
 mod vector;
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-pub use self::vector::{Episode, VectorEnv};
+pub(crate) use self::envs::with_instances;
+pub use self::{
+    batch::{Actions, BatchEnv, EnvFamily, EnvRequest, Observations, Spaces, Step},
+    envs::Envs,
+    vector::{Episode, VectorEnv},
+};
 use crate::{Error, Result};
 
 /// The actions of an environment. An action is a slice of `f32`.
@@ -151,7 +163,7 @@ impl<E: Env> Batch for Instances<E> {
 pub struct EnvSpec {
     /// The name by which it is found.
     pub name: &'static str,
-    /// The usual range of each number of an observation. Policies scale it to −1 to 1. Values may exceed it.
+    /// The usual range of each number of an observation. Values may exceed it. See [`Spaces::ranges`].
     pub observation_ranges: &'static [(f32, f32)],
     /// The actions.
     pub actions: ActionSpace,
@@ -162,7 +174,8 @@ pub struct EnvSpec {
 
 inventory::collect!(EnvSpec);
 
-/// Makes an [`EnvSpec`](crate::env::EnvSpec) known by its name, in all processes of this program. Use it outside of functions.
+/// Makes an [`EnvSpec`](crate::env::EnvSpec) or an [`EnvFamily`](crate::env::EnvFamily) known by its name, in all processes of this
+/// program. Use it outside of functions.
 #[macro_export]
 macro_rules! register_env {
     ($spec:expr) => {
@@ -196,6 +209,14 @@ impl EnvSpec {
             ranges = rest;
         }
         Self { name, observation_ranges, actions, steps_max, create: create::<E> }
+    }
+
+    fn spaces(&self) -> Spaces {
+        let actions = match self.actions {
+            ActionSpace::Discrete(choices) => Actions::Discrete(choices),
+            ActionSpace::Continuous { width, limit } => Actions::Continuous(vec![(-limit, limit); width]),
+        };
+        Spaces::floats([self.observation_ranges.len()], actions).with_ranges(self.observation_ranges.to_vec())
     }
 
     /// The registered environment with this name.

@@ -10,12 +10,15 @@ use actinic_train::nn::{normal, Activation, Adam};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::{check_positive, gather::is_loss, Algorithm, Iteration, Policy, Result};
+use crate::{
+    check_positive,
+    env::{with_instances, Envs},
+    gather::with_retries,
+    Algorithm, Iteration, Policy, Result,
+};
 
 /// The numbers in the table of noise, beyond the length of one perturbation.
 const NOISE_LEN: usize = 1 << 20;
-/// How often a generation is repeated after the loss of an actor.
-const ATTEMPTS_MAX: usize = 8;
 
 /// The settings of evolution strategies.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -81,24 +84,29 @@ struct EsNode {
     noise: Tensor<f32>,
     /// Each child with the number of actors in its subtree.
     children: Vec<(EsNodeHandle, usize)>,
+    envs: Option<Envs>,
 }
 
 #[remote]
 impl EsNode {
     fn new(settings: EsSettings, noise: Tensor<f32>, children: Vec<(EsNodeHandle, usize)>) -> Self {
-        Self { settings, noise, children }
+        Self { settings, noise, children, envs: None }
     }
 
     /// Returns the fitness of each pair, in their order.
-    fn evaluate(&self, policy: Policy, pairs: Vec<Pair>) -> Result<Vec<Fitness>> {
+    fn evaluate(&mut self, policy: Policy, pairs: Vec<Pair>) -> Result<Vec<Fitness>> {
         let (own, delegated) = self.delegate(&pairs, |child, share| child.evaluate(policy.clone(), share));
         let mut all = Vec::with_capacity(pairs.len());
         for pair in own {
-            let play = |sign: f32| {
+            let mut play = |sign: f32| {
                 let mut changed = policy.clone();
                 let noise = &self.noise.as_slice()[pair.offset..];
                 add_scaled(changed.parameters.make_mut(), sign * self.settings.deviation, noise);
-                changed.evaluate(self.settings.episodes, pair.seed)
+                let create = || Envs::new(policy.env(), self.settings.episodes, pair.seed);
+                with_instances(&mut self.envs, create, |envs| {
+                    envs.reset(pair.seed)?;
+                    changed.evaluate_in(envs)
+                })
             };
             let (plus, minus) = (play(1.0)?, play(-1.0)?);
             all.push(([plus.0, minus.0], plus.1 + minus.1));
@@ -188,15 +196,6 @@ impl Es {
         let state = EsState { optimizer: Adam::new(policy.parameters.len()), policy, seed: rng.u64(..) };
         Ok(Self { settings, state, root })
     }
-}
-
-/// Calls again if a process was lost. The calls of the tree have no effects.
-fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
-    let is_lost = |error: &TaskError| {
-        is_loss(error) || matches!(error.downcast_ref(), Some(crate::Error::Task(of_child)) if is_loss(of_child))
-    };
-    let mut attempts = (1..ATTEMPTS_MAX).map(|_| call().get());
-    attempts.find(|result| !result.as_ref().is_err_and(is_lost)).unwrap_or_else(|| call().get())
 }
 
 impl Algorithm for Es {

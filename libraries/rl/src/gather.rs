@@ -1,45 +1,114 @@
-//! `Gather`: keeps one call running on each actor, and returns the results as they become ready.
+//! `Gather`: keeps calls running on actors, and takes some of their results in each round.
+//!
+//! The *age* of a result is the number of rounds that have ended since its call began.
+//! - No result is older than `age_max`, unless it is returned as stale.
+//! - Calls run ahead by half of `age_max`, so only those of a slow actor become stale. Further actors wait for their turn.
+//! - A stale call delays no other one.
+
+use std::collections::VecDeque;
 
 use actinic::{prelude::*, TaskErrorKind};
 
-/// This many results in a row may be lost for each actor before that is an error.
+use crate::Error;
+
+/// How often a call may be lost in a row before that is an error.
 const LOSSES_MAX: usize = 8;
 
+struct Call<H, T> {
+    actor: H,
+    result: ObjectRef<T>,
+    round: u64,
+}
+
 pub(crate) struct Gather<H, T> {
-    actors: Vec<H>,
-    /// The running call of each actor. Empty before the first result is requested.
-    running: Vec<ObjectRef<T>>,
-    /// The actor that has the first place in the next `wait`.
-    first: usize,
+    idle: VecDeque<H>,
+    /// The oldest one is first.
+    running: Vec<Call<H, T>>,
+    round: u64,
+    age_max: u32,
+    /// Whether results are taken in the order of their calls, so that timing has no effect.
+    is_ordered: bool,
+}
+
+/// The results of one round.
+pub(crate) struct Gathered<T> {
+    pub(crate) fresh: Vec<T>,
+    pub(crate) stale: Vec<T>,
+    /// The age of the oldest fresh result.
+    pub(crate) age: u64,
 }
 
 impl<H, T: Data> Gather<H, T> {
-    pub(crate) fn new(actors: Vec<H>) -> Self {
-        Self { actors, running: Vec::new(), first: 0 }
+    pub(crate) fn new(actors: Vec<H>, age_max: u32, is_ordered: bool) -> Self {
+        Self { idle: actors.into(), running: Vec::new(), round: 0, age_max, is_ordered }
     }
 
-    /// Returns the next result, and starts another `call` on its actor. A result that was lost with its node is skipped.
-    pub(crate) fn next(&mut self, mut call: impl FnMut(&H) -> ObjectRef<T>) -> Result<T, TaskError> {
-        if self.running.is_empty() {
-            self.running = self.actors.iter().map(&mut call).collect();
-        }
-        let (count, mut losses) = (self.actors.len(), 0);
+    /// Makes all running calls stale.
+    pub(crate) fn expire(&mut self) {
+        self.round += u64::from(self.age_max) + 1;
+    }
+
+    /// Waits for `count` fresh results, and starts further calls. A result that was lost with its node is skipped.
+    pub(crate) fn take(
+        &mut self,
+        count: usize,
+        mut call: impl FnMut(&H) -> ObjectRef<T>,
+    ) -> Result<Gathered<T>, TaskError> {
+        let ahead = count.saturating_mul(self.age_max.div_ceil(2) as usize);
+        let mut losses_left = LOSSES_MAX * (self.idle.len() + self.running.len()).min(ahead.max(count));
+        let mut gathered = Gathered { fresh: Vec::new(), stale: Vec::new(), age: 0 };
         loop {
-            actinic::wait(&self.running, 1, None)?;
-            // In turns, so that a fast actor does not hide the others.
-            let mut turns = (0..count).map(|turn| (self.first + turn) % count);
-            let Some(actor) = turns.find(|actor| self.running[*actor].is_ready()) else { continue };
-            self.first = actor + 1;
-            match std::mem::replace(&mut self.running[actor], call(&self.actors[actor])).get() {
-                Err(error) if is_loss(&error) && losses < LOSSES_MAX * count => losses += 1,
-                result => return result,
+            self.start(ahead.max(count - gathered.fresh.len()), &mut call);
+            if gathered.fresh.len() == count {
+                self.round += 1;
+                return Ok(gathered);
             }
+            let Call { actor, result, round } = self.next()?;
+            self.idle.push_back(actor);
+            match result.get() {
+                Ok(value) if self.is_fresh(round) => {
+                    gathered.fresh.push(value);
+                    gathered.age = gathered.age.max(self.round - round);
+                }
+                Ok(value) => gathered.stale.push(value),
+                Err(error) if is_loss(&error) && losses_left > 0 => losses_left -= 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn is_fresh(&self, round: u64) -> bool {
+        self.round - round <= u64::from(self.age_max)
+    }
+
+    /// Starts calls until `wanted` fresh ones run, or no actor is idle.
+    fn start(&mut self, wanted: usize, call: &mut impl FnMut(&H) -> ObjectRef<T>) {
+        let fresh = self.running.iter().filter(|running| self.is_fresh(running.round)).count();
+        for actor in self.idle.drain(..wanted.saturating_sub(fresh).min(self.idle.len())) {
+            self.running.push(Call { result: call(&actor), actor, round: self.round });
+        }
+    }
+
+    /// Removes the oldest call; without a fixed order, the oldest one that has ended.
+    fn next(&mut self) -> Result<Call<H, T>, TaskError> {
+        loop {
+            if let Some(at) = self.running.iter().position(|call| self.is_ordered || call.result.is_ready()) {
+                return Ok(self.running.remove(at));
+            }
+            actinic::wait(&self.running.iter().map(|call| call.result.clone()).collect::<Vec<_>>(), 1, None)?;
         }
     }
 }
 
-/// Whether a call has failed only because a process was lost.
+/// Whether a call has failed only because a process was lost, also one that it has called.
 pub(crate) fn is_loss(error: &TaskError) -> bool {
     use TaskErrorKind::{ActorUnavailable, ObjectLost, OwnerDied};
     matches!(error.origin().kind(), ActorUnavailable { .. } | ObjectLost { .. } | OwnerDied { .. })
+        || matches!(error.downcast_ref(), Some(Error::Task(inner)) if is_loss(inner))
+}
+
+/// Calls again if a process was lost. The call must have no effects.
+pub(crate) fn with_retries<T: Data>(call: impl Fn() -> ObjectRef<T>) -> Result<T, TaskError> {
+    let mut attempts = (1..LOSSES_MAX).map(|_| call().get());
+    attempts.find(|result| !result.as_ref().is_err_and(is_loss)).unwrap_or_else(|| call().get())
 }

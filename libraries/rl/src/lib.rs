@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`env`](mod@env) | vectorised environments; Gymnasium's classic control problems; your own |
 //! | [`ppo`], [`es`], [`dqn`] | the algorithms, each with its actors |
+//! | [`network`] | perceptrons, convolutions and your own networks for PPO |
 //! | [`Training`] | runs an algorithm: evaluation, progress, learning curves, checkpoints |
 //! | [`simulation`] | rollouts as tasks, in rounds or asynchronously (Table 4 of the Ray paper) |
 //!
@@ -24,7 +25,11 @@
 pub mod dqn;
 pub mod env;
 pub mod es;
+mod evaluation;
+mod file;
 mod gather;
+mod name;
+pub mod network;
 mod policy;
 pub mod ppo;
 pub mod simulation;
@@ -37,8 +42,9 @@ pub use fastrand::Rng;
 pub use inventory;
 
 pub use self::{
+    name::with_settings,
     policy::Policy,
-    training::{Algorithm, Curve, Iteration, Outcome, Point, Training},
+    training::{Algorithm, Curve, Iteration, Metrics, Outcome, Point, Training},
 };
 
 /// An error of this crate.
@@ -53,11 +59,22 @@ pub enum Error {
         /// The registered names.
         known: Vec<&'static str>,
     },
+    /// An environment has returned an error, or a result of a wrong size.
+    #[error("the environment {name} has failed: {reason}")]
+    Env {
+        /// Its name.
+        name: String,
+        /// Its error.
+        reason: Failure,
+    },
+    /// A [network] cannot be created, or has returned an error or a result of a wrong size.
+    #[error("the network has failed: {0}")]
+    Network(Failure),
     /// A setting or an argument is invalid.
     #[error("{0}")]
     Invalid(String),
     /// A parameter or a return is not finite.
-    #[error("the training has diverged after {0} steps; check that rewards are finite, or lower the learning rate")]
+    #[error("the training has diverged after {0} steps; check that observations and rewards are finite, or lower the learning rate")]
     Diverged(u64),
     /// A checkpoint or a curve cannot be read or written.
     #[error("cannot use {}: {reason}", path.display())]
@@ -78,6 +95,9 @@ impl std::fmt::Debug for Error {
         std::fmt::Display::fmt(self, f)
     }
 }
+
+/// Any error of an environment or a network.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The result type of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

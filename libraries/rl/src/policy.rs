@@ -1,5 +1,7 @@
 //! `Policy`: a network that maps observations to actions.
 
+mod export;
+
 use actinic::Tensor;
 use actinic_train::nn::{argmax, Activation, Mlp};
 use fastrand::Rng;
@@ -7,40 +9,114 @@ use ndarray::{Array2, ArrayView2};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    env::{ActionSpace, EnvSpec, VectorEnv},
+    env::{ActionSpace, Actions, Envs, Spaces},
+    evaluation::play,
+    network::{initial_parameters, NamedNetwork, Network},
     Error, Result,
 };
 
+/// A feature from measured observations has at most this magnitude.
+const FEATURE_MAX: f32 = 10.0;
+
 /// A deterministic policy for one environment. A clone shares the parameters.
 ///
-/// For discrete actions, the largest output is chosen. For continuous ones, an output of 1 is the limit of the action.
+/// For discrete actions, the largest output is chosen. For continuous ones, the outputs −1 and 1 are the bounds of the action. If a
+/// bound is infinite, the output is the action.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
     env: String,
+    /// The values of an observation that become the features −1 and 1.
     ranges: Vec<(f32, f32)>,
     actions: ActionSpace,
     network: Mlp,
-    /// The parameters of [`Self::network`].
+    /// The parameters of its network.
     pub parameters: Tensor<f32>,
+    #[serde(default, skip_serializing_if = "Extension::is_empty")]
+    extension: Extension,
+}
+
+/// The fields that a policy in a checkpoint of format 1 or 2 lacks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Extension {
+    feature_max: Option<f32>,
+    /// The bounds of each number of an action. Empty if all have the limit of the [`ActionSpace`].
+    bounds: Vec<(f32, f32)>,
+    /// Replaces the perceptron.
+    network: Option<NamedNetwork>,
+}
+
+impl Extension {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Simulators also write infinity as the largest number.
+fn is_bounded((low, high): (f32, f32)) -> bool {
+    low.abs() < 1e30 && high.abs() < 1e30
+}
+
+fn first_ranges(spaces: &Spaces) -> Vec<(f32, f32)> {
+    let range = |at: usize| match spaces.ranges.get(at).copied() {
+        _ if spaces.has_bytes => (-255.0, 255.0),
+        Some((low, high)) if low < high && is_bounded((low, high)) => match low == 0.0 || high == 0.0 {
+            // Such numbers are often sparse. Many features of −1 would saturate the first layer.
+            true => (low - high, high - low),
+            false => (low, high),
+        },
+        _ => (-1.0, 1.0),
+    };
+    (0..spaces.width()).map(range).collect()
+}
+
+/// Makes the outputs of the actions that a mask forbids the lowest.
+pub(crate) fn apply_masks(outputs: &mut [f32], masks: &[bool]) {
+    let forbidden = outputs.iter_mut().zip(masks).filter(|(_, is_allowed)| !**is_allowed);
+    forbidden.for_each(|(output, _)| *output = f32::NEG_INFINITY);
 }
 
 impl Policy {
     /// A random policy with these widths of hidden layers. Its outputs are near zero.
     ///
     /// # Errors
-    /// If the environment is unknown, or a width is zero.
+    /// If the environment is unknown or fails, or a width is zero.
     pub fn new(env: &str, hidden: &[usize], activation: Activation, rng: &mut Rng) -> Result<Self> {
-        let spec = EnvSpec::find(env)?;
+        Self::random(env, &Spaces::of(env)?, (hidden, activation), None, rng)
+    }
+
+    /// A random policy with the network `named`, or else with a perceptron.
+    pub(crate) fn random(
+        env: &str,
+        spaces: &Spaces,
+        (hidden, activation): (&[usize], Activation),
+        named: Option<NamedNetwork>,
+        rng: &mut Rng,
+    ) -> Result<Self> {
         crate::check_positive(&[("hidden", hidden.iter().copied().min().unwrap_or(1))], &[])?;
-        let network = Mlp::new(spec.observation_ranges.len(), hidden, spec.actions.outputs(), activation);
-        let parameters = network.initialize(0.01, rng).into();
-        Ok(Self {
+        let (actions, bounds) = match &spaces.actions {
+            Actions::Discrete(choices) => (ActionSpace::Discrete(*choices), Vec::new()),
+            Actions::Continuous(bounds) => {
+                // JSON has no infinity.
+                let mut bounds: Vec<_> =
+                    bounds.iter().map(|(low, high)| (low.max(f32::MIN), high.min(f32::MAX))).collect();
+                let limit = bounds.iter().fold(0.0_f32, |limit, (low, high)| limit.max(-low).max(*high));
+                let actions = ActionSpace::Continuous { width: bounds.len(), limit };
+                if bounds.iter().all(|bound| *bound == (-limit, limit) && is_bounded(*bound)) {
+                    bounds.clear();
+                }
+                (actions, bounds)
+            }
+        };
+        let mut policy = Self {
             env: env.to_owned(),
-            ranges: spec.observation_ranges.to_vec(),
-            actions: spec.actions,
-            network,
-            parameters,
-        })
+            ranges: first_ranges(spaces),
+            actions,
+            network: Mlp::new(spaces.width(), hidden, actions.outputs(), activation),
+            parameters: Vec::new().into(),
+            extension: Extension { feature_max: None, bounds, network: named },
+        };
+        policy.parameters = initial_parameters(policy.function(), 0.01, rng).map_err(Error::Network)?.into();
+        Ok(policy)
     }
 
     /// The name of its environment.
@@ -49,7 +125,7 @@ impl Policy {
         &self.env
     }
 
-    /// The actions of its environment.
+    /// The actions of its environment. If their bounds differ, the limit is the largest one.
     #[must_use]
     pub fn actions(&self) -> ActionSpace {
         self.actions
@@ -61,68 +137,158 @@ impl Policy {
         self.ranges.len()
     }
 
-    /// The network. Its inputs are [`Self::features`].
+    /// The perceptron. Its inputs are [`Self::features`]. A policy with a [named network](crate::network) does not use it.
     #[must_use]
     pub fn network(&self) -> &Mlp {
         &self.network
     }
 
-    /// Scales observations `[batch, width]` from their usual ranges to −1 to 1. The result is in row-major order.
+    /// The network that it uses.
+    pub(crate) fn function(&self) -> &dyn Network {
+        self.extension.network.as_ref().map_or(&self.network, |named| named as &dyn Network)
+    }
+
+    /// The environment and the network, which must not change in a resumed training.
+    pub(crate) fn describe(&self) -> String {
+        match &self.extension.network {
+            Some(named) => format!("{} with {named:?}", self.env),
+            None => format!("{} with {:?}", self.env, self.network),
+        }
+    }
+
+    /// From now on, a feature is the distance from its mean, in standard deviations.
+    pub(crate) fn standardize(&mut self, means_and_deviations: impl Iterator<Item = (f64, f64)>) {
+        for (range, (mean, deviation)) in self.ranges.iter_mut().zip(means_and_deviations) {
+            // The ends must differ in `f32`, also for a constant.
+            let deviation = deviation.max(1e-6 * mean.abs().max(1.0));
+            *range = ((mean - deviation) as f32, (mean + deviation) as f32);
+        }
+        self.extension.feature_max = Some(FEATURE_MAX);
+    }
+
+    /// Scales observations `[batch, width]` to about −1 to 1, by their usual ranges or their measured deviations. The result is in
+    /// row-major order.
     ///
     /// # Panics
     /// If the observations have another width.
     #[must_use]
     pub fn features(&self, observations: ArrayView2<'_, f32>) -> Array2<f32> {
         assert_eq!(observations.ncols(), self.ranges.len(), "the width of an observation of {}", self.env);
-        Array2::from_shape_fn(observations.dim(), |(row, feature)| {
-            let (low, high) = self.ranges[feature];
-            (2.0 * observations[(row, feature)] - low - high) / (high - low)
-        })
+        self.scale(observations.iter().copied().collect())
+    }
+
+    /// The features of whole observations in row-major order.
+    pub(crate) fn scale(&self, mut values: Vec<f32>) -> Array2<f32> {
+        let (width, limit) = (self.ranges.len(), self.extension.feature_max.unwrap_or(f32::INFINITY));
+        for row in values.chunks_exact_mut(width) {
+            for (value, (low, high)) in row.iter_mut().zip(&self.ranges) {
+                *value = ((2.0 * *value - low - high) / (high - low)).clamp(-limit, limit);
+            }
+        }
+        Array2::from_shape_vec((values.len() / width, width), values).expect("invariant: all rows are complete")
+    }
+
+    /// The outputs of the network for the current observations, with their masks applied.
+    pub(crate) fn outputs_in(&self, envs: &Envs) -> Result<Vec<f32>> {
+        let (spaces, mut values) = (envs.spaces(), Vec::new());
+        let has_same_actions = match (&spaces.actions, self.actions) {
+            (Actions::Discrete(theirs), ActionSpace::Discrete(ours)) => *theirs == ours,
+            (Actions::Continuous(bounds), ActionSpace::Continuous { width, .. }) => bounds.len() == width,
+            _ => false,
+        };
+        if !has_same_actions || spaces.width() != self.ranges.len() {
+            let (ours, theirs) = (&self.env, envs.name());
+            return Err(Error::Invalid(format!("a policy for {ours} does not fit the spaces of {theirs}")));
+        }
+        envs.observations().read(0..envs.observations().len(), &mut values);
+        self.outputs(self.scale(values).view(), envs.action_masks())
+    }
+
+    fn outputs(&self, features: ArrayView2<'_, f32>, masks: Option<&[bool]>) -> Result<Vec<f32>> {
+        let mut outputs = self.function().outputs(self.parameters.as_slice(), features).map_err(Error::Network)?;
+        apply_masks(&mut outputs, masks.unwrap_or_default());
+        Ok(outputs)
+    }
+
+    fn choose(&self, outputs: Vec<f32>) -> Vec<f32> {
+        match self.actions {
+            ActionSpace::Discrete(choices) => outputs.chunks_exact(choices).map(|row| argmax(row) as f32).collect(),
+            ActionSpace::Continuous { .. } => self.bound(outputs),
+        }
+    }
+
+    /// Converts continuous actions from the units of outputs to those of the environment. Discrete ones stay as they are.
+    pub(crate) fn bound(&self, mut actions: Vec<f32>) -> Vec<f32> {
+        let ActionSpace::Continuous { limit, .. } = self.actions else { return actions };
+        if self.extension.bounds.is_empty() {
+            actions.iter_mut().for_each(|action| *action = limit * action.clamp(-1.0, 1.0));
+        }
+        for (action, &(low, high)) in actions.iter_mut().zip(self.extension.bounds.iter().cycle()) {
+            let scaled = if is_bounded((low, high)) { 0.5 * (low + high + *action * (high - low)) } else { *action };
+            *action = scaled.max(low).min(high);
+        }
+        actions
     }
 
     /// The actions for observations `[batch, width]`: `[batch, width of an action]` in row-major order.
     ///
     /// # Panics
-    /// If the observations have another width.
+    /// If the observations have another width, or a named network fails.
     #[must_use]
     pub fn act(&self, observations: ArrayView2<'_, f32>) -> Vec<f32> {
-        let forward = self.network.forward(self.parameters.as_slice(), self.features(observations).view());
-        match self.actions {
-            ActionSpace::Discrete(_) => forward.output().rows().into_iter().map(|row| argmax(row) as f32).collect(),
-            ActionSpace::Continuous { limit, .. } => {
-                forward.output().iter().map(|x| limit * x.clamp(-1.0, 1.0)).collect()
-            }
-        }
+        self.choose(self.outputs(self.features(observations).view(), None).unwrap_or_else(|error| panic!("{error}")))
     }
 
-    /// The action for one observation.
+    /// The actions for the current observations of all instances, among those that their masks allow.
     ///
     /// # Errors
-    /// If it has another length.
+    /// If the instances have other spaces, or the network fails.
+    pub fn act_in(&self, envs: &Envs) -> Result<Vec<f32>> {
+        Ok(self.choose(self.outputs_in(envs)?))
+    }
+
+    /// The action for one observation. Bytes are numbers from 0 to 255.
+    ///
+    /// # Errors
+    /// If it has another length, or the network fails.
     pub fn act_once(&self, observation: &[f32]) -> Result<Vec<f32>> {
+        self.act_on(observation, None)
+    }
+
+    /// The best of the discrete actions that `mask` allows, for one observation.
+    ///
+    /// # Errors
+    /// As [`Self::act_once`], and if the mask has another length or allows no action.
+    pub fn act_masked(&self, observation: &[f32], mask: &[bool]) -> Result<Vec<f32>> {
+        if self.actions != ActionSpace::Discrete(mask.len()) || !mask.contains(&true) {
+            return Err(Error::Invalid(format!("the mask allows none of the actions {:?}", self.actions)));
+        }
+        self.act_on(observation, Some(mask))
+    }
+
+    fn act_on(&self, observation: &[f32], mask: Option<&[bool]>) -> Result<Vec<f32>> {
         let (width, found) = (self.ranges.len(), observation.len());
-        let batch = ArrayView2::from_shape((1, width), observation).ok().filter(|_| found == width);
-        let wrong = || Error::Invalid(format!("an observation of {} has {width} numbers, not {found}", self.env));
-        Ok(self.act(batch.ok_or_else(wrong)?))
+        if found != width {
+            return Err(Error::Invalid(format!("an observation of {} has {width} numbers, not {found}", self.env)));
+        }
+        Ok(self.choose(self.outputs(self.scale(observation.to_vec()).view(), mask)?))
     }
 
     /// Plays one episode in each of `episodes` new instances. Returns their mean return, and the number of their steps.
     ///
     /// # Errors
-    /// As [`VectorEnv::new`].
+    /// As [`Envs::new`] and [`Self::evaluate_in`].
     pub fn evaluate(&self, episodes: usize, seed: u64) -> Result<(f32, u64)> {
-        let mut envs = VectorEnv::new(&self.env, episodes, seed)?;
-        // Only the first episode of an instance counts. Otherwise short episodes would count more often.
-        let (mut has_ended, mut left) = (vec![false; episodes], episodes);
-        let (mut sum, mut steps) = (0.0, 0);
-        while left > 0 {
-            envs.step(&self.act(envs.observations()));
-            for episode in envs.episodes().iter().filter(|ended| !std::mem::replace(&mut has_ended[ended.index], true))
-            {
-                (sum, steps, left) =
-                    (sum + f64::from(episode.total_reward), steps + u64::from(episode.steps), left - 1);
-            }
-        }
-        Ok(((sum / episodes as f64) as f32, steps))
+        self.evaluate_in(&mut Envs::new(&self.env, episodes, seed)?)
+    }
+
+    /// Plays the current episode of each instance to its end; call [`Envs::reset`] before the next evaluation. Returns their mean
+    /// return, and the number of their steps.
+    ///
+    /// # Errors
+    /// If the environment or the network fails, or an episode has more than ten million steps.
+    pub fn evaluate_in(&self, envs: &mut Envs) -> Result<(f32, u64)> {
+        let episodes = envs.count();
+        play(self, envs, episodes, |_| true).map(|score| (score.mean(), score.episode_steps))
     }
 }

@@ -1,13 +1,26 @@
 //! Proximal policy optimisation (Schulman et al., 2017), in the asynchronous form of the Ray paper (section 5.3.2).
 //!
-//! Simulation actors collect rollouts all the time. The driver takes those that are ready first, with `wait`, and gives each of these
-//! actors its next call with the current model. So a slow or lost actor delays no update. A rollout carries the probabilities of its
-//! actions, so the clipped objective also covers one from an earlier model.
+//! Simulation actors collect rollouts while the driver learns. It takes those that are ready first, with `wait`, and starts further
+//! ones with the current model. So a slow or lost actor delays no update. A rollout carries the probabilities of its actions, so the
+//! clipped objective also covers one from an earlier model; [`PpoOptions::age_max`] bounds its age.
 //!
 //! [`Sampler`] and [`Learner`] have the arithmetic without any actor.
+//!
+//! # Metrics
+//!
+//! | name | of the last update |
+//! |---|---|
+//! | `policy_loss`, `value_loss`, `entropy` | means over its last epoch |
+//! | `kl` | the estimated divergence of the policy from that of the rollouts, in the same epoch |
+//! | `clip_fraction` | the share of samples with a clipped ratio of probabilities, in the same epoch |
+//! | `explained_variance` | the share of the returns' variance that the value function predicts |
+//! | `learning_rate`, `epochs` | after the schedule, and after [`PpoOptions::kl_max`] |
+//! | `rollout_age`, `dropped_rollouts` | the age of its oldest rollout, and the number that were too old; only from [`Ppo`] |
 
 mod learner;
 mod model;
+mod moments;
+mod options;
 mod sampler;
 
 use actinic::prelude::*;
@@ -17,18 +30,20 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     learner::Learner,
     model::Model,
+    options::{Decay, PpoOptions},
     sampler::{Rollout, Sampler},
 };
-use crate::{check_positive, gather::Gather, Algorithm, Iteration, Policy, Result};
+use crate::{check_positive, env::with_instances, gather::Gather, Algorithm, Iteration, Metrics, Policy, Result};
 
-/// The settings of PPO.
+/// The settings of PPO. [`PpoOptions`] has further ones.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PpoSettings {
     /// The name of the environment.
     pub env: String,
-    /// The seed of the first parameters and of all sampling. Timing also affects the result.
+    /// The seed of the first parameters and of all sampling. Timing also affects the result, unless it is
+    /// [repeatable](PpoOptions::repeatable).
     pub seed: u64,
-    /// The number of simulation actors.
+    /// The number of simulation actors. [`PpoOptions::age_max`] limits how many simulate at a time.
     pub actors: usize,
     /// The instances of the environment in each actor.
     pub envs: usize,
@@ -50,7 +65,7 @@ pub struct PpoSettings {
     pub lambda: f32,
     /// ε of the clipped objective.
     pub clip: f32,
-    /// The factor of rewards. Choose it so that discounted returns are about 1 to 10.
+    /// The factor of rewards if they are not [normalised](PpoOptions::normalize_rewards). Choose it so that discounted returns are about 1 to 10.
     pub reward_scale: f32,
 }
 
@@ -80,6 +95,22 @@ impl PpoSettings {
         }
     }
 
+    /// Settings for continuous control, such as MuJoCo's Hopper, HalfCheetah and Humanoid. See [`PpoOptions::for_control`].
+    #[must_use]
+    pub fn for_control(env: &str) -> Self {
+        Self {
+            envs: 8,
+            horizon: 128,
+            hidden: vec![64, 64],
+            epochs: 10,
+            minibatch: 128,
+            learning_rate: 4e-4,
+            discount: 0.99,
+            lambda: 0.95,
+            ..Self::for_env(env)
+        }
+    }
+
     fn check(&self) -> Result<()> {
         let Self { actors, envs, horizon, rollouts, epochs, minibatch, .. } = *self;
         let counts = [("actors", actors), ("envs", envs), ("horizon", horizon), ("rollouts", rollouts)];
@@ -103,28 +134,38 @@ impl PpoSimulator {
     }
 
     fn rollout(&mut self, model: Model, seed: u64) -> Result<Rollout> {
-        let sampler = self.sampler.take().map_or_else(|| Sampler::new(&self.settings, seed), Ok)?;
-        Ok(self.sampler.insert(sampler).sample(&model))
+        with_instances(&mut self.sampler, || Sampler::new(&self.settings, seed), |sampler| sampler.try_sample(&model))
     }
 }
 
 /// PPO with its simulation actors. They end when it is dropped.
 pub struct Ppo {
     settings: PpoSettings,
+    options: PpoOptions,
     learner: Learner,
     simulators: Gather<PpoSimulatorHandle, Rollout>,
+    metrics: Metrics,
 }
 
 impl Ppo {
-    /// Creates the actors on the runtime of this thread. On a cluster, they are spread over the nodes.
+    /// As [`Self::with_options`], with the default options.
     ///
     /// # Errors
     /// If a setting is invalid.
     pub fn new(settings: PpoSettings) -> Result<Self> {
-        let learner = Learner::new(&settings)?;
+        Self::with_options(settings, PpoOptions::default())
+    }
+
+    /// Creates the actors on the runtime of this thread. On a cluster, they are spread over the nodes.
+    ///
+    /// # Errors
+    /// If a setting or an option is invalid, or the environment fails.
+    pub fn with_options(settings: PpoSettings, options: PpoOptions) -> Result<Self> {
+        let learner = Learner::with_options(&settings, &options)?;
         let actor =
             |_| PpoSimulator::options().scheduling_strategy(SchedulingStrategy::Spread).remote(settings.clone());
-        Ok(Self { learner, simulators: Gather::new((0..settings.actors).map(actor).collect()), settings })
+        let simulators = Gather::new((0..settings.actors).map(actor).collect(), options.age_max, options.is_repeatable);
+        Ok(Self { settings, options, learner, simulators, metrics: Metrics::new() })
     }
 }
 
@@ -134,9 +175,21 @@ impl Algorithm for Ppo {
 
     fn iterate(&mut self) -> Result<Iteration> {
         let (model, mut seeds) = (self.learner.model(), Rng::with_seed(!self.learner.seed()));
-        let mut next = |_| self.simulators.next(|actor| actor.rollout(model.clone(), seeds.u64(..)));
-        let rollouts = (0..self.settings.rollouts).map(&mut next).collect::<Result<Vec<_>, _>>()?;
-        Ok(self.learner.update(&self.settings, &rollouts))
+        let rollouts =
+            self.simulators.take(self.settings.rollouts, |actor| actor.rollout(model.clone(), seeds.u64(..)))?;
+        let (mut iteration, metrics) = self.learner.try_update(&self.settings, &self.options, &rollouts.fresh)?;
+        self.metrics = metrics;
+        self.metrics.insert("rollout_age".to_owned(), rollouts.age as f32);
+        self.metrics.insert("dropped_rollouts".to_owned(), rollouts.stale.len() as f32);
+        for dropped in rollouts.stale {
+            iteration.steps += dropped.rewards.len() as u64;
+            iteration.returns.extend(dropped.returns);
+        }
+        Ok(iteration)
+    }
+
+    fn metrics(&self) -> Metrics {
+        self.metrics.clone()
     }
 
     fn policy(&self) -> &Policy {
@@ -148,6 +201,7 @@ impl Algorithm for Ppo {
     }
 
     fn restore(&mut self, learner: Learner) {
+        self.simulators.expire();
         self.learner = learner;
     }
 }

@@ -1,9 +1,9 @@
 //! The loop around an algorithm: evaluation, learning curve and checkpoints.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fmt::{self, Write as _},
-    fs,
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
     time::Instant,
 };
@@ -16,13 +16,22 @@ use actinic_plot::{Line, Plot};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{check_positive, Error, Policy, Result};
+use crate::{
+    check_positive,
+    evaluation::{Evaluation, Evaluator},
+    file::{file_error, replace},
+    Error, Policy, Result,
+};
 
-/// Version 1 has the fields of the state by position, and version 2 by name. One reader serves both.
-const FORMAT: FormatVersion = FormatVersion(2);
+/// Version 1 has the fields of the state by position, and version 2 by name. Version 3 adds fields at the ends of its structs. One
+/// reader serves all.
+const FORMAT: FormatVersion = FormatVersion(3);
 const CHECKPOINT_FILE: &str = "checkpoint.msgpack";
-/// The episodes of one evaluation task.
-const EPISODES_PER_TASK: usize = 50;
+/// A training takes this many steps for each step of its evaluations.
+const STEPS_PER_EVALUATION_STEP: u64 = 4;
+
+/// Measurements of an algorithm, such as its losses, by their names.
+pub type Metrics = BTreeMap<String, f32>;
 
 /// What one iteration has sampled.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +60,10 @@ pub trait Algorithm {
     fn save(&self) -> Self::State;
     /// Continues from a checkpoint with the same environment and network.
     fn restore(&mut self, state: Self::State);
+    /// Measurements of the last iteration. The default has none.
+    fn metrics(&self) -> Metrics {
+        Metrics::new()
+    }
 }
 
 /// One evaluation.
@@ -112,7 +125,7 @@ impl Curve {
 pub struct Outcome {
     /// Whether the target was reached.
     pub is_solved: bool,
-    /// The policy of the last evaluation.
+    /// The policy of the best evaluation. [`Algorithm::policy`] has the last one.
     pub policy: Policy,
     /// The learning curve, with the part before a resume.
     pub curve: Curve,
@@ -125,9 +138,55 @@ struct Checkpoint {
     curve: Curve,
     /// The encoded state of the algorithm.
     state: Bytes,
+    /// Without it, `policy` is that of the last point.
+    #[serde(default)]
+    ledger: Option<Ledger>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Ledger {
+    /// The mean return of the best policy.
+    best_return: Option<f32>,
+    /// The steps of the evaluations that have missed the target.
+    evaluation_steps: u64,
+    /// The steps and the metrics of each point that has any.
+    metrics: Vec<(u64, Metrics)>,
+}
+
+impl Ledger {
+    /// The steps that evaluations may take after `steps` steps of the training. `None` if they have taken more than their share.
+    fn credit(&self, steps: u64) -> Option<u64> {
+        (steps / STEPS_PER_EVALUATION_STEP).checked_sub(self.evaluation_steps)
+    }
+
+    fn metrics_csv(&self) -> String {
+        let names: BTreeSet<&String> = self.metrics.iter().flat_map(|(_, metrics)| metrics.keys()).collect();
+        let line = |first: String, cells: Vec<String>| format!("{first},{}\n", cells.join(","));
+        let quoted = |name: &&String| match name.contains([',', '"', '\n', '\r']) {
+            true => format!("\"{}\"", name.replace('"', "\"\"")),
+            false => (*name).clone(),
+        };
+        let mut text = line("steps".to_owned(), names.iter().map(quoted).collect());
+        for (steps, metrics) in &self.metrics {
+            let cell = |name: &&String| metrics.get(*name).map_or_else(String::new, f32::to_string);
+            text += &line(steps.to_string(), names.iter().map(cell).collect());
+        }
+        text
+    }
+}
+
+/// What a training has recorded so far.
+struct Record {
+    best: Policy,
+    curve: Curve,
+    ledger: Ledger,
 }
 
 /// When a training evaluates, saves and ends.
+///
+/// Evaluations take a fifth of all simulated steps. One actor plays them, in rounds of one episode in each of its four instances. An
+/// evaluation has as many rounds as fit its share, and at least one; after a longer one, the next one comes later. It goes on to all
+/// `episodes` while its mean reaches the target. An evaluation that ends at or above the target does not count towards the share.
 #[derive(Clone, Debug)]
 pub struct Training {
     /// The training ends when evaluations have this mean return.
@@ -138,25 +197,17 @@ pub struct Training {
     pub steps_max: u64,
     /// The steps between two evaluations, at least.
     pub evaluate_every: u64,
-    /// The number of episodes in an evaluation.
+    /// The number of episodes in an evaluation that reaches the target. Others may have fewer.
     pub episodes: usize,
-    /// The folder for `checkpoint.msgpack`, `curve.csv` and `curve.svg`. If it has a checkpoint, the training resumes from it.
+    /// The folder for `checkpoint.msgpack`, `curve.csv`, `curve.svg`, `metrics.csv`, and the best policy as `policy.safetensors`.
+    /// If it has a checkpoint, the training resumes from it.
     pub folder: Option<PathBuf>,
     /// The time between two checkpoints, at least. They are written after an evaluation, and at the end.
     pub checkpoint_every: Duration,
 }
 
-#[remote]
-fn evaluate_policy(policy: Policy, episodes: usize, seed: u64) -> Result<f32> {
-    Ok(policy.evaluate(episodes, seed)?.0 * episodes as f32)
-}
-
-fn file_error(path: &Path, reason: impl fmt::Display) -> Error {
-    Error::File { path: path.to_owned(), reason: reason.to_string() }
-}
-
 impl Training {
-    /// Trains for at most two million steps, with 100 episodes of evaluation every 4,000 steps, and without files.
+    /// Trains for at most two million steps, with up to 100 episodes of evaluation every 4,000 steps, and without files.
     #[must_use]
     pub fn until(target_return: f32) -> Self {
         let checkpoint_every = Duration::from_secs(1);
@@ -178,91 +229,130 @@ impl Training {
     pub fn run<A: Algorithm>(&self, algorithm: &mut A, mut progress: impl FnMut(&Point)) -> Result<Outcome> {
         check_positive(&[("episodes", self.episodes), ("streak", self.streak)], &[])?;
         let _lock = self.folder.as_deref().map(lock).transpose()?;
-        let mut curve = self.resume(algorithm)?;
-        let (began, mut saved) = (Instant::now(), Instant::now());
-        let seconds_before = curve.points.last().map_or(0.0, |point| point.seconds);
-        let is_solved = |curve: &Curve| {
-            curve.points.iter().rev().take_while(|point| point.mean_return >= self.target_return).count() >= self.streak
+        let mut record = self.resume(algorithm)?;
+        let (began, mut saved, mut evaluator) = (Instant::now(), Instant::now(), Evaluator::default());
+        let seconds_before = record.curve.points.last().map_or(0.0, |point| point.seconds);
+        let is_over = |curve: &Curve| {
+            self.streak_of(curve) >= self.streak || curve.points.last().is_some_and(|last| last.steps >= self.steps_max)
         };
-        let is_over =
-            |curve: &Curve| is_solved(curve) || curve.points.last().is_some_and(|last| last.steps >= self.steps_max);
-        while !is_over(&curve) {
-            let mut point = self.advance(algorithm, curve.points.last().map_or(0, |point| point.steps))?;
+        while !is_over(&record.curve) {
+            let mut point = self.advance(algorithm, &record)?;
+            point.mean_return = self.evaluate(algorithm.policy(), point.steps, &mut evaluator, &mut record)?;
             point.seconds = seconds_before + began.elapsed().as_secs_f64();
-            curve.points.push(point);
-            if is_over(&curve) || saved.elapsed() >= self.checkpoint_every {
-                self.save(algorithm, &curve)?;
+            record.curve.points.push(point);
+            record.ledger.metrics.extend(Some((point.steps, algorithm.metrics())).filter(|(_, all)| !all.is_empty()));
+            if is_over(&record.curve) || saved.elapsed() >= self.checkpoint_every {
+                self.save(algorithm, &record)?;
                 saved = Instant::now();
             }
             progress(&point);
         }
-        Ok(Outcome { is_solved: is_solved(&curve), policy: algorithm.policy().clone(), curve })
+        Ok(Outcome {
+            is_solved: self.streak_of(&record.curve) >= self.streak,
+            policy: record.best,
+            curve: record.curve,
+        })
     }
 
-    /// Iterates until the next evaluation, and evaluates.
-    fn advance(&self, algorithm: &mut impl Algorithm, mut steps: u64) -> Result<Point> {
-        let until = steps.saturating_add(self.evaluate_every).min(self.steps_max).max(steps + 1);
+    /// The number of evaluations at the end of the curve that have reached the target.
+    fn streak_of(&self, curve: &Curve) -> usize {
+        curve.points.iter().rev().take_while(|point| point.mean_return >= self.target_return).count()
+    }
+
+    /// Iterates until the next evaluation is due.
+    fn advance(&self, algorithm: &mut impl Algorithm, record: &Record) -> Result<Point> {
+        let mut steps = record.curve.points.last().map_or(0, |point| point.steps);
+        let until = steps.saturating_add(self.evaluate_every);
         let (mut sum, mut episodes) = (0.0, 0);
-        while steps < until {
+        loop {
             let iteration = algorithm.iterate()?;
             steps += iteration.steps.max(1);
             (sum, episodes) = (sum + iteration.returns.iter().sum::<f32>(), episodes + iteration.returns.len());
             if !algorithm.policy().parameters.as_slice().iter().chain(&iteration.returns).all(|x| x.is_finite()) {
                 return Err(Error::Diverged(steps));
             }
+            if steps >= self.steps_max || (steps >= until && record.ledger.credit(steps).is_some()) {
+                let training_return = (episodes > 0).then(|| sum / episodes as f32);
+                return Ok(Point { steps, training_return, ..Point::default() });
+            }
         }
-        let task = |first: usize| {
-            let seed = !(steps << 20) ^ first as u64;
-            evaluate_policy.remote(algorithm.policy().clone(), EPISODES_PER_TASK.min(self.episodes - first), seed)
-        };
-        let sums = actinic::get(&(0..self.episodes).step_by(EPISODES_PER_TASK).map(task).collect::<Vec<_>>())?;
-        let mean_return = sums.iter().sum::<f32>() / self.episodes as f32;
-        Ok(Point { steps, seconds: 0.0, mean_return, training_return: (episodes > 0).then(|| sum / episodes as f32) })
     }
 
-    fn resume<A: Algorithm>(&self, algorithm: &mut A) -> Result<Curve> {
+    /// Returns the mean return of the policy, and keeps the policy if it is the best one.
+    fn evaluate(&self, policy: &Policy, steps: u64, evaluator: &mut Evaluator, record: &mut Record) -> Result<f32> {
+        let evaluation = Evaluation {
+            episodes_max: self.episodes,
+            steps_max: record.ledger.credit(steps).unwrap_or(0),
+            target_return: self.target_return,
+            seed: !(steps << 20),
+        };
+        let score = evaluator.evaluate(policy, evaluation)?;
+        let mean = score.mean();
+        if !mean.is_finite() {
+            return Err(Error::Diverged(steps));
+        }
+        if mean < self.target_return {
+            record.ledger.evaluation_steps += score.simulated_steps;
+        }
+        if record.ledger.best_return.is_none_or(|best| mean >= best) {
+            (record.best, record.ledger.best_return) = (policy.clone(), Some(mean));
+        }
+        Ok(mean)
+    }
+
+    fn resume<A: Algorithm>(&self, algorithm: &mut A) -> Result<Record> {
+        let empty = || Record { best: algorithm.policy().clone(), curve: Curve::default(), ledger: Ledger::default() };
         let Some(path) = self.folder.as_ref().map(|folder| folder.join(CHECKPOINT_FILE)) else {
-            return Ok(Curve::default());
+            return Ok(empty());
         };
         let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Curve::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty()),
             read => read.map_err(|error| file_error(&path, error))?,
         };
         let (_, bytes) = FORMAT.split(&bytes).map_err(|error| file_error(&path, error))?;
-        let damaged =
-            |error| file_error(&path, format_args!("it is damaged ({error}); restore it, or choose another folder"));
+        let unreadable = |error| file_error(&path, format_args!("it cannot be read ({error}); choose another folder"));
         let checked = bytes.split_last_chunk().filter(|(content, sum)| xxh3_64(content).to_le_bytes() == **sum);
         let (bytes, _) = checked.ok_or_else(|| {
             file_error(&path, "it is damaged (its checksum is wrong); restore it, or choose another folder")
         })?;
-        let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(damaged)?;
-        let describe = |name: &str, policy: &Policy| format!("{name} on {} with {:?}", policy.env(), policy.network());
+        let saved: Checkpoint = rmp_serde::from_slice(bytes).map_err(unreadable)?;
+        let describe = |name: &str, policy: &Policy| format!("{name} on {}", policy.describe());
         let (found, wanted) = (describe(&saved.algorithm, &saved.policy), describe(A::NAME, algorithm.policy()));
         if found != wanted {
             return Err(file_error(&path, format_args!("it has {found}, not {wanted}; choose another folder")));
         }
         let unfit = |error| file_error(&path, format_args!("the state of {} cannot be loaded: {error}", A::NAME));
         algorithm.restore(stored::read(&saved.state).map_err(unfit)?);
-        Ok(saved.curve)
+        let last_return = saved.curve.points.last().map(|point| point.mean_return);
+        let ledger = saved.ledger.unwrap_or(Ledger { best_return: last_return, ..Ledger::default() });
+        Ok(Record { best: saved.policy, curve: saved.curve, ledger })
     }
 
-    fn save<A: Algorithm>(&self, algorithm: &A, curve: &Curve) -> Result<()> {
+    fn save<A: Algorithm>(&self, algorithm: &A, Record { best, curve, ledger }: &Record) -> Result<()> {
         let Some(folder) = &self.folder else { return Ok(()) };
         let not_encoded = |error| file_error(&folder.join(CHECKPOINT_FILE), error);
         let mut state = Vec::new();
         stored::write(&algorithm.save(), &mut state)
             .map_err(|error| file_error(folder, format_args!("the state of {} cannot be stored: {error}", A::NAME)))?;
-        let policy = algorithm.policy().clone();
-        let svg = curve.svg(&format!("{} on {}", A::NAME, policy.env()))?;
-        let checkpoint =
-            Checkpoint { algorithm: A::NAME.to_owned(), policy, curve: curve.clone(), state: state.into() };
-        // The checkpoint is last, so that the curves of a finished training are complete.
-        replace(folder, "curve.csv", curve.csv().as_bytes())?;
-        replace(folder, "curve.svg", svg.as_bytes())?;
+        let svg = curve.svg(&format!("{} on {}", A::NAME, best.env()))?;
+        let checkpoint = Checkpoint {
+            algorithm: A::NAME.to_owned(),
+            policy: best.clone(),
+            curve: curve.clone(),
+            state: state.into(),
+            ledger: Some(ledger.clone()),
+        };
+        // The checkpoint is last, so that the other files of a finished training are complete.
+        replace(&folder.join("curve.csv"), curve.csv().as_bytes())?;
+        replace(&folder.join("curve.svg"), svg.as_bytes())?;
+        if !ledger.metrics.is_empty() {
+            replace(&folder.join("metrics.csv"), ledger.metrics_csv().as_bytes())?;
+        }
+        best.save(folder.join("policy.safetensors"))?;
         let mut bytes = rmp_serde::to_vec(&checkpoint).map_err(not_encoded)?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes.insert(0, FORMAT.0);
-        replace(folder, CHECKPOINT_FILE, &bytes)
+        replace(&folder.join(CHECKPOINT_FILE), &bytes)
     }
 }
 
@@ -274,15 +364,4 @@ fn lock(folder: &Path) -> Result<actinic::util::FileLock> {
         Err(fs::TryLockError::WouldBlock) => Err(file_error(folder, "another training is running in it")),
         _ => Ok(opened.into()),
     }
-}
-
-/// Replaces a file at once, so that a crash leaves the old content or the new one.
-fn replace(folder: &Path, name: &str, content: &[u8]) -> Result<()> {
-    let write = || {
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        file.write_all(content)?;
-        file.as_file().sync_data()?;
-        file.persist(folder.join(name)).map(drop).map_err(io::Error::from)
-    };
-    write().map_err(|error| file_error(&folder.join(name), error))
 }

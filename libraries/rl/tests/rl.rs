@@ -1,6 +1,13 @@
 //! The environments beside Gymnasium, and the algorithms embedded and on clusters.
 #![allow(clippy::unwrap_used)]
 
+#[path = "rl/games.rs"]
+mod games;
+#[path = "rl/networks.rs"]
+mod networks;
+#[path = "rl/training.rs"]
+mod training;
+
 use actinic::{cluster::Cluster, prelude::*};
 use actinic_rl::{
     dqn::{Dqn, DqnSettings},
@@ -91,6 +98,11 @@ fn each_algorithm_solves_its_problems() {
     solve(Dqn::new(DqnSettings::for_env("CartPole-v1")).unwrap(), 475.0);
 }
 
+/// It has at least three evaluations.
+fn with_each_evaluation() -> Training {
+    Training { evaluate_every: 1, streak: 3, episodes: 20, ..Training::until(475.0) }
+}
+
 /// Trains on three nodes, and kills one after the second evaluation.
 fn with_a_lost_node<A: Algorithm>(create: impl Fn() -> A) -> Outcome {
     let mut cluster = Cluster::local(3).unwrap();
@@ -102,7 +114,7 @@ fn with_a_lost_node<A: Algorithm>(create: impl Fn() -> A) -> Outcome {
             cluster.nodes()[2].kill().unwrap();
         }
     };
-    let outcome = Training { evaluate_every: 1, ..Training::until(475.0) }.run(&mut create(), kill).unwrap();
+    let outcome = with_each_evaluation().run(&mut create(), kill).unwrap();
     assert!(outcome.is_solved && outcome.curve.points.len() > 2, "{}", outcome.curve.csv());
     outcome
 }
@@ -113,7 +125,7 @@ fn a_lost_node_does_not_change_the_curve_of_es() {
         || Es::new(EsSettings { actors: 6, learning_rate: 0.005, ..EsSettings::for_env("CartPole-v1") }).unwrap();
     let with_loss = with_a_lost_node(create);
     let _rt = Runtime::builder().num_cpus(1).init().unwrap();
-    let embedded = Training { evaluate_every: 1, ..Training::until(475.0) }.run(&mut create(), |_| ()).unwrap();
+    let embedded = with_each_evaluation().run(&mut create(), |_| ()).unwrap();
     let returns = |outcome: &Outcome| outcome.curve.points.iter().map(|point| point.mean_return).collect::<Vec<_>>();
     assert_eq!((returns(&with_loss), &with_loss.policy), (returns(&embedded), &embedded.policy));
 }

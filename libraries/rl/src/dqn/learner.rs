@@ -7,7 +7,7 @@ use ndarray::{Array2, ArrayView2, Axis};
 use serde::{Deserialize, Serialize};
 
 use super::{DqnSettings, Transitions};
-use crate::{Policy, Result};
+use crate::{env::ActionSpace, Error, Policy, Result};
 
 const EPSILON_MIN: f32 = 0.05;
 
@@ -29,6 +29,10 @@ impl Learner {
         settings.check()?;
         let policy =
             Policy::new(&settings.env, &settings.hidden, Activation::Relu, &mut Rng::with_seed(settings.seed))?;
+        if !matches!(policy.actions(), ActionSpace::Discrete(_)) {
+            let env = &settings.env;
+            return Err(Error::Invalid(format!("DQN needs discrete actions, but those of {env} are not; use PPO")));
+        }
         Ok(Self {
             target: policy.parameters.clone(),
             optimizer: Adam::new(policy.parameters.len()),

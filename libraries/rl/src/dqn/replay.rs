@@ -6,7 +6,10 @@ use ndarray::ArrayView2;
 use serde::{Deserialize, Serialize};
 
 use super::DqnSettings;
-use crate::{env::VectorEnv, Policy, Result};
+use crate::{
+    env::{Actions, Envs},
+    Error, Policy, Result,
+};
 
 /// Steps in an environment.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -79,7 +82,7 @@ impl ReplayBuffer {
 
 /// Instances of an environment that continue from one call to the next.
 pub struct Collector {
-    envs: VectorEnv,
+    envs: Envs,
     horizon: usize,
     rng: Rng,
 }
@@ -92,33 +95,54 @@ impl Collector {
     pub fn new(settings: &DqnSettings, seed: u64) -> Result<Self> {
         settings.check()?;
         let mut rng = Rng::with_seed(seed);
-        Ok(Self { envs: VectorEnv::new(&settings.env, settings.envs, rng.u64(..))?, horizon: settings.horizon, rng })
+        let envs = Envs::new(&settings.env, settings.envs, rng.u64(..))?;
+        check_actions(&envs).map(|()| Self { envs, horizon: settings.horizon, rng })
     }
 
     /// Runs each instance for `horizon` steps. An action is random with the probability `epsilon`. Also returns the returns of the
     /// episodes that have ended.
+    ///
+    /// # Panics
+    /// If [`Self::try_collect`] fails. An [`Env`](crate::env::Env) does not.
     pub fn collect(&mut self, policy: &Policy, epsilon: f32) -> (Transitions, Vec<f32>) {
-        let (mut rows, mut returns) = (Vec::new(), Vec::new());
+        self.try_collect(policy, epsilon).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// As [`Self::collect`].
+    ///
+    /// # Errors
+    /// If the environment fails, or has action masks. Create another collector then.
+    pub fn try_collect(&mut self, policy: &Policy, epsilon: f32) -> Result<(Transitions, Vec<f32>)> {
+        let (mut rows, mut returns, width) = (Vec::new(), Vec::new(), policy.observation_width());
         for _ in 0..self.horizon {
-            let (before, mut actions) =
-                (policy.features(self.envs.observations()), policy.act(self.envs.observations()));
+            check_actions(&self.envs)?;
+            let mut actions = policy.act_in(&self.envs)?;
+            let before = policy.features(self.envs.observations().to_array(width).view());
             for action in &mut actions {
                 if self.rng.f32() < epsilon {
                     *action = policy.actions().sample(&mut self.rng);
                 }
             }
-            self.envs.step(&actions);
-            let (mut after, last) =
-                (policy.features(self.envs.observations()), policy.features(self.envs.final_observations()));
+            self.envs.step(&actions)?;
+            let step = self.envs.last();
+            let mut after = policy.features(step.observations.to_array(width).view());
+            let last = policy.features(step.final_observations.to_array(width).view());
             for (episode, last) in self.envs.episodes().iter().zip(last.rows()) {
                 after.row_mut(episode.index).assign(&last);
                 returns.push(episode.total_reward);
             }
             for (at, action) in actions.into_iter().enumerate() {
                 rows.extend(before.row(at).iter().chain(after.row(at)));
-                rows.extend([action, self.envs.rewards()[at], f32::from(!self.envs.terminated()[at])]);
+                rows.extend([action, step.rewards[at], f32::from(!step.terminated[at])]);
             }
         }
-        (Transitions { row_len: 2 * policy.observation_width() + 3, rows }, returns)
+        Ok((Transitions { row_len: 2 * width + 3, rows }, returns))
+    }
+}
+
+fn check_actions(envs: &Envs) -> Result<()> {
+    match (&envs.spaces().actions, envs.action_masks()) {
+        (Actions::Discrete(_), None) => Ok(()),
+        _ => Err(Error::Invalid(format!("DQN needs discrete actions without masks; use PPO for {}", envs.name()))),
     }
 }

@@ -3,8 +3,8 @@
 use fastrand::Rng;
 use ndarray::{ArrayView2, ShapeBuilder};
 
-use super::{Batch, EnvSpec, StepResults};
-use crate::{check_positive, Error, Result};
+use super::{Batch, BatchEnv, EnvRequest, EnvSpec, Observations, Spaces, Step, StepResults};
+use crate::{check_positive, Error, Failure, Result};
 
 /// An episode that has ended in the last step.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -43,13 +43,19 @@ impl VectorEnv {
     /// # Errors
     /// If the name is unknown or `count` is zero.
     pub fn new(name: &str, count: usize, seed: u64) -> Result<Self> {
+        let mut envs = Self::unstarted(name, count)?;
+        envs.start(seed);
+        Ok(envs)
+    }
+
+    fn unstarted(name: &str, count: usize) -> Result<Self> {
         let spec = EnvSpec::find(name)?;
         check_positive(&[("count", count)], &[])?;
         let width = spec.observation_ranges.len();
-        let mut envs = Self {
+        Ok(Self {
             spec,
             batch: (spec.create)(count, width),
-            rng: Rng::with_seed(seed),
+            rng: Rng::with_seed(0),
             observations: vec![0.0; count * width],
             rewards: vec![0.0; count],
             terminated: vec![false; count],
@@ -58,9 +64,21 @@ impl VectorEnv {
             steps: vec![0; count],
             episodes: Vec::new(),
             final_observations: Vec::new(),
-        };
-        (0..count).for_each(|index| envs.batch.reset(index, &mut envs.rng, &mut envs.observations));
-        Ok(envs)
+        })
+    }
+
+    fn start(&mut self, seed: u64) {
+        self.rng.seed(seed);
+        self.returns.fill(0.0);
+        self.steps.fill(0);
+        (0..self.count()).for_each(|index| self.batch.reset(index, &mut self.rng, &mut self.observations));
+    }
+
+    fn rows(&self) -> Observations {
+        let (count, width) = (self.count(), self.spec.observation_ranges.len());
+        let mut rows = Vec::with_capacity(count * width);
+        (0..count).for_each(|index| rows.extend(self.observations[index..].iter().step_by(count)));
+        Observations::Floats(rows)
     }
 
     /// The description of the environment.
@@ -159,6 +177,32 @@ impl VectorEnv {
         is_set
             .then_some(())
             .ok_or_else(|| Error::Invalid(format!("cannot set instance {index} of {name} to {state:?}")))
+    }
+}
+
+impl BatchEnv for VectorEnv {
+    fn create(request: &EnvRequest<'_>) -> Result<Self, Failure> {
+        Ok(Self::unstarted(request.name, request.instances)?)
+    }
+
+    fn spaces(&self) -> Spaces {
+        self.spec.spaces()
+    }
+
+    fn reset(&mut self, seed: u64) -> Result<Observations, Failure> {
+        self.start(seed);
+        Ok(self.rows())
+    }
+
+    fn step(&mut self, actions: &[f32]) -> Result<Step, Failure> {
+        Self::step(self, actions);
+        Ok(Step {
+            observations: self.rows(),
+            rewards: self.rewards.clone(),
+            terminated: self.terminated.clone(),
+            truncated: self.truncated.clone(),
+            final_observations: self.final_observations.clone().into(),
+        })
     }
 }
 

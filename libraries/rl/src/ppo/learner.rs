@@ -1,14 +1,22 @@
-//! The update of PPO: gradient steps on the clipped objective and on the squared error of the value function.
+//! The update of PPO: normalisation, generalised advantage estimation, and gradient steps on the clipped objective and on the squared
+//! error of the value function.
+//!
+//! The normalisation changes before the gradient steps. So the clipped objective also limits its effect on the policy.
 
 use actinic_train::nn::{clip_norm, Adam};
 use fastrand::Rng;
-use ndarray::{Array2, ArrayView2};
+use ndarray::{Array1, ArrayView2};
 use serde::{Deserialize, Serialize};
 
-use super::{Model, PpoSettings, Rollout};
-use crate::{Iteration, Result};
+use super::{moments::Moments, sampler::End, Model, PpoOptions, PpoSettings, Rollout};
+use crate::{
+    env::{Observations, Spaces},
+    policy::apply_masks,
+    Error, Iteration, Metrics, Result,
+};
 
-const GRADIENT_NORM_MAX: f32 = 0.5;
+/// A normalised reward has at most this magnitude.
+const REWARD_MAX: f32 = 10.0;
 
 /// A model with its optimisers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -19,26 +27,83 @@ pub struct Learner {
     critic_optimizer: Adam,
     /// The state of the random generator.
     seed: u64,
+    /// A checkpoint of format 1 or 2 has none, so its model keeps its scales.
+    #[serde(default, skip_serializing_if = "Statistics::is_empty")]
+    statistics: Statistics,
 }
 
-/// A rollout and a position in it.
-type Sample<'a> = (&'a Rollout, usize);
+/// Measurements of all rollouts so far. Without moments, there is no normalisation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Statistics {
+    steps: u64,
+    observations: Option<Moments>,
+    discounted_returns: Option<Moments>,
+}
+
+impl Statistics {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Sample<'a> {
+    rollout: &'a Rollout,
+    at: usize,
+    advantage: f32,
+    /// The target of the value function.
+    target: f32,
+}
+
+/// The settings of one update, with their schedules applied.
+#[derive(Clone, Copy)]
+struct Rates {
+    learning_rate: f32,
+    clip: f32,
+    entropy: f32,
+    gradient_norm_max: f32,
+}
+
+/// Sums over the samples of an epoch.
+#[derive(Default)]
+struct Losses {
+    policy: f32,
+    value: f32,
+    entropy: f32,
+    kl: f32,
+    clipped: f32,
+}
 
 impl Learner {
-    /// Creates a random model.
+    /// Creates a random model, with the default options.
     ///
     /// # Errors
     /// If a setting is invalid.
     pub fn new(settings: &PpoSettings) -> Result<Self> {
+        Self::with_options(settings, &PpoOptions::default())
+    }
+
+    /// Creates a random model.
+    ///
+    /// # Errors
+    /// If a setting or an option is invalid, or the environment fails.
+    pub fn with_options(settings: &PpoSettings, options: &PpoOptions) -> Result<Self> {
         settings.check()?;
-        let mut rng = Rng::with_seed(settings.seed);
-        let model = Model::new(settings, &mut rng)?;
+        options.check()?;
+        let (spaces, mut rng) = (Spaces::of(&settings.env)?, Rng::with_seed(settings.seed));
+        let model = Model::new(settings, options, &spaces, &mut rng)?;
+        let statistics = Statistics {
+            steps: 0,
+            observations: (options.normalizes_observations && !spaces.has_bytes).then(|| Moments::new(spaces.width())),
+            discounted_returns: options.normalizes_rewards.then(|| Moments::new(1)),
+        };
         Ok(Self {
             policy_optimizer: Adam::new(model.policy.parameters.len()),
             deviation_optimizer: Adam::new(model.log_deviations.len()),
             critic_optimizer: Adam::new(model.critic_parameters.len()),
             model,
             seed: rng.u64(..),
+            statistics,
         })
     }
 
@@ -53,69 +118,195 @@ impl Learner {
         self.seed
     }
 
-    /// Learns from rollouts of this model or of earlier ones.
+    /// Learns from rollouts of this model or of earlier ones, with the default options.
+    ///
+    /// # Panics
+    /// If [`Self::try_update`] fails. With valid settings and a perceptron, it does not.
     pub fn update(&mut self, settings: &PpoSettings, rollouts: &[Rollout]) -> Iteration {
-        let mut rng = Rng::with_seed(self.seed);
-        let positions = rollouts.iter().flat_map(|rollout| (0..rollout.advantages.len()).map(move |at| (rollout, at)));
-        let mut samples: Vec<Sample<'_>> = positions.collect();
-        let advantages: ndarray::Array1<f32> = samples.iter().map(|(rollout, at)| rollout.advantages[*at]).collect();
-        let Some(mean) = advantages.mean() else { return Iteration::default() };
-        let spread = (mean, advantages.std(0.0) + 1e-8);
-        let width = self.model.policy.observation_width();
-        for _ in 0..settings.epochs {
+        self.try_update(settings, &PpoOptions::default(), rollouts).unwrap_or_else(|error| panic!("{error}")).0
+    }
+
+    /// Learns from rollouts of this model or of earlier ones. Also returns the [metrics](super#metrics) of the update.
+    ///
+    /// # Errors
+    /// If an option is invalid, or the network fails.
+    pub fn try_update(
+        &mut self,
+        settings: &PpoSettings,
+        options: &PpoOptions,
+        rollouts: &[Rollout],
+    ) -> Result<(Iteration, Metrics)> {
+        options.check()?;
+        if rollouts.iter().all(|rollout| rollout.rewards.is_empty()) {
+            return Ok(Default::default());
+        }
+        let rates = Rates {
+            learning_rate: settings.learning_rate * options.rate_decay.factor(self.statistics.steps),
+            clip: settings.clip * options.clip_decay.factor(self.statistics.steps),
+            entropy: options.entropy * options.entropy_decay.factor(self.statistics.steps),
+            gradient_norm_max: options.gradient_norm_max,
+        };
+        self.measure(rollouts);
+        let mut samples = Vec::new();
+        rollouts.iter().try_for_each(|rollout| self.estimate_advantages(settings, rollout, &mut samples))?;
+        let explained_variance = standardize_advantages(&mut samples);
+        let (count, mut rng) = (samples.len() as f32, Rng::with_seed(self.seed));
+        let (mut losses, mut epochs) = (Losses::default(), 0);
+        while epochs < settings.epochs && options.kl_max.is_none_or(|kl_max| losses.kl / count <= kl_max) {
             rng.shuffle(&mut samples);
-            for batch in samples.chunks(settings.minibatch) {
-                let feature = |(row, feature): (usize, usize)| batch[row].0.features[batch[row].1 * width + feature];
-                let features = Array2::from_shape_fn((batch.len(), width), feature);
-                self.improve_policy(settings, batch, features.view(), spread);
-                self.improve_critic(settings, batch, features.view());
-            }
+            losses = self.run_epoch(samples.chunks(settings.minibatch), rates)?;
+            epochs += 1;
         }
         self.seed = rng.u64(..);
+        let metrics = [
+            ("policy_loss", losses.policy / count),
+            ("value_loss", losses.value / count),
+            ("entropy", losses.entropy / count),
+            ("kl", losses.kl / count),
+            ("clip_fraction", losses.clipped / count),
+            ("explained_variance", explained_variance),
+            ("learning_rate", rates.learning_rate),
+            ("epochs", epochs as f32),
+        ];
         let returns = rollouts.iter().flat_map(|rollout| &rollout.returns).copied().collect();
-        Iteration { steps: samples.len() as u64, returns }
+        let metrics = metrics.map(|(name, value)| (name.to_owned(), value)).into();
+        Ok((Iteration { steps: samples.len() as u64, returns }, metrics))
+    }
+
+    fn measure(&mut self, rollouts: &[Rollout]) {
+        let (statistics, width) = (&mut self.statistics, self.model.policy.observation_width());
+        for rollout in rollouts {
+            statistics.steps += rollout.rewards.len() as u64;
+            if let (Some(moments), Observations::Floats(all)) = (&mut statistics.observations, &rollout.observations) {
+                moments.add(&all[..rollout.rewards.len() * width]);
+            }
+            if let Some(moments) = &mut statistics.discounted_returns {
+                moments.add(&rollout.discounted);
+            }
+        }
+        if let Some(moments) = &statistics.observations {
+            self.model.policy.standardize(moments.columns());
+        }
+    }
+
+    /// The value of each observation. The network gets at most `batch` at a time.
+    fn values(&self, observations: &Observations, batch: usize) -> Result<Vec<f32>> {
+        let (model, mut values) = (&self.model, Vec::new());
+        let len = batch.saturating_mul(model.policy.observation_width());
+        for start in (0..observations.len()).step_by(len) {
+            let mut rows = Vec::new();
+            observations.read(start..start.saturating_add(len).min(observations.len()), &mut rows);
+            let outputs = model.critic().outputs(model.critic_parameters.as_slice(), model.policy.scale(rows).view());
+            values.extend(outputs.map_err(Error::Network)?);
+        }
+        Ok(values)
+    }
+
+    fn estimate_advantages<'a>(
+        &self,
+        settings: &PpoSettings,
+        rollout: &'a Rollout,
+        samples: &mut Vec<Sample<'a>>,
+    ) -> Result<()> {
+        let PpoSettings { discount, lambda, minibatch, .. } = *settings;
+        let (scale, limit) = match self.statistics.discounted_returns.iter().flat_map(Moments::columns).next() {
+            // Equal returns have no deviation, so their magnitude sets the scale.
+            Some((mean, deviation)) => ((1.0 / deviation.max(0.01 * mean.abs()).max(1e-12)) as f32, REWARD_MAX),
+            None => (settings.reward_scale, f32::INFINITY),
+        };
+        let values = self.values(&rollout.observations, minibatch)?;
+        let final_values = self.values(&rollout.final_observations, minibatch)?;
+        let (mut advantages, mut ends) = (vec![0.0; values.len()], rollout.ends.iter().rev().peekable());
+        for (at, reward) in rollout.rewards.iter().enumerate().rev() {
+            let future = match ends.next_if(|(sample, _)| *sample == at) {
+                None => values[at + rollout.instances] + lambda * advantages[at + rollout.instances],
+                Some((_, End::Terminated)) => 0.0,
+                // The episode would have gone on, so the value of its last state counts.
+                Some((_, End::Truncated(row))) => final_values[*row],
+            };
+            let target = (reward * scale).clamp(-limit, limit) + discount * future;
+            advantages[at] = target - values[at];
+            samples.push(Sample { rollout, at, advantage: advantages[at], target });
+        }
+        Ok(())
+    }
+
+    fn run_epoch<'a>(&mut self, batches: impl Iterator<Item = &'a [Sample<'a>]>, rates: Rates) -> Result<Losses> {
+        let (width, mut losses) = (self.model.policy.observation_width(), Losses::default());
+        for batch in batches {
+            let mut rows = Vec::with_capacity(batch.len() * width);
+            for Sample { rollout, at, .. } in batch {
+                rollout.observations.read(at * width..(at + 1) * width, &mut rows);
+            }
+            let features = self.model.policy.scale(rows);
+            self.improve_policy(batch, features.view(), rates, &mut losses)?;
+            self.improve_critic(batch, features.view(), rates, &mut losses)?;
+        }
+        Ok(losses)
     }
 
     fn improve_policy(
         &mut self,
-        settings: &PpoSettings,
         batch: &[Sample<'_>],
         features: ArrayView2<'_, f32>,
-        (mean, deviation): (f32, f32),
-    ) {
-        let model = &mut self.model;
-        let (deviations, width) = (model.log_deviations.len(), model.policy.actions().width());
-        let (network, parameters) = (model.policy.network(), model.policy.parameters.as_slice());
-        let forward = network.forward(parameters, features);
-        let mut slopes = forward.output().clone();
-        let (mut by_deviations, mut of_sample) = (vec![0.0; deviations], vec![0.0; deviations]);
-        for (mut row, (rollout, at)) in slopes.rows_mut().into_iter().zip(batch) {
-            let row = row.as_slice_mut().expect("invariant: outputs are in row-major order");
-            let action = &rollout.actions[at * width..][..width];
-            let log_ratio = model.log_probability(row, action, &mut of_sample) - rollout.log_probabilities[*at];
-            let (ratio, advantage) = (log_ratio.min(2.0).exp(), (rollout.advantages[*at] - mean) / deviation);
-            let is_clipped = if advantage > 0.0 { ratio > 1.0 + settings.clip } else { ratio < 1.0 - settings.clip };
-            let weight = if is_clipped { 0.0 } else { -ratio * advantage / batch.len() as f32 };
-            row.iter_mut().for_each(|slope| *slope *= weight);
-            by_deviations.iter_mut().zip(&of_sample).for_each(|(sum, slope)| *sum += weight * slope);
-        }
-        let mut gradient = vec![0.0; parameters.len()];
-        network.backward(parameters, features, &forward, slopes, &mut gradient);
-        clip_norm(&mut gradient, GRADIENT_NORM_MAX);
-        self.policy_optimizer.step(model.policy.parameters.make_mut(), &gradient, settings.learning_rate);
-        self.deviation_optimizer.step(&mut model.log_deviations, &by_deviations, settings.learning_rate);
+        rates: Rates,
+        losses: &mut Losses,
+    ) -> Result<()> {
+        let (distribution, Model { policy, log_deviations, .. }) = (self.model.distribution(), &mut self.model);
+        let (choices, width, share) = (policy.actions().outputs(), policy.actions().width(), 1.0 / batch.len() as f32);
+        let mut by_deviations = vec![0.0; log_deviations.len()];
+        let mut loss = |outputs: &mut [f32]| {
+            for (row, &Sample { rollout, at, advantage, .. }) in outputs.chunks_exact_mut(choices).zip(batch) {
+                apply_masks(row, rollout.masks.get(at * choices..).unwrap_or_default());
+                let action = &rollout.actions[at * width..][..width];
+                let log_ratio = (distribution.log_probability(row, action) - rollout.log_probabilities[at]).min(2.0);
+                let ratio = log_ratio.exp();
+                let clipped = ratio.max(1.0 - rates.clip).min(1.0 + rates.clip);
+                let weight = if clipped * advantage < ratio * advantage { 0.0 } else { -ratio * advantage };
+                let weights = (share * weight, share * rates.entropy);
+                losses.entropy += distribution.differentiate(row, action, weights, &mut by_deviations);
+                losses.policy -= (ratio * advantage).min(clipped * advantage);
+                losses.kl += ratio - 1.0 - log_ratio;
+                losses.clipped += f32::from(clipped != ratio);
+            }
+        };
+        let gradient = policy.function().gradient(policy.parameters.as_slice(), features, &mut loss);
+        let mut gradient = gradient.map_err(Error::Network)?;
+        gradient.extend(by_deviations);
+        clip_norm(&mut gradient, rates.gradient_norm_max);
+        let (by_parameters, by_deviations) = gradient.split_at(policy.parameters.len());
+        self.policy_optimizer.step(policy.parameters.make_mut(), by_parameters, rates.learning_rate);
+        self.deviation_optimizer.step(log_deviations, by_deviations, rates.learning_rate);
+        Ok(())
     }
 
-    fn improve_critic(&mut self, settings: &PpoSettings, batch: &[Sample<'_>], features: ArrayView2<'_, f32>) {
-        let Model { critic, critic_parameters, .. } = &mut self.model;
-        let forward = critic.forward(critic_parameters.as_slice(), features);
-        let mut slopes = forward.output().clone();
-        for (value, (rollout, at)) in slopes.iter_mut().zip(batch) {
-            *value = (*value - rollout.targets[*at]) / batch.len() as f32;
-        }
-        let mut gradient = vec![0.0; critic_parameters.len()];
-        critic.backward(critic_parameters.as_slice(), features, &forward, slopes, &mut gradient);
-        clip_norm(&mut gradient, GRADIENT_NORM_MAX);
-        self.critic_optimizer.step(critic_parameters.make_mut(), &gradient, settings.learning_rate);
+    fn improve_critic(
+        &mut self,
+        batch: &[Sample<'_>],
+        features: ArrayView2<'_, f32>,
+        rates: Rates,
+        losses: &mut Losses,
+    ) -> Result<()> {
+        let mut loss = |values: &mut [f32]| {
+            for (value, sample) in values.iter_mut().zip(batch) {
+                let error = *value - sample.target;
+                losses.value += 0.5 * error * error;
+                *value = error / batch.len() as f32;
+            }
+        };
+        let gradient = self.model.critic().gradient(self.model.critic_parameters.as_slice(), features, &mut loss);
+        let mut gradient = gradient.map_err(Error::Network)?;
+        clip_norm(&mut gradient, rates.gradient_norm_max);
+        self.critic_optimizer.step(self.model.critic_parameters.make_mut(), &gradient, rates.learning_rate);
+        Ok(())
     }
+}
+
+/// Gives the advantages the mean 0 and the deviation 1. Returns the share of the targets' variance that the values explain.
+fn standardize_advantages(samples: &mut [Sample<'_>]) -> f32 {
+    let advantages: Array1<f32> = samples.iter().map(|sample| sample.advantage).collect();
+    let targets: Array1<f32> = samples.iter().map(|sample| sample.target).collect();
+    let (mean, deviation) = (advantages.mean().unwrap_or(0.0), advantages.std(0.0));
+    samples.iter_mut().for_each(|sample| sample.advantage = (sample.advantage - mean) / (deviation + 1e-8));
+    1.0 - deviation * deviation / (targets.var(0.0) + 1e-8)
 }

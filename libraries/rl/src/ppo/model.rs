@@ -3,11 +3,17 @@
 use actinic::Tensor;
 use actinic_train::nn::{normal, softmax, Activation, Mlp};
 use fastrand::Rng;
-use ndarray::ArrayView2;
 use serde::{Deserialize, Serialize};
 
-use super::PpoSettings;
-use crate::{env::ActionSpace, Policy, Result};
+use super::{PpoOptions, PpoSettings};
+use crate::{
+    env::{ActionSpace, Actions, Spaces},
+    network::{initial_parameters, NamedNetwork, Network, NetworkRequest},
+    Error, Policy, Result,
+};
+
+/// The entropy of the standard normal distribution.
+const NORMAL_ENTROPY: f32 = 1.418_938_5;
 
 /// What a simulation actor needs for a rollout.
 ///
@@ -18,53 +24,112 @@ pub struct Model {
     /// The most probable action for each observation.
     pub policy: Policy,
     pub(super) log_deviations: Vec<f32>,
-    pub(super) critic: Mlp,
+    critic: Mlp,
     pub(super) critic_parameters: Tensor<f32>,
+    /// Replaces `critic`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    named_critic: Option<NamedNetwork>,
 }
 
 impl Model {
-    pub(super) fn new(settings: &PpoSettings, rng: &mut Rng) -> Result<Self> {
-        let policy = Policy::new(&settings.env, &settings.hidden, Activation::Tanh, rng)?;
-        let critic = Mlp::new(policy.observation_width(), &settings.hidden, 1, Activation::Tanh);
+    pub(super) fn new(settings: &PpoSettings, options: &PpoOptions, spaces: &Spaces, rng: &mut Rng) -> Result<Self> {
+        let named = |outputs: usize| {
+            let request = options.network.as_ref().map(|name| NetworkRequest::new(name, &spaces.shape, outputs));
+            request.map(NamedNetwork::try_from).transpose()
+        };
+        let outputs = if let Actions::Discrete(choices) = spaces.actions { choices } else { spaces.actions.width() };
+        let policy = Policy::random(&settings.env, spaces, (&settings.hidden, Activation::Tanh), named(outputs)?, rng)?;
         let log_deviations = match policy.actions() {
             ActionSpace::Discrete(_) => Vec::new(),
             ActionSpace::Continuous { width, .. } => vec![-0.5; width],
         };
-        Ok(Self { policy, log_deviations, critic_parameters: critic.initialize(0.5, rng).into(), critic })
+        let critic = Mlp::new(spaces.width(), &settings.hidden, 1, Activation::Tanh);
+        let mut model =
+            Self { policy, log_deviations, critic, critic_parameters: Vec::new().into(), named_critic: named(1)? };
+        model.critic_parameters = initial_parameters(model.critic(), 0.5, rng).map_err(Error::Network)?.into();
+        Ok(model)
     }
 
-    pub(super) fn values(&self, features: ArrayView2<'_, f32>) -> Vec<f32> {
-        self.critic.forward(self.critic_parameters.as_slice(), features).output().iter().copied().collect()
+    pub(super) fn critic(&self) -> &dyn Network {
+        self.named_critic.as_ref().map_or(&self.critic, |named| named as &dyn Network)
     }
 
-    /// Draws an action for one row of outputs, and appends it. Continuous actions are in units of their limit, and not clipped.
+    pub(super) fn distribution(&self) -> Distribution {
+        match &self.log_deviations[..] {
+            [] => Distribution::Categorical,
+            logs => Distribution::Normal {
+                deviations: logs.iter().map(|log| log.exp()).collect(),
+                log_sum: logs.iter().sum(),
+            },
+        }
+    }
+}
+
+/// The distribution of actions around one row of outputs. Continuous actions are in the units of outputs, and not clipped.
+pub(super) enum Distribution {
+    Categorical,
+    Normal { deviations: Vec<f32>, log_sum: f32 },
+}
+
+impl Distribution {
+    /// Draws an action, and appends it.
     pub(super) fn draw(&self, outputs: &[f32], rng: &mut Rng, actions: &mut Vec<f32>) {
-        if self.log_deviations.is_empty() {
-            // The Gumbel-max trick.
-            let noisy = outputs.iter().map(|logit| logit - (-rng.f32().max(f32::MIN_POSITIVE).ln()).ln()).enumerate();
-            actions.push(noisy.max_by(|a, b| a.1.total_cmp(&b.1)).map_or(0.0, |(action, _)| action as f32));
-        } else {
-            actions.extend(outputs.iter().zip(&self.log_deviations).map(|(mean, log)| mean + log.exp() * normal(rng)));
+        match self {
+            Self::Categorical => {
+                // The Gumbel-max trick.
+                let noisy = outputs.iter().map(|logit| logit - (-rng.f32().max(f32::MIN_POSITIVE).ln()).ln());
+                actions.push(noisy.enumerate().max_by(|a, b| a.1.total_cmp(&b.1)).map_or(0.0, |(at, _)| at as f32));
+            }
+            Self::Normal { deviations, .. } => {
+                actions.extend(outputs.iter().zip(deviations).map(|(mean, deviation)| mean + deviation * normal(rng)));
+            }
         }
     }
 
-    /// Returns the logarithm of an action's probability, up to a constant. Replaces `outputs` by its gradient by them, and writes its
-    /// gradient by the logarithms of the deviations.
-    pub(super) fn log_probability(&self, outputs: &mut [f32], action: &[f32], by_deviations: &mut [f32]) -> f32 {
-        if self.log_deviations.is_empty() {
-            softmax(outputs);
-            let (chosen, probability) = (action[0] as usize, outputs[action[0] as usize]);
-            outputs.iter_mut().for_each(|probability| *probability = -*probability);
-            outputs[chosen] += 1.0;
-            return probability.max(1e-20).ln();
+    /// The logarithm of an action's probability, up to a constant. Replaces the outputs in `row` by what the methods below read:
+    /// probabilities, or the distances of the action in deviations.
+    pub(super) fn log_probability(&self, row: &mut [f32], action: &[f32]) -> f32 {
+        match self {
+            Self::Categorical => {
+                softmax(row);
+                log(row[action[0] as usize])
+            }
+            Self::Normal { deviations, log_sum } => {
+                for ((value, action), deviation) in row.iter_mut().zip(action).zip(deviations) {
+                    *value = (action - *value) / deviation;
+                }
+                -0.5 * row.iter().map(|distance| distance * distance).sum::<f32>() - log_sum
+            }
         }
-        let mut sum = 0.0;
-        for (at, log) in self.log_deviations.iter().enumerate() {
-            let inverse = (-log).exp();
-            let distance = (action[at] - outputs[at]) * inverse;
-            (outputs[at], by_deviations[at]) = (distance * inverse, distance * distance - 1.0);
-            sum -= 0.5 * distance * distance + log;
-        }
-        sum
     }
+
+    /// Replaces `row` by the gradient of `weight × log probability − bonus × entropy` by the outputs, and adds the gradient by the
+    /// logarithms of the deviations to `by_deviations`. Returns the entropy.
+    pub(super) fn differentiate(
+        &self,
+        row: &mut [f32],
+        action: &[f32],
+        (weight, bonus): (f32, f32),
+        by_deviations: &mut [f32],
+    ) -> f32 {
+        match self {
+            Self::Categorical => {
+                let entropy = -row.iter().map(|probability| probability * log(*probability)).sum::<f32>();
+                row.iter_mut().for_each(|probability| *probability *= bonus * (log(*probability) + entropy) - weight);
+                row[action[0] as usize] += weight;
+                entropy
+            }
+            Self::Normal { deviations, log_sum } => {
+                for ((distance, deviation), sum) in row.iter_mut().zip(deviations).zip(by_deviations) {
+                    *sum += weight * (*distance * *distance - 1.0) - bonus;
+                    *distance *= weight / deviation;
+                }
+                log_sum + NORMAL_ENTROPY * deviations.len() as f32
+            }
+        }
+    }
+}
+
+fn log(probability: f32) -> f32 {
+    probability.max(1e-20).ln()
 }

@@ -1,37 +1,54 @@
-//! Rollouts, with generalised advantage estimation.
+//! Rollouts. They have raw observations and rewards, so the learner applies its current normalisation and value function.
 
 use actinic::data::bulk;
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::{Model, PpoSettings};
+use super::{model::Distribution, Model, PpoSettings};
 use crate::{
-    env::{ActionSpace, VectorEnv},
+    env::{Envs, Observations},
     Result,
 };
+
+/// How an episode has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum End {
+    Terminated,
+    /// With its row in [`Rollout::final_observations`].
+    Truncated(usize),
+}
 
 /// The samples of one rollout, ordered by step, then by instance.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rollout {
-    #[serde(with = "bulk")]
-    pub(super) features: Vec<f32>,
+    pub(super) instances: usize,
+    /// Those before each step, and those after the last one.
+    pub(super) observations: Observations,
+    /// Empty if all actions are allowed.
+    pub(super) masks: Vec<bool>,
     #[serde(with = "bulk")]
     pub(super) actions: Vec<f32>,
     #[serde(with = "bulk")]
     pub(super) log_probabilities: Vec<f32>,
     #[serde(with = "bulk")]
-    pub(super) advantages: Vec<f32>,
-    /// The targets of the value function.
+    pub(super) rewards: Vec<f32>,
+    /// The discounted sum of the episode's rewards so far.
     #[serde(with = "bulk")]
-    pub(super) targets: Vec<f32>,
+    pub(super) discounted: Vec<f32>,
+    /// The samples with which an episode has ended, in their order.
+    pub(super) ends: Vec<(usize, End)>,
+    pub(super) final_observations: Observations,
     /// The returns of the episodes that have ended.
     pub(super) returns: Vec<f32>,
 }
 
 /// Instances of an environment that continue from one rollout to the next.
 pub struct Sampler {
-    settings: PpoSettings,
-    envs: VectorEnv,
+    horizon: usize,
+    discount: f32,
+    envs: Envs,
+    /// The discounted sum of the rewards of each running episode.
+    discounted: Vec<f32>,
     rng: Rng,
 }
 
@@ -39,60 +56,73 @@ impl Sampler {
     /// Creates the instances.
     ///
     /// # Errors
-    /// If a setting is invalid.
+    /// If a setting is invalid, or the environment fails.
     pub fn new(settings: &PpoSettings, seed: u64) -> Result<Self> {
         settings.check()?;
-        let mut rng = Rng::with_seed(seed);
-        Ok(Self { settings: settings.clone(), envs: VectorEnv::new(&settings.env, settings.envs, rng.u64(..))?, rng })
+        let (PpoSettings { horizon, discount, envs: count, .. }, mut rng) = (settings.clone(), Rng::with_seed(seed));
+        let envs = Envs::new(&settings.env, count, rng.u64(..))?;
+        Ok(Self { horizon, discount, envs, discounted: vec![0.0; count], rng })
     }
 
     /// Runs each instance for `horizon` steps.
+    ///
+    /// # Panics
+    /// If [`Self::try_sample`] fails. An [`Env`](crate::env::Env) with a perceptron does not.
     pub fn sample(&mut self, model: &Model) -> Rollout {
-        let PpoSettings { horizon, envs: count, discount, lambda, reward_scale, .. } = self.settings;
-        let (mut rollout, mut values, mut rewards, mut ends) = (Rollout::default(), Vec::new(), Vec::new(), Vec::new());
-        for step in 0..horizon {
-            values.extend(self.act(model, &mut rollout));
-            rewards.extend(self.envs.rewards().iter().map(|reward| reward * reward_scale));
-            ends.resize(rewards.len(), false);
-            let last_values = model.values(model.policy.features(self.envs.final_observations()).view());
-            for (episode, value) in self.envs.episodes().iter().zip(last_values) {
-                // A truncated episode would have gone on, so the value of its last state counts.
-                if !self.envs.terminated()[episode.index] {
-                    rewards[step * count + episode.index] += discount * value;
-                }
-                ends[step * count + episode.index] = true;
-                rollout.returns.push(episode.total_reward);
-            }
-        }
-        values.extend(model.values(model.policy.features(self.envs.observations()).view()));
-        let mut advantages = vec![0.0; values.len()];
-        for at in (0..rewards.len()).rev() {
-            let future = if ends[at] { 0.0 } else { values[at + count] + lambda * advantages[at + count] };
-            advantages[at] = rewards[at] + discount * future - values[at];
-        }
-        advantages.truncate(rewards.len());
-        rollout.targets = advantages.iter().zip(values).map(|(advantage, value)| advantage + value).collect();
-        Rollout { advantages, ..rollout }
+        self.try_sample(model).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Takes one step with random actions of the model. Returns the values of the states before it.
-    fn act(&mut self, model: &Model, rollout: &mut Rollout) -> Vec<f32> {
-        let (policy, first) = (&model.policy, rollout.actions.len());
-        let features = policy.features(self.envs.observations());
-        let forward = policy.network().forward(policy.parameters.as_slice(), features.view());
-        let (mut outputs, mut unused): (Vec<f32>, _) =
-            (forward.output().iter().copied().collect(), model.log_deviations.clone());
-        for outputs in outputs.chunks_exact_mut(policy.actions().outputs()) {
+    /// Runs each instance for `horizon` steps.
+    ///
+    /// # Errors
+    /// If the environment or the network fails. Create another sampler then.
+    pub fn try_sample(&mut self, model: &Model) -> Result<Rollout> {
+        let distribution = model.distribution();
+        let mut rollout = Rollout { instances: self.envs.count(), ..Rollout::default() };
+        self.observe(&mut rollout);
+        for _ in 0..self.horizon {
+            let actions = self.draw(model, &distribution, &mut rollout)?;
+            self.envs.step(&model.policy.bound(actions))?;
+            self.record_step(&mut rollout);
+            self.observe(&mut rollout);
+        }
+        Ok(rollout)
+    }
+
+    fn observe(&self, rollout: &mut Rollout) {
+        rollout.observations.append(self.envs.observations(), 0..self.envs.observations().len());
+    }
+
+    /// Draws an action for each instance, and records them.
+    fn draw(&mut self, model: &Model, distribution: &Distribution, rollout: &mut Rollout) -> Result<Vec<f32>> {
+        let (mut outputs, first) = (model.policy.outputs_in(&self.envs)?, rollout.actions.len());
+        let choices = model.policy.actions().outputs();
+        if let Some(masks) = self.envs.action_masks() {
+            rollout.masks.resize(rollout.rewards.len() * choices, true);
+            rollout.masks.extend(masks);
+        }
+        for row in outputs.chunks_exact_mut(choices) {
             let start = rollout.actions.len();
-            model.draw(outputs, &mut self.rng, &mut rollout.actions);
-            rollout.log_probabilities.push(model.log_probability(outputs, &rollout.actions[start..], &mut unused));
+            distribution.draw(row, &mut self.rng, &mut rollout.actions);
+            rollout.log_probabilities.push(distribution.log_probability(row, &rollout.actions[start..]));
         }
-        let mut actions = rollout.actions[first..].to_vec();
-        if let ActionSpace::Continuous { limit, .. } = policy.actions() {
-            actions.iter_mut().for_each(|action| *action = limit * action.clamp(-1.0, 1.0));
+        Ok(rollout.actions[first..].to_vec())
+    }
+
+    fn record_step(&mut self, rollout: &mut Rollout) {
+        let (step, width, first) = (self.envs.last(), self.envs.spaces().width(), rollout.rewards.len());
+        self.discounted.iter_mut().zip(&step.rewards).for_each(|(sum, reward)| *sum = self.discount * *sum + reward);
+        rollout.rewards.extend(&step.rewards);
+        rollout.discounted.extend(&self.discounted);
+        for (row, episode) in self.envs.episodes().iter().enumerate() {
+            let mut end = End::Terminated;
+            if !step.terminated[episode.index] {
+                end = End::Truncated(rollout.final_observations.len() / width);
+                rollout.final_observations.append(&step.final_observations, row * width..(row + 1) * width);
+            }
+            rollout.ends.push((first + episode.index, end));
+            rollout.returns.push(episode.total_reward);
+            self.discounted[episode.index] = 0.0;
         }
-        self.envs.step(&actions);
-        rollout.features.extend(&features);
-        model.values(features.view())
     }
 }

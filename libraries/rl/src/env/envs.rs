@@ -1,0 +1,209 @@
+//! `Envs`: any environment by its name, as the algorithms use it.
+
+use super::{
+    batch::Create, Actions, BatchEnv, EnvFamily, EnvRequest, EnvSpec, Episode, Observations, Spaces, Step, VectorEnv,
+};
+use crate::{check_positive, Error, Failure, Result};
+
+/// How often an actor tries a piece of work in which an environment returns an error.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Instances of an [`Env`](super::Env) or a [`BatchEnv`]. It checks the sizes of their results, and counts their episodes.
+pub struct Envs {
+    name: String,
+    spaces: Spaces,
+    batch: Box<dyn BatchEnv>,
+    /// After a reset, it has only observations.
+    last: Step,
+    /// The episode of each instance so far.
+    running: Vec<Episode>,
+    ended: Vec<Episode>,
+}
+
+/// An [`EnvSpec`] with the whole name comes before a family.
+fn find(request: &EnvRequest<'_>) -> Result<Create> {
+    let (name, mut known) = match EnvSpec::find(request.name) {
+        Err(Error::UnknownEnv { name, known }) => (name, known),
+        found => return found.map(|_| EnvFamily::of::<VectorEnv>("").create),
+    };
+    let families = || inventory::iter::<EnvFamily>.into_iter();
+    match (request.parts().0, &families().filter(|family| family.name == request.parts().0).collect::<Vec<_>>()[..]) {
+        (_, [family]) => Ok(family.create),
+        ("gymnasium", []) => Err(Error::Invalid(format!("`{name}` needs the feature `gymnasium` of actinic-rl"))),
+        (_, []) => {
+            known.extend(families().map(|family| family.name));
+            Err(Error::UnknownEnv { name, known })
+        }
+        (family, _) => Err(Error::Invalid(format!("several environments are registered as `{family}`; rename yours"))),
+    }
+}
+
+fn failed(name: &str) -> impl Fn(Failure) -> Error + '_ {
+    move |reason| Error::Env { name: name.to_owned(), reason }
+}
+
+fn create(name: &str, instances: usize) -> Result<(Box<dyn BatchEnv>, Spaces)> {
+    let request = EnvRequest { name, instances };
+    let batch = find(&request)?(&request).map_err(failed(name))?;
+    let spaces = batch.spaces();
+    spaces.check().map_err(failed(name))?;
+    Ok((batch, spaces))
+}
+
+impl Spaces {
+    /// Those of the environment with this name. For a [`BatchEnv`], this creates an instance.
+    ///
+    /// # Errors
+    /// As [`Envs::new`].
+    pub fn of(name: &str) -> Result<Self> {
+        EnvSpec::find(name).map(EnvSpec::spaces).or_else(|_| Ok(create(name, 1)?.1))
+    }
+}
+
+impl Envs {
+    /// Creates `count` instances, each at the start of an episode.
+    ///
+    /// # Errors
+    /// If the name is unknown, `count` is zero, or the environment fails.
+    pub fn new(name: &str, count: usize, seed: u64) -> Result<Self> {
+        check_positive(&[("count", count)], &[])?;
+        let (batch, spaces) = create(name, count)?;
+        let running = (0..count).map(|index| Episode { index, total_reward: 0.0, steps: 0 }).collect();
+        let mut envs = Self { name: name.to_owned(), spaces, batch, last: Step::default(), running, ended: Vec::new() };
+        envs.reset(seed)?;
+        Ok(envs)
+    }
+
+    /// Begins a new episode in each instance.
+    ///
+    /// # Errors
+    /// [`Error::Env`].
+    pub fn reset(&mut self, seed: u64) -> Result<()> {
+        let observations = self.batch.reset(seed).map_err(failed(&self.name))?;
+        self.check_state(&observations).map_err(failed(&self.name))?;
+        self.last = Step { observations, ..Step::default() };
+        self.running.iter_mut().for_each(|episode| (episode.total_reward, episode.steps) = (0.0, 0));
+        self.ended.clear();
+        Ok(())
+    }
+
+    /// Applies one action to each instance: `[count, width of an action]` in row-major order.
+    ///
+    /// # Errors
+    /// [`Error::Env`], or [`Error::Invalid`] if `actions` has another length.
+    pub fn step(&mut self, actions: &[f32]) -> Result<&Step> {
+        let (wanted, found) = (self.count() * self.spaces.actions.width(), actions.len());
+        if found != wanted {
+            return Err(Error::Invalid(format!("a step of {} needs {wanted} numbers, not {found}", self.name)));
+        }
+        let step = self.batch.step(actions).map_err(failed(&self.name))?;
+        self.check_step(&step).map_err(failed(&self.name))?;
+        self.ended.clear();
+        for (index, episode) in self.running.iter_mut().enumerate() {
+            episode.total_reward += step.rewards[index];
+            episode.steps = episode.steps.saturating_add(1);
+            if step.terminated[index] || step.truncated[index] {
+                self.ended.push(std::mem::replace(episode, Episode { index, total_reward: 0.0, steps: 0 }));
+            }
+        }
+        self.last = step;
+        Ok(&self.last)
+    }
+
+    fn check_step(&self, step: &Step) -> Result<(), Failure> {
+        let (count, found) = (self.count(), [step.rewards.len(), step.terminated.len(), step.truncated.len()]);
+        if found != [count; 3] {
+            return Err(format!("rewards, terminated and truncated have the lengths {found:?}, not {count}").into());
+        }
+        let ended = (0..count).filter(|index| step.terminated[*index] || step.truncated[*index]).count();
+        self.check_observations("final observations", &step.final_observations, ended)?;
+        self.check_state(&step.observations)
+    }
+
+    fn check_state(&self, observations: &Observations) -> Result<(), Failure> {
+        self.check_observations("observations", observations, self.count())?;
+        match (self.action_masks(), &self.spaces.actions) {
+            (None, _) => Ok(()),
+            (Some(masks), Actions::Discrete(choices))
+                if masks.len() == self.count() * choices && masks.chunks(*choices).all(|row| row.contains(&true)) =>
+            {
+                Ok(())
+            }
+            _ => Err("an action mask needs a flag for each discrete action, and must allow one".into()),
+        }
+    }
+
+    fn check_observations(&self, what: &str, observations: &Observations, rows: usize) -> Result<(), Failure> {
+        let (wanted, found) = (rows * self.spaces.width(), observations.len());
+        if found != wanted {
+            return Err(format!("its {what} have {found} numbers, not {wanted}").into());
+        }
+        if found > 0 && matches!(observations, Observations::Bytes(_)) != self.spaces.has_bytes {
+            return Err(format!("its {what} have another type than its spaces").into());
+        }
+        Ok(())
+    }
+
+    /// The name of the environment, with its settings.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The observations and actions of one instance.
+    #[must_use]
+    pub fn spaces(&self) -> &Spaces {
+        &self.spaces
+    }
+
+    /// The number of instances.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.running.len()
+    }
+
+    /// The current observations.
+    #[must_use]
+    pub fn observations(&self) -> &Observations {
+        &self.last.observations
+    }
+
+    /// See [`BatchEnv::action_masks`].
+    #[must_use]
+    pub fn action_masks(&self) -> Option<&[bool]> {
+        self.batch.action_masks()
+    }
+
+    /// The result of the last step.
+    pub(crate) fn last(&self) -> &Step {
+        &self.last
+    }
+
+    /// The episodes that have ended in the last step, by index.
+    #[must_use]
+    pub fn episodes(&self) -> &[Episode] {
+        &self.ended
+    }
+}
+
+/// Runs `work` on a value with instances that an actor keeps between its calls. If the environment fails, the work runs again with
+/// a new value.
+pub(crate) fn with_instances<S, T>(
+    kept: &mut Option<S>,
+    create: impl Fn() -> Result<S>,
+    mut work: impl FnMut(&mut S) -> Result<T>,
+) -> Result<T> {
+    let mut attempt = || {
+        let mut instances = kept.take().map_or_else(&create, Ok)?;
+        let result = work(&mut instances)?;
+        *kept = Some(instances);
+        Ok(result)
+    };
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt() {
+            Err(error @ Error::Env { .. }) => tracing::warn!("{error}; its instances are created again"),
+            result => return result,
+        }
+    }
+    attempt()
+}

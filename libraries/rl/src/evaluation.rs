@@ -1,0 +1,114 @@
+//! Episodes of a deterministic policy, and the actor that plays them for a training.
+//!
+//! Episodes count in *rounds* of one from each instance. Otherwise short episodes would count more often.
+
+use std::collections::VecDeque;
+
+use actinic::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    env::{with_instances, Envs, Episode},
+    gather::with_retries,
+    Error, Policy, Result,
+};
+
+/// The instances of an evaluator.
+const INSTANCES_MAX: usize = 4;
+const ROUND_STEPS_MAX: u32 = 10_000_000;
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Score {
+    sum: f64,
+    episodes: usize,
+    /// The steps of the episodes that count.
+    pub(crate) episode_steps: u64,
+    /// The steps of all instances.
+    pub(crate) simulated_steps: u64,
+}
+
+impl Score {
+    pub(crate) fn mean(&self) -> f32 {
+        (self.sum / self.episodes as f64) as f32
+    }
+}
+
+/// Plays `episodes` episodes, or fewer if `goes_on` returns false after a round.
+pub(crate) fn play(
+    policy: &Policy,
+    envs: &mut Envs,
+    episodes: usize,
+    goes_on: impl Fn(&Score) -> bool,
+) -> Result<Score> {
+    let (mut score, mut ended) = (Score::default(), vec![VecDeque::<Episode>::new(); envs.count()]);
+    loop {
+        let round = ended.len().min(episodes - score.episodes);
+        let mut steps = 0..ROUND_STEPS_MAX;
+        while ended[..round].iter().any(VecDeque::is_empty) {
+            let endless =
+                || format!("an episode of {} has not ended in {ROUND_STEPS_MAX} steps; truncate it", policy.env());
+            steps.next().ok_or_else(|| Error::Invalid(endless()))?;
+            envs.step(&policy.act_in(envs)?)?;
+            score.simulated_steps += ended.len() as u64;
+            envs.episodes().iter().for_each(|episode| ended[episode.index].push_back(*episode));
+        }
+        for episode in ended[..round].iter_mut().filter_map(VecDeque::pop_front) {
+            score.sum += f64::from(episode.total_reward);
+            score.episodes += 1;
+            score.episode_steps += u64::from(episode.steps);
+        }
+        if score.episodes == episodes || !goes_on(&score) {
+            return Ok(score);
+        }
+    }
+}
+
+/// One evaluation of a training. It has at least one round.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Evaluation {
+    pub(crate) episodes_max: usize,
+    /// A further round begins if it is expected to end within these steps, or if the mean so far reaches the target.
+    pub(crate) steps_max: u64,
+    pub(crate) target_return: f32,
+    pub(crate) seed: u64,
+}
+
+#[remote(max_restarts = -1, max_task_retries = 2)]
+struct PolicyEvaluator {
+    envs: Option<Envs>,
+}
+
+#[remote]
+impl PolicyEvaluator {
+    fn new() -> Self {
+        Self { envs: None }
+    }
+
+    fn evaluate(&mut self, policy: Policy, evaluation: Evaluation) -> Result<Score> {
+        let Evaluation { episodes_max, steps_max, target_return, seed } = evaluation;
+        let instances = episodes_max.min(INSTANCES_MAX);
+        let goes_on = |score: &Score| {
+            let round = score.simulated_steps / (score.episodes / instances) as u64;
+            score.simulated_steps + round <= steps_max || score.mean() >= target_return
+        };
+        with_instances(
+            &mut self.envs,
+            || Envs::new(policy.env(), instances, seed),
+            |envs| {
+                envs.reset(seed)?;
+                play(&policy, envs, episodes_max, goes_on)
+            },
+        )
+    }
+}
+
+/// The actor that evaluates for one training. It starts with the first evaluation, and keeps its instances.
+#[derive(Default)]
+pub(crate) struct Evaluator(Option<PolicyEvaluatorHandle>);
+
+impl Evaluator {
+    pub(crate) fn evaluate(&mut self, policy: &Policy, evaluation: Evaluation) -> Result<Score> {
+        let actor = self.0.get_or_insert_with(PolicyEvaluator::remote);
+        Ok(with_retries(|| actor.evaluate(policy.clone(), evaluation))?)
+    }
+}

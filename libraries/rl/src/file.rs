@@ -1,0 +1,24 @@
+//! Files that survive a crash.
+
+use std::{
+    fmt,
+    io::{self, Write},
+    path::Path,
+};
+
+use crate::{Error, Result};
+
+pub(crate) fn file_error(path: &Path, reason: impl fmt::Display) -> Error {
+    Error::File { path: path.to_owned(), reason: reason.to_string() }
+}
+
+/// Replaces a file at once, so that a crash leaves the old content or the new one.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
+    let write = || {
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        file.write_all(content)?;
+        file.as_file().sync_data()?;
+        file.persist(path).map(drop).map_err(io::Error::from)
+    };
+    write().map_err(|error| file_error(path, error))
+}

@@ -1,0 +1,298 @@
+//! Networks for PPO: the built-in ones, and your own.
+//!
+//! [`PpoOptions::network`](crate::ppo::PpoOptions::network) takes a name with [settings](crate::with_settings). PPO creates the
+//! network twice: for the policy, and with one output for the value function.
+//!
+//! | name | settings, with their defaults |
+//! |---|---|
+//! | `mlp` | `{"hidden": [64, 64], "activation": "Tanh"}`; the other activation is `Relu` |
+//! | `conv` | `{"layers": [[16, 8, 4], [32, 4, 2]], "hidden": [256], "channels_first": false}`; see [`Conv`] |
+//!
+//! For another one, implement [`Network`], and call `register_network!(NetworkKind::of::<Yours>("yours"))`.
+
+mod conv;
+
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
+
+use actinic_train::nn::{Activation, Mlp};
+use fastrand::Rng;
+pub use ndarray::ArrayView2;
+use serde::{de::DeserializeOwned, Deserialize, Serialize};
+
+pub use self::conv::Conv;
+use crate::{name, Failure};
+
+/// The name and the shape of each tensor of parameters, in their order.
+pub type Layout = Vec<(String, Vec<usize>)>;
+
+/// A differentiable function from observations to outputs.
+///
+/// A network is only a shape. Its parameters are one flat slice, which the algorithm optimises, sends and saves. With a tensor library,
+/// cut the slice by [`Self::layout`], and differentiate the sum of the outputs, each times its slope.
+///
+/// `features` are scaled observations, `[batch, numbers of an observation]` in row-major order. A batch is not empty.
+pub trait Network: Send + Sync + 'static {
+    /// Creates the network. This runs whenever a process receives a policy, so it should be fast.
+    ///
+    /// # Errors
+    /// If the settings are invalid, or do not fit the observations.
+    fn create(request: &NetworkRequest) -> Result<Self, Failure>
+    where
+        Self: Sized;
+
+    /// The tensors of the parameters. An exported policy has these names.
+    fn layout(&self) -> Layout;
+
+    /// Random parameters. The weights of the last layer are multiplied by `output_gain`.
+    fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32>;
+
+    /// The outputs: `[batch, outputs]` in row-major order.
+    ///
+    /// # Errors
+    /// Those of a tensor library.
+    fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure>;
+
+    /// Computes the outputs, and passes them to `loss` once. It replaces each output by the slope of the loss. Returns the gradient of
+    /// the loss by the parameters.
+    ///
+    /// # Errors
+    /// Those of a tensor library.
+    fn gradient(
+        &self,
+        parameters: &[f32],
+        features: ArrayView2<'_, f32>,
+        loss: &mut dyn FnMut(&mut [f32]),
+    ) -> Result<Vec<f32>, Failure>;
+}
+
+/// The arguments of [`Network::create`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkRequest {
+    name: String,
+    shape: Vec<usize>,
+    outputs: usize,
+}
+
+impl NetworkRequest {
+    /// A request for the network `name`, which may have settings.
+    #[must_use]
+    pub fn new(name: &str, shape: &[usize], outputs: usize) -> Self {
+        Self { name: name.to_owned(), shape: shape.to_vec(), outputs }
+    }
+
+    /// The shape of one observation.
+    #[must_use]
+    pub fn shape(&self) -> &[usize] {
+        &self.shape
+    }
+
+    /// The count of outputs for one observation.
+    #[must_use]
+    pub fn outputs(&self) -> usize {
+        self.outputs
+    }
+
+    /// The settings. A name without any has those of `{}`.
+    ///
+    /// # Errors
+    /// If they are no JSON, or do not fit `T`.
+    pub fn settings<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        name::settings(&self.name)
+    }
+}
+
+/// A type of [`Network`] with its name, for [`register_network!`](crate::register_network).
+#[derive(Debug)]
+pub struct NetworkKind {
+    name: &'static str,
+    create: Create,
+}
+
+type Create = fn(&NetworkRequest) -> Result<Box<dyn Network>, Failure>;
+
+inventory::collect!(NetworkKind);
+
+impl NetworkKind {
+    /// Describes the network `N`. The name has no `{`.
+    #[must_use]
+    pub const fn of<N: Network>(name: &'static str) -> Self {
+        Self { name, create: |request| Ok(Box::new(N::create(request)?)) }
+    }
+}
+
+/// Makes a [`NetworkKind`](crate::network::NetworkKind) known by its name, in all processes of this program. Use it outside of functions.
+#[macro_export]
+macro_rules! register_network {
+    ($kind:expr) => {
+        $crate::inventory::submit!($kind);
+    };
+}
+
+static BUILT_IN: [NetworkKind; 2] = [NetworkKind::of::<Mlp>("mlp"), NetworkKind::of::<Conv>("conv")];
+
+/// The product of the lengths, or `usize::MAX`.
+pub(crate) fn size(shape: &[usize]) -> usize {
+    shape.iter().fold(1, |size, len| size.saturating_mul(*len))
+}
+
+/// A registered network. It is sent and stored as its request, and checks the sizes of its results.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "NetworkRequest", into = "NetworkRequest")]
+pub(crate) struct NamedNetwork {
+    pub(crate) request: NetworkRequest,
+    network: Arc<AssertUnwindSafe<Box<dyn Network>>>,
+}
+
+impl NamedNetwork {
+    /// A network has at most this many parameters.
+    const PARAMETERS_MAX: usize = 1 << 28;
+
+    fn check_len(what: &str, found: usize, wanted: usize) -> Result<(), Failure> {
+        (found == wanted).then_some(()).ok_or_else(|| format!("it has returned {found} {what}, not {wanted}").into())
+    }
+}
+
+impl Network for NamedNetwork {
+    fn create(request: &NetworkRequest) -> Result<Self, Failure> {
+        let (all, name) = (|| BUILT_IN.iter().chain(inventory::iter::<NetworkKind>), name::split(&request.name).0);
+        let network = match all().filter(|kind| kind.name == name).collect::<Vec<_>>()[..] {
+            [kind] => (kind.create)(request).map_err(|error| format!("cannot create `{name}`: {error}"))?,
+            [] => {
+                let known: Vec<_> = all().map(|kind| kind.name).collect();
+                return Err(format!("`{name}` is not among {known:?}; `register_network!` adds others").into());
+            }
+            _ => return Err(format!("several networks are registered as `{name}`; rename yours").into()),
+        };
+        if parameter_count(&*network) > Self::PARAMETERS_MAX {
+            return Err(format!("`{name}` has more than 2^28 parameters").into());
+        }
+        Ok(Self { request: request.clone(), network: Arc::new(AssertUnwindSafe(network)) })
+    }
+
+    fn layout(&self) -> Layout {
+        self.network.layout()
+    }
+
+    fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
+        self.network.initialize(output_gain, rng)
+    }
+
+    fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
+        if features.nrows() == 0 {
+            return Ok(Vec::new());
+        }
+        let outputs = self.network.outputs(parameters, features)?;
+        Self::check_len("outputs", outputs.len(), features.nrows() * self.request.outputs).map(|()| outputs)
+    }
+
+    fn gradient(
+        &self,
+        parameters: &[f32],
+        features: ArrayView2<'_, f32>,
+        loss: &mut dyn FnMut(&mut [f32]),
+    ) -> Result<Vec<f32>, Failure> {
+        let (wanted, mut found) = (features.nrows() * self.request.outputs, 0);
+        let gradient = self.network.gradient(parameters, features, &mut |outputs| {
+            found += outputs.len();
+            if found == wanted {
+                loss(outputs);
+            }
+        })?;
+        Self::check_len("outputs to the loss", found, wanted)?;
+        Self::check_len("numbers of a gradient", gradient.len(), parameters.len()).map(|()| gradient)
+    }
+}
+
+fn parameter_count(network: &dyn Network) -> usize {
+    network.layout().iter().fold(0, |count, (_, shape)| count.saturating_add(size(shape)))
+}
+
+/// Random parameters that fit the layout.
+pub(crate) fn initial_parameters(network: &dyn Network, output_gain: f32, rng: &mut Rng) -> Result<Vec<f32>, Failure> {
+    let parameters = network.initialize(output_gain, rng);
+    NamedNetwork::check_len("parameters", parameters.len(), parameter_count(network)).map(|()| parameters)
+}
+
+impl TryFrom<NetworkRequest> for NamedNetwork {
+    type Error = crate::Error;
+
+    fn try_from(request: NetworkRequest) -> crate::Result<Self> {
+        Self::create(&request).map_err(crate::Error::Network)
+    }
+}
+
+impl From<NamedNetwork> for NetworkRequest {
+    fn from(network: NamedNetwork) -> Self {
+        network.request
+    }
+}
+
+impl PartialEq for NamedNetwork {
+    fn eq(&self, other: &Self) -> bool {
+        self.request == other.request
+    }
+}
+
+impl fmt::Debug for NamedNetwork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.request.name)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct MlpSettings {
+    hidden: Vec<usize>,
+    activation: Activation,
+}
+
+impl Default for MlpSettings {
+    fn default() -> Self {
+        Self { hidden: vec![64, 64], activation: Activation::Tanh }
+    }
+}
+
+/// The widths of the input, the hidden layers and the output. A perceptron shows them only in its stored form.
+pub(crate) fn widths(mlp: &Mlp) -> Vec<usize> {
+    let widths = serde_json::to_value(mlp).and_then(|mut stored| serde_json::from_value(stored["widths"].take()));
+    widths.expect("invariant: the stored form of a perceptron has its widths")
+}
+
+impl Network for Mlp {
+    fn create(request: &NetworkRequest) -> Result<Self, Failure> {
+        let MlpSettings { hidden, activation } = request.settings()?;
+        if hidden.contains(&0) {
+            return Err("a hidden layer has the width 0".into());
+        }
+        Ok(Self::new(size(&request.shape), &hidden, request.outputs, activation))
+    }
+
+    fn layout(&self) -> Layout {
+        let layer = |(at, pair): (usize, &[usize])| {
+            [(format!("layers.{at}.weight"), pair.to_vec()), (format!("layers.{at}.bias"), vec![pair[1]])]
+        };
+        widths(self).windows(2).enumerate().flat_map(layer).collect()
+    }
+
+    fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
+        Self::initialize(self, output_gain, rng)
+    }
+
+    fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
+        Ok(self.forward(parameters, features).output().iter().copied().collect())
+    }
+
+    fn gradient(
+        &self,
+        parameters: &[f32],
+        features: ArrayView2<'_, f32>,
+        loss: &mut dyn FnMut(&mut [f32]),
+    ) -> Result<Vec<f32>, Failure> {
+        let forward = self.forward(parameters, features);
+        let mut slopes = forward.output().clone();
+        loss(slopes.as_slice_mut().expect("invariant: outputs are in row-major order"));
+        let mut gradient = vec![0.0; parameters.len()];
+        self.backward(parameters, features, &forward, slopes, &mut gradient);
+        Ok(gradient)
+    }
+}

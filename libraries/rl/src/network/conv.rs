@@ -1,0 +1,199 @@
+//! `Conv`: a convolutional network.
+//!
+//! A layer copies each patch of its input into a row of a matrix, and multiplies that with its weights. Channels come last, so the
+//! product is the next image already. A dense layer is a convolution with one patch.
+
+use std::ops::Range;
+
+use actinic_train::nn::normal;
+use fastrand::Rng;
+use ndarray::{aview1, Array2, ArrayView2, Axis};
+use serde::Deserialize;
+
+use super::{size, Layout, Network, NetworkRequest};
+use crate::Failure;
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ConvSettings {
+    layers: Vec<[usize; 3]>,
+    hidden: Vec<usize>,
+    channels_first: bool,
+}
+
+impl Default for ConvSettings {
+    fn default() -> Self {
+        Self { layers: vec![[16, 8, 4], [32, 4, 2]], hidden: vec![256], channels_first: false }
+    }
+}
+
+/// Convolutions without padding, then dense layers, with ReLU between all. Its name is `conv`.
+///
+/// Each of the setting `layers` is `[filters, side of the kernel, stride]`, and `hidden` has the widths of the dense layers. An
+/// observation is `[height, width]` or `[height, width, channels]`; with `channels_first`, it is `[channels, height, width]`.
+/// The default is the network for Atari of Mnih et al. (2013). Weights are `[kernel height, kernel width, channels, filters]`.
+#[derive(Clone, Debug)]
+pub struct Conv {
+    layers: Vec<Layer>,
+    has_channels_first: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Layer {
+    /// Height, width and channels.
+    input: [usize; 3],
+    /// Height, width, channels and filters.
+    kernel: [usize; 4],
+    stride: usize,
+    /// The position of its weights in the parameters.
+    start: usize,
+}
+
+impl Layer {
+    fn output(self) -> [usize; 3] {
+        let side = |axis: usize| (self.input[axis] - self.kernel[axis]) / self.stride + 1;
+        [side(0), side(1), self.kernel[3]]
+    }
+
+    fn patch_len(self) -> usize {
+        size(&self.kernel[..3])
+    }
+
+    fn weights(self) -> Range<usize> {
+        self.start..self.start.saturating_add(size(&self.kernel))
+    }
+
+    fn biases(self) -> Range<usize> {
+        self.weights().end..self.weights().end.saturating_add(self.kernel[3])
+    }
+
+    fn matrix(self, parameters: &[f32]) -> ArrayView2<'_, f32> {
+        ArrayView2::from_shape((self.patch_len(), self.kernel[3]), &parameters[self.weights()])
+            .expect("invariant: the range has the size of the matrix")
+    }
+
+    /// Visits each line of each patch in `len` numbers of images, in the order of the matrix of patches.
+    fn for_each_line(self, len: usize, mut visit: impl FnMut(Range<usize>)) {
+        let ([_, width, channels], [rows, columns, _]) = (self.input, self.output());
+        for image in (0..len).step_by(size(&self.input)) {
+            for patch in 0..rows * columns {
+                let (top, left) = (patch / columns * self.stride, patch % columns * self.stride);
+                for row in top..top + self.kernel[0] {
+                    let start = image + (row * width + left) * channels;
+                    visit(start..start + self.kernel[1] * channels);
+                }
+            }
+        }
+    }
+
+    /// `[images × patches of an image, numbers of a patch]`.
+    fn patches(self, images: &[f32]) -> Array2<f32> {
+        let rows = images.len() / size(&self.input) * size(&self.output()[..2]);
+        let mut patches = Vec::with_capacity(rows * self.patch_len());
+        self.for_each_line(images.len(), |line| patches.extend_from_slice(&images[line]));
+        Array2::from_shape_vec((rows, self.patch_len()), patches).expect("invariant: all patches are complete")
+    }
+}
+
+fn row_major(matrix: &Array2<f32>) -> Vec<f32> {
+    matrix.as_slice().map_or_else(|| matrix.iter().copied().collect(), <[f32]>::to_vec)
+}
+
+impl Conv {
+    /// The input of each layer, then the outputs.
+    fn forward(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<Vec<f32>>, Failure> {
+        let [height, width, channels] = self.layers[0].input;
+        let mut images = vec![match self.has_channels_first {
+            true => {
+                let planes = features.to_shape((features.nrows(), channels, height * width))?;
+                planes.permuted_axes([0, 2, 1]).iter().copied().collect()
+            }
+            false => features.iter().copied().collect::<Vec<_>>(),
+        }];
+        for (at, layer) in self.layers.iter().enumerate() {
+            let mut result = layer.patches(&images[at]).dot(&layer.matrix(parameters));
+            result += &aview1(&parameters[layer.biases()]);
+            if at + 1 < self.layers.len() {
+                result.mapv_inplace(|x| x.max(0.0));
+            }
+            images.push(row_major(&result));
+        }
+        Ok(images)
+    }
+}
+
+impl Network for Conv {
+    fn create(request: &NetworkRequest) -> Result<Self, Failure> {
+        let settings: ConvSettings = request.settings()?;
+        let mut input = match *request.shape() {
+            [height, width] => [height, width, 1],
+            [channels, height, width] if settings.channels_first => [height, width, channels],
+            [height, width, channels] => [height, width, channels],
+            _ => return Err(format!("an observation of the shape {:?} is no image", request.shape()).into()),
+        };
+        let convolutions = settings.layers.iter().map(|[filters, side, stride]| (*filters, Some(*side), *stride));
+        let dense = settings.hidden.iter().copied().chain([request.outputs()]).map(|width| (width, None, 1));
+        let mut layers: Vec<Layer> = Vec::new();
+        for (filters, side, stride) in convolutions.chain(dense) {
+            let kernel = [side.unwrap_or(input[0]), side.unwrap_or(input[1]), input[2], filters];
+            if kernel.contains(&0) || stride == 0 || kernel[0] > input[0] || kernel[1] > input[1] {
+                let at = layers.len();
+                return Err(format!("layer {at} has a size of 0, or its kernel exceeds its input {input:?}").into());
+            }
+            let layer = Layer { input, kernel, stride, start: layers.last().map_or(0, |last| last.biases().end) };
+            input = layer.output();
+            layers.push(layer);
+        }
+        Ok(Self { layers, has_channels_first: settings.channels_first })
+    }
+
+    fn layout(&self) -> Layout {
+        let tensors = |(at, Layer { kernel, .. }): (usize, &Layer)| {
+            [(format!("layers.{at}.weight"), kernel.to_vec()), (format!("layers.{at}.bias"), vec![kernel[3]])]
+        };
+        self.layers.iter().enumerate().flat_map(tensors).collect()
+    }
+
+    fn initialize(&self, output_gain: f32, rng: &mut Rng) -> Vec<f32> {
+        let mut parameters = Vec::new();
+        for (at, layer) in self.layers.iter().enumerate() {
+            let gain = if at + 1 == self.layers.len() { output_gain } else { 1.0 };
+            let deviation = gain * (2.0 / layer.patch_len() as f32).sqrt();
+            parameters.extend(layer.weights().map(|_| deviation * normal(rng)));
+            parameters.resize(layer.biases().end, 0.0);
+        }
+        parameters
+    }
+
+    fn outputs(&self, parameters: &[f32], features: ArrayView2<'_, f32>) -> Result<Vec<f32>, Failure> {
+        Ok(self.forward(parameters, features)?.pop().unwrap_or_default())
+    }
+
+    fn gradient(
+        &self,
+        parameters: &[f32],
+        features: ArrayView2<'_, f32>,
+        loss: &mut dyn FnMut(&mut [f32]),
+    ) -> Result<Vec<f32>, Failure> {
+        let mut images = self.forward(parameters, features)?;
+        let mut slopes = images.pop().unwrap_or_default();
+        loss(&mut slopes);
+        let mut gradient = vec![0.0; parameters.len()];
+        for (at, (layer, input)) in self.layers.iter().zip(images).enumerate().rev() {
+            let patches = layer.patches(&input);
+            let by_result = Array2::from_shape_vec((patches.nrows(), layer.kernel[3]), slopes)?;
+            gradient[layer.weights()].copy_from_slice(&row_major(&patches.t().dot(&by_result)));
+            gradient[layer.biases()].copy_from_slice(&by_result.sum_axis(Axis(0)).to_vec());
+            if at == 0 {
+                break;
+            }
+            let mut by_patches = row_major(&by_result.dot(&layer.matrix(parameters).t())).into_iter();
+            slopes = vec![0.0; input.len()];
+            layer.for_each_line(input.len(), |line| {
+                slopes[line].iter_mut().zip(&mut by_patches).for_each(|(sum, slope)| *sum += slope);
+            });
+            slopes.iter_mut().zip(input).filter(|(_, value)| *value <= 0.0).for_each(|(slope, _)| *slope = 0.0);
+        }
+        Ok(gradient)
+    }
+}

@@ -1,0 +1,110 @@
+//! A policy as a safetensors file.
+
+use std::{collections::HashMap, fs, path::Path};
+
+use actinic_train::nn::Mlp;
+use safetensors::{tensor::TensorView, Dtype, SafeTensors};
+use serde::{Deserialize, Serialize};
+
+use super::{Extension, Policy};
+use crate::{
+    env::ActionSpace,
+    file::{file_error, replace},
+    network::{size, widths},
+    Failure, Result,
+};
+
+const FORMAT: u32 = 1;
+const METADATA_KEY: &str = "actinic_policy";
+const RANGES: &str = "observation_ranges";
+
+#[derive(Deserialize)]
+struct Mark {
+    format: u32,
+}
+
+/// All but the tensors.
+#[derive(Serialize, Deserialize)]
+struct Description {
+    format: u32,
+    env: String,
+    actions: ActionSpace,
+    network: Mlp,
+    extension: Extension,
+}
+
+fn to_bytes(values: impl IntoIterator<Item = f32>) -> Vec<u8> {
+    values.into_iter().flat_map(f32::to_le_bytes).collect()
+}
+
+fn read(tensors: &SafeTensors<'_>, name: &str, shape: &[usize]) -> Result<Vec<f32>, Failure> {
+    let tensor = tensors.tensor(name).ok().filter(|tensor| tensor.dtype() == Dtype::F32 && tensor.shape() == shape);
+    let tensor = tensor.ok_or_else(|| format!("it has no tensor `{name}` of f32 with the shape {shape:?}"))?;
+    Ok(tensor.data().as_chunks().0.iter().copied().map(f32::from_le_bytes).collect())
+}
+
+impl Policy {
+    /// Writes the policy as a safetensors file, which NumPy and PyTorch also read.
+    ///
+    /// It has the tensors of the network's [layout](crate::network::Network::layout). A layer of a perceptron computes
+    /// `x @ layers.N.weight + layers.N.bias`. Each row of `observation_ranges` has the two values that become the features −1 and 1.
+    /// The metadata `actinic_policy` has the rest as JSON.
+    ///
+    /// # Errors
+    /// [`Error::File`](crate::Error::File).
+    pub fn save(&self, path: impl AsRef<Path>) -> Result<()> {
+        replace(path.as_ref(), &self.encode().map_err(|error| file_error(path.as_ref(), error))?)
+    }
+
+    /// Reads a file of [`Self::save`]. The policy acts without its environment or a runtime.
+    ///
+    /// # Errors
+    /// [`Error::File`](crate::Error::File), also if its network is not registered in this program.
+    pub fn load(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        let bytes = fs::read(path).map_err(|error| file_error(path, error))?;
+        Self::decode(&bytes).map_err(|error| file_error(path, error))
+    }
+
+    fn encode(&self) -> Result<Vec<u8>, Failure> {
+        let ranges = to_bytes(self.ranges.iter().flat_map(|(low, high)| [*low, *high]));
+        let mut tensors = vec![(RANGES.to_owned(), TensorView::new(Dtype::F32, vec![self.ranges.len(), 2], &ranges)?)];
+        let parameters = to_bytes(self.parameters.as_slice().iter().copied());
+        let mut rest = &parameters[..];
+        for (name, shape) in self.function().layout() {
+            if tensors.iter().any(|(earlier, _)| *earlier == name) {
+                return Err(format!("the network has two tensors with the name `{name}`").into());
+            }
+            let bytes = rest.split_off(..4 * size(&shape)).ok_or("the policy has too few parameters")?;
+            tensors.push((name, TensorView::new(Dtype::F32, shape, bytes)?));
+        }
+        let Self { env, actions, network, extension, .. } = self.clone();
+        let description = serde_json::to_string(&Description { format: FORMAT, env, actions, network, extension })?;
+        Ok(safetensors::serialize(tensors, Some(HashMap::from([(METADATA_KEY.to_owned(), description)])))?)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Failure> {
+        let (tensors, (_, header)) = (SafeTensors::deserialize(bytes)?, SafeTensors::read_metadata(bytes)?);
+        let json = header.metadata().as_ref().and_then(|all| all.get(METADATA_KEY)).ok_or("it has no policy")?;
+        let Mark { format } = serde_json::from_str(json)?;
+        if format > FORMAT {
+            let advice = "use a newer version of Actinic";
+            return Err(format!("it has format {format}, and this build reads formats up to {FORMAT}; {advice}").into());
+        }
+        let Description { env, actions, network, extension, .. } = serde_json::from_str(json)?;
+        let (inputs, outputs) = match (&extension.network, &widths(&network)[..]) {
+            (Some(named), _) => (size(named.request.shape()), named.request.outputs()),
+            (None, [inputs, .., outputs]) => (*inputs, *outputs),
+            (None, _) => (0, 0),
+        };
+        let has_valid_limit = extension.feature_max.is_none_or(|limit| limit > 0.0);
+        if inputs == 0 || outputs == 0 || outputs != actions.outputs() || !has_valid_limit {
+            return Err("its network does not fit its observations and actions".into());
+        }
+        let ranges = read(&tensors, RANGES, &[inputs, 2])?.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+        let mut policy = Self { env, ranges, actions, network, parameters: Vec::new().into(), extension };
+        let parts = policy.function().layout().into_iter().map(|(name, shape)| read(&tensors, &name, &shape));
+        policy.parameters = parts.collect::<Result<Vec<_>, _>>()?.concat().into();
+        Ok(policy)
+    }
+}
