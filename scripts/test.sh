@@ -65,6 +65,10 @@ unset ACTINIC_ADDRESS ACTINIC_TOKEN ACTINIC_PROCESS ACTINIC_MEMORY_THRESHOLD ACT
 
 PATH=$PATH:$(scripts/tools.sh)
 
+# With Gymnasium, MuJoCo and Atari. Where they cannot be installed, their tests are skipped by name.
+ACTINIC_PYTHON=$(scripts/python.sh) || true
+export ACTINIC_PYTHON
+
 # Many tests wait for leases and timeouts, so one thread per core would leave cores idle.
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(getconf _NPROCESSORS_ONLN)))}
 
@@ -101,8 +105,12 @@ if [[ -e $ACTINIC_PASSED_OVER ]]; then
     done <"$ACTINIC_PASSED_OVER"
 fi
 
+examples=()
 for file in examples/*.rs libraries/*/examples/*.rs; do
     example=$(basename "$file" .rs)
+    if [[ $example == pong && -z $ACTINIC_PYTHON ]]; then skip "example pong" "Atari is not installed"; else examples+=("$example"); fi
+done
+for example in "${examples[@]}"; do
     step "example $example" bounded 120 "$target/suite/examples/$example"
 done
 
@@ -110,8 +118,7 @@ done
 on_cluster() { ACTINIC_RUN_DIR=$results/run ACTINIC_ADDRESS=auto bounded 120 "$@"; }
 trap 'on_cluster "$target/suite/actinic" stop >/dev/null || true; rm -rf "$log" "$results"' EXIT
 step "a cluster for the examples" on_cluster "$target/suite/actinic" start --head --num-cpus 4 --num-gpus 4
-for file in examples/*.rs libraries/*/examples/*.rs; do
-    example=$(basename "$file" .rs)
+for example in "${examples[@]}"; do
     step "example $example on a cluster" on_cluster "$target/suite/examples/$example"
 done
 step "the end of the cluster" on_cluster "$target/suite/actinic" stop

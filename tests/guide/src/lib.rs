@@ -61,6 +61,12 @@ mod simulation {}
 #[doc = include_str!("../../../docs/guide/learning.md")]
 mod learning {}
 
+#[doc = include_str!("../../../docs/guide/training.md")]
+mod training {}
+
+#[doc = include_str!("../../../docs/guide/python.md")]
+mod python {}
+
 #[doc = include_str!("../../../docs/guide/tuning.md")]
 mod tuning {}
 

@@ -59,6 +59,12 @@ fn each_file_of_a_library_has_its_released_bytes() {
     let data = data_of(SECOND);
     let today = TempDir::new().unwrap();
     libraries::write(today.path());
+    // Version 2 of a search adds its mark and the winner's state.
+    for (name, content) in [("_format", &b"2\n"[..]), ("winner-0.state", &[20])] {
+        let file = today.path().join("tune").join(name);
+        assert_eq!(fs::read(&file).unwrap(), content, "{CHANGED}");
+        fs::remove_file(file).unwrap();
+    }
     for name in ["tune", "data"] {
         assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
     }
