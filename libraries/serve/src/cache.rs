@@ -1,14 +1,24 @@
 //! `ModelCache`: the models of one replica of a multiplexed deployment.
 
-use std::{collections::VecDeque, future::Future, sync::Arc};
+use std::{
+    collections::VecDeque,
+    future::Future,
+    panic::{catch_unwind, resume_unwind, AssertUnwindSafe},
+    sync::Arc,
+};
 
+use actinic::Runtime;
+use actinic_actors::runtime::context::{current_gpus, with_gpus};
+use futures::channel::oneshot;
 use parking_lot::Mutex;
+
+use crate::deployment::wait_for;
 
 /// The place of one model.
 struct Slot<M> {
     /// `None` while it is not loaded. It is locked during a synchronous load.
     model: Mutex<Option<Arc<M>>>,
-    async_load: tokio::sync::Mutex<()>,
+    async_load: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Keeps the most recently used models. Give it the capacity of [`multiplex`](crate::DeploymentBuilder::multiplex).
@@ -28,6 +38,8 @@ impl<M> ModelCache<M> {
     /// The model with this name. If it is missing, the least recently used one is dropped before `load` runs. Concurrent calls for one model
     /// load it once. If more models load at a time than the capacity, the next call drops the excess.
     ///
+    /// It blocks its replica during the load. In an `async` method, use [`ModelCache::get_or_spawn`].
+    ///
     /// # Errors
     /// Those of `load`. The next call tries again.
     pub fn get_or_load<E>(&self, name: &str, load: impl FnOnce() -> Result<M, E>) -> Result<Arc<M>, E> {
@@ -39,8 +51,45 @@ impl<M> ModelCache<M> {
         }
     }
 
-    /// As [`ModelCache::get_or_load`], for `async` methods. `load` is polled only if the model is missing. If its call is cancelled, the next
-    /// one starts anew. Do not mix both functions for one model.
+    /// As [`ModelCache::get_or_load`], for `async` methods. If the model is missing, `load` runs on a thread of its own. So it may block
+    /// without delaying calls for other models, and it goes on if its call is cancelled. Do not mix both functions for one model.
+    ///
+    /// # Errors
+    /// Those of `load`, for the call that has started it. The next call tries again.
+    ///
+    /// # Panics
+    /// If `load` panics, or the operating system refuses the thread.
+    pub async fn get_or_spawn<E: Send + 'static>(
+        &self,
+        name: &str,
+        load: impl Future<Output = Result<M, E>> + Send + 'static,
+    ) -> Result<Arc<M>, E>
+    where
+        M: Send + Sync + 'static,
+    {
+        let slot = self.slot(name);
+        let loading = slot.async_load.clone().lock_owned().await;
+        if let Some(model) = slot.model.lock().clone() {
+            return Ok(model);
+        }
+        let (own, (sender, loaded)) = (slot.clone(), oneshot::channel());
+        let (rt, executor, gpus) = (Runtime::current(), tokio::runtime::Handle::try_current(), current_gpus());
+        std::thread::spawn(move || {
+            let _entered = (rt.as_ref().map(Runtime::enter), executor.as_ref().map(tokio::runtime::Handle::enter));
+            let load = || with_gpus(Some(gpus), || wait_for(load)).map(Arc::new);
+            let result = catch_unwind(AssertUnwindSafe(load));
+            if let Ok(Ok(model)) = &result {
+                *own.model.lock() = Some(model.clone());
+            }
+            drop((own, loading));
+            drop(sender.send(result));
+        });
+        let result = loaded.await.expect("invariant: the thread sends a result");
+        result.unwrap_or_else(|panic| resume_unwind(panic)).inspect_err(|_| self.forget(&slot))
+    }
+
+    /// As [`ModelCache::get_or_spawn`], for a `load` that borrows. It is a part of its call: it must not block, and ends if that call is
+    /// cancelled. A [multiplexed](crate::DeploymentBuilder::multiplex) deployment does not cancel the first call for a model.
     ///
     /// # Errors
     /// Those of `load`.
@@ -66,7 +115,7 @@ impl<M> ModelCache<M> {
 
     /// Marks a model as the latest, and evicts others for it.
     fn slot(&self, name: &str) -> Arc<Slot<M>> {
-        let empty = || Arc::new(Slot { model: Mutex::default(), async_load: tokio::sync::Mutex::default() });
+        let empty = || Arc::new(Slot { model: Mutex::default(), async_load: Arc::default() });
         let mut slots = self.slots.lock();
         let known = slots.iter().position(|(other, _)| other == name).and_then(|at| slots.remove(at));
         let (name, slot) = known.unwrap_or_else(|| (name.to_owned(), empty()));

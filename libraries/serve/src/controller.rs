@@ -10,7 +10,7 @@ use std::{
 };
 
 use actinic::{metrics::Gauge, supervision::Exit, Data};
-use futures::{channel::oneshot, FutureExt};
+use futures::{channel::oneshot, future::join_all, FutureExt};
 use tokio::{
     sync::mpsc::UnboundedReceiver,
     task::spawn_blocking,
@@ -20,6 +20,7 @@ use tokio::{
 use crate::{
     core::ReplicaId,
     router::{Router, WeakCall},
+    stream::Pulse,
     version::{Factory, Replica},
 };
 
@@ -30,6 +31,9 @@ const POLL_TICK: Duration = Duration::from_millis(10);
 const START_CHECK: Duration = Duration::from_millis(1);
 /// The time that a replica has for cancelled calls and for its hook `stopping`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest interval at which the streams of a replica are examined while its health check waits.
+const PULSE_TICK: Duration = Duration::from_secs(1);
 
 /// The ticks for which a call waits for the move of its replica.
 const MOVE_TICKS_MAX: u32 = 20;
@@ -130,7 +134,7 @@ async fn attend<Q: Data, R: Data>(
     let mut is_left_to_runtime = false;
     let failure = tokio::select! {
         biased;
-        _ = stopped => None,
+        _ = stopped => router.state.lock().core.is_hung(id).then(|| "a call without a caller does not return".to_owned()),
         exit = replica.watch().into_future() => Some(match exit {
             Ok(Exit::Failed(reason)) => reason,
             Ok(_) => "a replica was stopped, killed or lost".to_owned(),
@@ -193,13 +197,13 @@ async fn serve<Q: Data, R: Data>(
         sleep(wait).await;
         wait = (wait * 2).min(TICK);
     }
-    if let Some(failure) = check(router, replica).await {
+    if let Some(failure) = check(router, id, replica).await {
         return failure;
     }
     let checks = async {
         loop {
-            sleep(router.settings.health_check.0).await;
-            if let Some(failure) = check(router, replica).await {
+            sleep(router.settings.check_period).await;
+            if let Some(failure) = check(router, id, replica).await {
                 return failure;
             }
         }
@@ -211,7 +215,11 @@ async fn serve<Q: Data, R: Data>(
 }
 
 /// Returns why a health check has failed.
-async fn check<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, replica: &Arc<dyn Replica<Q, R>>) -> Option<String> {
+async fn check<Q: Data, R: Data>(
+    router: &Arc<Router<Q, R>>,
+    id: ReplicaId,
+    replica: &Arc<dyn Replica<Q, R>>,
+) -> Option<String> {
     while router.is_drained() {
         sleep(TICK).await;
     }
@@ -219,10 +227,30 @@ async fn check<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, replica: &Arc<dyn R
     let Ok(check) = spawn_blocking(move || own.entered(|| checked.check())).await else {
         return Some("the closure of the health check has panicked".to_owned());
     };
-    let error = check?.timeout(router.settings.health_check.1).await.err()?;
+    let answer = check?.cancel_on_drop();
     // A full mailbox and a move are no faults. The watch reports a death.
-    let is_excused = error.is_safe_to_retry() || (error.is_timeout() && !replica.is_alive());
-    (!is_excused).then(|| format!("a replica has failed its health check: {error}"))
+    tokio::select! {
+        biased;
+        answer = answer => {
+            let error = answer.err().filter(|error| !error.is_safe_to_retry())?;
+            Some(format!("a replica has failed its health check: {error}"))
+        }
+        failure = silence(router, id, &**replica) => replica.is_alive().then_some(failure),
+    }
+}
+
+/// Returns once a replica has shown no sign of life for too long. A check can wait behind a stream, so items count.
+async fn silence<Q: Data, R: Data>(router: &Arc<Router<Q, R>>, id: ReplicaId, replica: &dyn Replica<Q, R>) -> String {
+    let limit = router.settings.check_timeout;
+    let vigil = router.decide(|state, now, _| state.core.vigil(now, id, limit));
+    loop {
+        sleep((limit / 4).clamp(POLL_TICK, PULSE_TICK)).await;
+        let silences = join_all(replica.pulses().into_iter().map(|pulse| Pulse::silence(pulse, limit))).await;
+        let silence = silences.into_iter().flatten().min();
+        if let Some(failure) = router.decide(|state, now, _| state.core.on_check_waits(now, &vigil, silence)) {
+            return failure;
+        }
+    }
 }
 
 /// Tells the core whether a replica runs or moves. Returns if a call waits too long for a move, since the next host can be slow to start.

@@ -5,10 +5,13 @@
 //! Invariants:
 //! - A request is either in the queue or in one call.
 //! - Only a running replica gets a call, and it has at most `ongoing_max` of them.
-//! - A replica is stopped only when it has no call.
+//! - A request waits in the queue, and not behind a slow call at a replica; see [`pace`]. So it can go to any replica that becomes idle.
+//! - A replica that has not failed is stopped only when it has no call.
 
 mod autoscaler;
+mod hangs;
 mod overload;
+mod pace;
 mod queue;
 mod retries;
 mod rollout;
@@ -17,7 +20,7 @@ mod sharing;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -26,6 +29,8 @@ use actinic::{NodeId, ResourceSet};
 
 use self::{
     autoscaler::Autoscaler,
+    hangs::{Health, Patience},
+    pace::Pace,
     queue::{Head, Queue},
 };
 pub(crate) use self::{
@@ -55,10 +60,18 @@ pub(crate) struct ReplicaId(pub(crate) u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VersionId(pub(crate) u64);
 
+/// The number of a call that brings a model to a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Load(u64);
+
 /// How the replicas of a version take requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Intake {
     pub(crate) ongoing_max: usize,
+    /// Whether the program has chosen `ongoing_max`. A replica then gets so many calls, however slow they are.
+    pub(crate) is_fixed: bool,
+    /// The calls that a replica is known to run at a time.
+    pub(crate) concurrency: usize,
     pub(crate) batch_max: usize,
     pub(crate) batch_wait: Duration,
 }
@@ -70,14 +83,20 @@ pub(crate) struct Limits {
     pub(crate) surge_max: usize,
     pub(crate) models_max: usize,
     pub(crate) start_timeout: Duration,
+    pub(crate) timeout: Duration,
+}
+
+impl Limits {
     /// Bounds the waits for a canary or a model, so that a request does not time out beside an idle replica.
-    pub(crate) patience_max: Duration,
+    fn patience_max(&self) -> Duration {
+        self.timeout / 4
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect<T> {
-    /// Call the replica with these requests. [`RouterCore::on_call_ended`] must follow.
-    Call(ReplicaId, Vec<T>),
+    /// Call the replica with these requests. [`RouterCore::on_call_ended`] must follow, after [`RouterCore::on_load_ended`] for a load.
+    Call(ReplicaId, Vec<T>, Option<Load>),
     /// Create a replica. [`RouterCore::on_running`] or [`RouterCore::on_ended`] must follow.
     Start(ReplicaId, VersionId),
     /// End a replica. [`RouterCore::on_ended`] must follow.
@@ -103,6 +122,8 @@ struct LoadedModel {
     name: Arc<str>,
     loaded_at: Duration,
     used_at: Duration,
+    /// Its first call, until that ends.
+    load: Option<Load>,
 }
 
 struct Replica {
@@ -118,23 +139,43 @@ struct Replica {
     /// Whether it serves only until a replacement runs, since its node is drained.
     is_leaving: bool,
     calls: usize,
-    /// Whether a call without a caller has run for a further timeout, and the replica was not idle since.
-    may_hang: bool,
+    pace: Pace,
+    health: Health,
     /// The models of its latest calls, the latest first.
     models: VecDeque<LoadedModel>,
     /// The value of [`RouterCore::loads`] at its last new model. So new models go to full replicas in turn.
     last_load: u64,
     /// Its place in [`RouterCore::open`].
-    open_at: Option<(usize, usize)>,
+    open_at: Option<(usize, Rank)>,
 }
+
+/// The calls of a replica, the turn of its last change, and its id. The least one gets the next call.
+type Rank = (usize, u64, ReplicaId);
 
 impl Replica {
     fn has_model(&self, model: &Arc<str>) -> bool {
         self.models.iter().any(|other| other.name == *model)
     }
 
+    fn calls_max(&self, overload: &overload::Overload) -> usize {
+        let Intake { ongoing_max, is_fixed, concurrency, .. } = self.intake;
+        overload.calls_max(ongoing_max).min(if is_fixed || self.pace.is_quick() { usize::MAX } else { concurrency })
+    }
+
+    /// Whether it runs nothing but calls without a caller, and can start no other.
+    fn is_blocked(&self) -> bool {
+        self.health.stragglers >= self.intake.concurrency
+    }
+
     fn has_room(&self, overload: &overload::Overload) -> bool {
-        self.phase == Phase::Running && self.calls < overload.calls_max(self.intake.ongoing_max)
+        self.phase == Phase::Running && self.calls < self.calls_max(overload) && !self.is_blocked()
+    }
+
+    /// Calls that wait for the load of a model leave half of the places to the other models.
+    fn has_room_for(&self, model: &Arc<str>, overload: &overload::Overload) -> bool {
+        let is_loading = self.models.iter().any(|other| other.name == *model && other.load.is_some());
+        let is_crowding = is_loading && self.models.len() > 1 && self.calls >= self.calls_max(overload) / 2;
+        self.has_room(overload) && !is_crowding
     }
 }
 
@@ -142,7 +183,7 @@ pub(crate) struct RouterCore<T> {
     limits: Limits,
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The replicas with room for a call: the main ones, and those of the canary.
-    open: [Vec<ReplicaId>; 2],
+    open: [BTreeSet<Rank>; 2],
     queue: Queue<T>,
     rollout: rollout::Rollout,
     autoscaler: Autoscaler,
@@ -156,13 +197,15 @@ pub(crate) struct RouterCore<T> {
     canary_credit: f64,
     /// The number of calls with a model that was new to their replica.
     loads: u64,
-    random: u64,
+    /// The number of entries that were made in `open`.
+    turns: u64,
+    patience: Patience,
     is_closed: bool,
 }
 
 impl<T> RouterCore<T> {
     /// [`RouterCore::on_time`] starts the first replicas.
-    pub(crate) fn new(limits: Limits, first: (VersionId, Intake), seed: u64) -> Self {
+    pub(crate) fn new(limits: Limits, first: (VersionId, Intake)) -> Self {
         Self {
             autoscaler: Autoscaler::new(limits.scaling.clone()),
             concessions: sharing::Concessions::default(),
@@ -176,7 +219,8 @@ impl<T> RouterCore<T> {
             failed_calls: 0,
             canary_credit: 0.0,
             loads: 0,
-            random: seed,
+            turns: 0,
+            patience: Patience::default(),
             is_closed: false,
         }
     }
@@ -252,7 +296,7 @@ impl<T> RouterCore<T> {
         let id = self.choose(now, &Lane { is_canary: false, model: None }, now);
         let id = id.filter(|id| self.replicas[id].intake.batch_wait.is_zero())?;
         let ticket = self.ticket(now, None)?;
-        self.occupy(id, 1, effects);
+        self.occupy(now, id, 1, effects);
         if self.autoscaler.on_request() {
             self.reconcile(now, effects);
         }
@@ -271,18 +315,23 @@ impl<T> RouterCore<T> {
         Some(request)
     }
 
-    /// A call with so many requests has ended.
+    /// A call with so many requests has ended. `has_answer`: its method has returned.
     pub(crate) fn on_call_ended(
         &mut self,
         now: Duration,
         id: ReplicaId,
         requests: usize,
+        has_answer: bool,
         effects: &mut Vec<Effect<T>>,
     ) {
         self.ongoing -= requests;
         self.overload.on_ended(requests);
         if let Some(replica) = self.replicas.get_mut(&id) {
-            (replica.calls, replica.may_hang) = (replica.calls - 1, replica.may_hang && replica.calls > 1);
+            replica.calls -= 1;
+            replica.pace.on_call_ended(now, replica.calls + self.queue.len() > 0);
+            if has_answer {
+                replica.health.alive_at = now;
+            }
             self.update(id, effects);
         }
         self.dispatch(now, effects);
@@ -291,14 +340,26 @@ impl<T> RouterCore<T> {
         }
     }
 
+    /// The first call for a model at a replica is about to end.
+    pub(crate) fn on_load_ended(&mut self, id: ReplicaId, load: Load) {
+        let models = self.replicas.get_mut(&id).into_iter().flat_map(|replica| &mut replica.models);
+        models.filter(|model| model.load == Some(load)).for_each(|model| model.load = None);
+    }
+
+    /// A running call shows that the replicas of its version run so many at a time.
+    pub(crate) fn on_concurrency(&mut self, now: Duration, id: ReplicaId, calls: usize, effects: &mut Vec<Effect<T>>) {
+        let Some(replica) = self.replicas.get(&id).filter(|replica| calls > replica.intake.concurrency) else { return };
+        let (version, intake) = (replica.version, Intake { concurrency: calls, ..replica.intake });
+        self.rollout.set_intake(version, intake);
+        let siblings = self.replicas.values_mut().filter(|replica| replica.version == version);
+        siblings.for_each(|replica| replica.intake = intake);
+        self.update_all(effects);
+        self.dispatch(now, effects);
+    }
+
     /// A stream has got its first item. If its reader leaves later, that shows no overload.
     pub(crate) fn on_first_item(&mut self) {
         self.overload.on_ended(1);
-    }
-
-    /// A cancelled call has run to its end.
-    pub(crate) fn on_late_answer(&mut self) {
-        self.overload.on_late_answer();
     }
 
     /// The caller of a request in a call has left.
@@ -322,19 +383,14 @@ impl<T> RouterCore<T> {
         }
     }
 
-    /// A call without a caller has run for a further timeout. Returns whether it keeps its place. It does unless its replica has to end.
-    pub(crate) fn on_overdue(&mut self, id: ReplicaId) -> bool {
-        let Some(replica) = self.replicas.get_mut(&id) else { return false };
-        replica.may_hang = true;
-        replica.phase == Phase::Running && !self.is_closed
-    }
-
     /// A periodic tick.
     pub(crate) fn on_time(&mut self, now: Duration, effects: &mut Vec<Effect<T>>) {
         if self.overload.on_time(now) {
             self.queue.restore_order();
             self.update_all(effects);
         }
+        let slowed = self.replicas.iter_mut().filter_map(|(id, replica)| replica.pace.on_time(now).then_some(*id));
+        slowed.collect::<Vec<_>>().into_iter().for_each(|id| self.update(id, effects));
         self.autoscaler.on_time(now, self.is_cold_start());
         self.reconcile(now, effects);
         self.dispatch(now, effects);
@@ -386,7 +442,8 @@ impl<T> RouterCore<T> {
         let (Lane { is_canary, model }, replica) = (&head.ticket.lane, &self.replicas[&id]);
         let model = model.as_ref().filter(|model| !replica.has_model(model))?;
         let has_holder = self.holders(self.rollout.pool_of(replica.version), model).next().is_some();
-        let heads = replica.models.iter().filter_map(|model| {
+        let own_models = replica.models.iter().filter(|model| replica.has_room_for(&model.name, &self.overload));
+        let heads = own_models.filter_map(|model| {
             let own = self.queue.head_of(&Lane { is_canary: *is_canary, model: Some(model.name.clone()) })?;
             (has_holder || own.since <= model.loaded_at).then_some(own)
         });
@@ -403,64 +460,59 @@ impl<T> RouterCore<T> {
 
     fn call(&mut self, now: Duration, id: ReplicaId, lane: &Lane, requests: Vec<T>, effects: &mut Vec<Effect<T>>) {
         let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
-        if let Some(model) = &lane.model {
-            let place = replica.models.iter().position(|other| other.name == *model);
-            if place.is_none() {
+        let mut load = None;
+        if let Some(name) = &lane.model {
+            let place = replica.models.iter().position(|other| other.name == *name);
+            let model = place.and_then(|at| replica.models.remove(at)).unwrap_or_else(|| {
                 self.loads += 1;
-                replica.last_load = self.loads;
-            }
-            let loaded_at = place.and_then(|at| replica.models.remove(at)).map_or(now, |known| known.loaded_at);
-            replica.models.push_front(LoadedModel { name: model.clone(), loaded_at, used_at: now });
+                (replica.last_load, load) = (self.loads, Some(Load(self.loads)));
+                LoadedModel { name: name.clone(), loaded_at: now, used_at: now, load }
+            });
+            replica.models.push_front(LoadedModel { used_at: now, ..model });
             replica.models.truncate(self.limits.models_max);
         }
-        self.occupy(id, requests.len(), effects);
-        effects.push(Effect::Call(id, requests));
+        self.occupy(now, id, requests.len(), effects);
+        effects.push(Effect::Call(id, requests, load));
     }
 
     /// Counts a new call with so many requests.
-    fn occupy(&mut self, id: ReplicaId, requests: usize, effects: &mut Vec<Effect<T>>) {
-        self.replicas.get_mut(&id).expect("invariant: a chosen replica exists").calls += 1;
+    fn occupy(&mut self, now: Duration, id: ReplicaId, requests: usize, effects: &mut Vec<Effect<T>>) {
+        let replica = self.replicas.get_mut(&id).expect("invariant: a chosen replica exists");
+        if replica.calls == 0 {
+            replica.pace.on_busy(now);
+        }
+        replica.calls += 1;
         self.ongoing += requests;
         self.update(id, effects);
     }
 
-    /// The replica for the next call of a lane: one that has its model, else the less busy of two at random (Mitzenmacher, *The Power of Two
-    /// Choices in Randomized Load Balancing*, 2001).
-    fn choose(&mut self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
-        let pool = self.pool_for(lane.is_canary, now.saturating_sub(since));
-        let (open, replicas) = (&self.open[pool], &self.replicas);
-        if open.is_empty() {
-            return None;
-        }
-        let Some(model) = &lane.model else {
-            self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let first = (self.random >> 44) as usize % open.len();
-            let second = (first + 1 + (self.random >> 24) as usize % (open.len() - 1).max(1)) % open.len();
-            return [open[first], open[second]].into_iter().min_by_key(|id| replicas[id].calls);
-        };
+    /// The replica for the next call of a lane: the least busy one, if possible among those that have its model.
+    fn choose(&self, now: Duration, lane: &Lane, since: Duration) -> Option<ReplicaId> {
+        let waited = now.saturating_sub(since);
+        let pool = self.pool_for(lane.is_canary, waited);
+        let (least_busy, replicas) = (self.open[pool].first()?.2, &self.replicas);
+        let Some(model) = &lane.model else { return Some(least_busy) };
         let holders = || self.holders(pool, model);
-        if let Some((id, _)) =
-            holders().filter(|(_, replica)| replica.has_room(&self.overload)).min_by_key(|(_, replica)| replica.calls)
-        {
+        let with_room = holders().filter(|(_, replica)| replica.has_room_for(model, &self.overload));
+        if let Some((id, _)) = with_room.min_by_key(|(_, replica)| replica.calls) {
             return Some(*id);
         }
-        let (must_load, waited) = (holders().next().is_none() || self.is_half_full(), now.saturating_sub(since));
+        let must_load = holders().next().is_none() || self.is_half_full();
         let may_load = |id: &ReplicaId| {
             let evicted = replicas[id].models.get(self.limits.models_max - 1);
-            let is_in_use = evicted.is_some_and(|evicted| since < evicted.used_at + MODEL_IN_USE);
-            must_load
-                || waited >= if is_in_use { EVICTION_PATIENCE.min(self.limits.patience_max) } else { MODEL_PATIENCE }
+            let is_in_use = evicted.is_some_and(|evicted| now < evicted.used_at + MODEL_IN_USE);
+            let patience = if is_in_use { EVICTION_PATIENCE.min(self.limits.patience_max()) } else { MODEL_PATIENCE };
+            !replicas[id].has_model(model) && (must_load || waited >= patience)
         };
-        open.iter()
-            .copied()
-            .filter(may_load)
-            .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load))
+        let open = self.open[pool].iter().map(|(_, _, id)| *id);
+        open.filter(may_load)
+            .min_by_key(|id| (replicas[id].models.len(), replicas[id].calls, replicas[id].last_load, *id))
     }
 
     /// The pool that takes the requests for the canary, or the others.
     fn pool_for(&self, is_canary: bool, waited: Duration) -> usize {
         let is_main_idle = || !self.open[0].is_empty() && self.queue.head_from(0, [true, false]).is_none();
-        if self.open[1].is_empty() && waited >= CANARY_PATIENCE.min(self.limits.patience_max) && is_main_idle() {
+        if self.open[1].is_empty() && waited >= CANARY_PATIENCE.min(self.limits.patience_max()) && is_main_idle() {
             return 0;
         }
         let is_for_canary = is_canary || (self.rollout.is_main_lost && self.rollout.canary_share() > 0.0);
@@ -485,16 +537,16 @@ impl<T> RouterCore<T> {
             effects.push(Effect::Stop(id));
         }
         let pool = replica.has_room(&self.overload).then(|| self.rollout.pool_of(replica.version));
-        if replica.open_at.map(|(pool, _)| pool) == pool {
+        if replica.open_at.map(|(pool, (calls, ..))| (pool, calls)) == pool.map(|pool| (pool, replica.calls)) {
             return;
         }
-        let former = std::mem::replace(&mut replica.open_at, pool.map(|pool| (pool, self.open[pool].len())));
-        pool.into_iter().for_each(|pool| self.open[pool].push(id));
-        if let Some((pool, at)) = former {
-            self.open[pool].swap_remove(at);
-            if let Some(moved) = self.open[pool].get(at).and_then(|moved| self.replicas.get_mut(moved)) {
-                moved.open_at = Some((pool, at));
-            }
+        self.turns += 1;
+        let next = pool.map(|pool| (pool, (replica.calls, self.turns, id)));
+        if let Some((pool, rank)) = std::mem::replace(&mut replica.open_at, next) {
+            self.open[pool].remove(&rank);
+        }
+        if let Some((pool, rank)) = next {
+            self.open[pool].insert(rank);
         }
     }
 

@@ -19,12 +19,15 @@ use crate::{
     controller,
     core::{Intake, Limits, RouterCore, VersionId},
     router::{Effects, ModelOf, Router, Settings, State},
+    stream::Streaming,
     version::Factory,
     Autoscaling, Error, Result, Status, Version,
 };
 
 /// A drain of the runtime accepts calls from threads with this prefix, so accepted requests can complete.
 const THREAD_NAME: &str = "actinic-serve";
+
+const CHECK_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 static NEXT_VERSION: AtomicU64 = AtomicU64::new(0);
 
@@ -34,7 +37,17 @@ pub struct DeploymentBuilder<Q, R> {
     settings: Settings,
     limits: Limits,
     model_of: Option<ModelOf<Q>>,
+    /// `None` for the default.
+    check_timeout: Option<Duration>,
     first: (Intake, Factory<Q, R>),
+    pub(crate) streaming: Option<Streaming<Q>>,
+}
+
+/// The end of a start or a change, with the last failure of a replica if it has failed.
+pub(crate) type Settled = oneshot::Receiver<Result<(), String>>;
+
+pub(crate) async fn outcome(settled: Settled) -> Result<(), String> {
+    settled.await.unwrap_or_else(|_| Err("the deployment has ended".to_owned()))
 }
 
 fn require(holds: bool, rule: &str) -> Result<()> {
@@ -57,7 +70,7 @@ fn check_scaling(scaling: &Autoscaling) -> Result<()> {
 }
 
 /// Waits on any thread, also within an executor. The CPU of a task is free meanwhile.
-fn wait_for<F: Future>(future: F) -> F::Output {
+pub(crate) fn wait_for<F: Future>(future: F) -> F::Output {
     struct Unpark(std::thread::Thread);
     impl std::task::Wake for Unpark {
         fn wake(self: Arc<Self>) {
@@ -95,9 +108,12 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
 
     /// The longest time for a request, or for each item of a stream, with its wait in the queue. The default is a minute.
     /// A stream also fails if its method waits this long for the reader.
+    ///
+    /// A call that runs on for this time after its caller has left counts as hung, and its replica is replaced. That time is a second at least.
+    /// After each such replacement it doubles for an hour, up to the `start_timeout`.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
-        self.limits.patience_max = timeout / 4;
+        self.limits.timeout = timeout;
         self
     }
 
@@ -116,28 +132,30 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     }
 
     /// The time that a replica has to get its resources and to run its constructor. The default is ten minutes. It begins anew while
-    /// an old replica completes its requests.
+    /// an old replica completes its requests. The load of a [model](DeploymentBuilder::multiplex) gets this time, too.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.limits.start_timeout = timeout;
         self
     }
 
-    /// The time between two [health checks](Version::health_check), and for the answer to one. The defaults are 10 s and 30 s. A check waits
-    /// behind the calls of its replica. So its timeout must exceed the time for
-    /// `max_ongoing_calls` of them. A new replica gets requests after its first check.
+    /// The time between two [health checks](Version::health_check), and the longest silence while one waits. A check can wait behind a call, so
+    /// each answer and each item of a stream ends a silence. A new replica gets requests after its first check.
+    ///
+    /// The defaults are 10 s, and the `timeout` of the deployment, within 30 s and the `start_timeout`. The silence doubles as the time
+    /// for a [hung call](DeploymentBuilder::timeout) does.
     pub fn health_check_times(mut self, period: Duration, timeout: Duration) -> Self {
-        self.settings.health_check = (period, timeout);
+        (self.settings.check_period, self.check_timeout) = (period, Some(timeout));
         self
     }
 
     /// Each request names one of many models, and a replica keeps `models_per_replica` of them in a [`ModelCache`](crate::ModelCache).
     ///
-    /// A request goes to a replica that has its model. If those are at `max_ongoing_calls` for 20 ms, it goes to the one with the fewest
-    /// models. If that would evict a model that was used in the last second, it waits for 5 s, or a quarter of the `timeout`.
+    /// A request goes to a replica that has its model. If those have no room for 20 ms, it goes to the one with the fewest
+    /// models. While that would evict a model that was used in the last second, it waits up to 5 s, or a quarter of the `timeout`.
     /// It does not wait if the queue is half full, or no replica has the model.
     ///
     /// One load serves the requests that wait for its model, ahead of others that are up to a second older.
-    /// A batch has requests for one model only.
+    /// A batch has requests for one model only. The call that brings a model to a replica is not cancelled when its caller leaves.
     pub fn multiplex(
         mut self,
         models_per_replica: usize,
@@ -153,13 +171,31 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
     /// # Errors
     /// If a setting is invalid, there is no runtime, or replicas fail to start three times in a row.
     pub fn start(self) -> Result<Deployment<Q, R>> {
-        let Self { settings, limits, model_of, first: (intake, factory) } = self;
-        check_scaling(&limits.scaling)?;
-        require(limits.queued_max > 0, "max_queued_requests must be 1 or more")?;
-        require(limits.models_max > 0, "models_per_replica must be 1 or more")?;
-        let (first, rt, (on_settled, settled)) = (check_intake(intake)?, Runtime::current()?, oneshot::channel());
+        let (deployment, settled) = self.spawn()?;
+        deployment.wait_until_settled(settled)?;
+        Ok(deployment)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.settings.name
+    }
+
+    pub(crate) fn check(&self) -> Result<(VersionId, Intake)> {
+        check_scaling(&self.limits.scaling)?;
+        require(self.limits.queued_max > 0, "max_queued_requests must be 1 or more")?;
+        require(self.limits.models_max > 0, "models_per_replica must be 1 or more")?;
+        check_intake(self.first.0)
+    }
+
+    /// Starts the deployment without waiting for its replicas.
+    pub(crate) fn spawn(self) -> Result<(Deployment<Q, R>, Settled)> {
+        let (first, rt, (on_settled, settled)) = (self.check()?, Runtime::current()?, oneshot::channel());
+        let Self { mut settings, limits, model_of, check_timeout, first: (_, factory), .. } = self;
+        // A check can wait behind a call that takes the whole timeout.
+        settings.check_timeout =
+            check_timeout.unwrap_or(limits.timeout.min(limits.start_timeout).max(CHECK_TIMEOUT_MIN));
         let state = Mutex::new(State {
-            core: RouterCore::new(limits, first, fastrand::u64(..)),
+            core: RouterCore::new(limits, first),
             replicas: BTreeMap::new(),
             factories: BTreeMap::from([(first.0, factory)]),
             on_settled: Some(on_settled),
@@ -187,9 +223,7 @@ impl<Q: Data, R: Data> DeploymentBuilder<Q, R> {
             executor.shutdown_background();
             drop::<oneshot::Sender<()>>(on_end);
         })?;
-        let deployment = Deployment { owner: Arc::new(Owner { router, ended: ended.shared() }) };
-        deployment.wait_until_settled(settled)?;
-        Ok(deployment)
+        Ok((Deployment { owner: Arc::new(Owner { router, ended: ended.shared() }) }, settled))
     }
 }
 
@@ -208,6 +242,7 @@ impl<Q: Data, R: Data> Drop for Owner<Q, R> {
 /// The handle to replicated actors that answer a request `Q` with an `R`. Its clones share one queue.
 ///
 /// The deployment belongs to the process that has started it, and ends with its last handle. Its replicas run on any node.
+/// A [`Detached`](crate::Detached) one outlives that process.
 pub struct Deployment<Q: Data, R: Data> {
     owner: Arc<Owner<Q, R>>,
 }
@@ -228,14 +263,14 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// The settings of a deployment with this first version. The name appears in errors, metrics and the OpenAPI description.
     pub fn builder<H: Handle>(name: &str, version: Version<H, Q, R>) -> DeploymentBuilder<Q, R> {
         let (seconds, queued_max) = (Duration::from_secs, 10_000);
-        let health_check = (seconds(10), seconds(30));
         DeploymentBuilder {
             settings: Settings {
                 name: name.to_owned(),
                 timeout: seconds(60),
                 retries_max: 3,
                 queued_max,
-                health_check,
+                check_period: seconds(10),
+                check_timeout: CHECK_TIMEOUT_MIN,
             },
             limits: Limits {
                 scaling: Autoscaling::fixed(1),
@@ -243,15 +278,22 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
                 surge_max: 1,
                 models_max: 1,
                 start_timeout: seconds(600),
-                patience_max: Duration::MAX,
+                timeout: seconds(60),
             },
             model_of: None,
+            check_timeout: None,
+            streaming: version.streaming,
             first: (version.intake, version.into_factory()),
         }
     }
 
     pub(crate) fn router(&self) -> &Arc<Router<Q, R>> {
         &self.owner.router
+    }
+
+    /// Ready once the deployment has ended with all its replicas.
+    pub(crate) fn ended(&self) -> Shared<oneshot::Receiver<()>> {
+        self.owner.ended.clone()
     }
 
     /// The name that was given to [`Deployment::builder`].
@@ -369,9 +411,8 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
         self.wait_until_settled(settled)
     }
 
-    fn wait_until_settled(&self, settled: oneshot::Receiver<Result<(), String>>) -> Result<()> {
-        let settled = wait_for(settled).unwrap_or_else(|_| Err("the deployment has ended".to_owned()));
-        settled.map_err(|reason| Error::Start { deployment: self.name().to_owned(), reason })
+    fn wait_until_settled(&self, settled: Settled) -> Result<()> {
+        wait_for(outcome(settled)).map_err(|reason| Error::Start { deployment: self.name().to_owned(), reason })
     }
 
     /// Changes the number of replicas, and returns at once. A replica that is no longer needed completes its requests.
@@ -399,6 +440,6 @@ impl<Q: Data, R: Data> Deployment<Q, R> {
     /// The wait for a constructor or a `Drop` also ends after ten seconds. A cluster frees the resources a moment later.
     pub fn shutdown(&self) {
         self.router().decide(|state, now, effects| state.core.on_close(now, effects));
-        let _ = wait_for(self.owner.ended.clone());
+        let _ = wait_for(self.ended());
     }
 }

@@ -1,10 +1,10 @@
 //! `Api`: deployments as routes of Actix-web, with an OpenAPI 3.1 description from their types.
 
-use std::{io, net::TcpListener, sync::Arc};
+use std::{future::Future, io, net::TcpListener, sync::Arc};
 
 use actinic::{
     web::{events, Error, Requests},
-    Data, Runtime,
+    Data, Runtime, TaskError,
 };
 use actix_web::{
     dev::Server,
@@ -13,11 +13,14 @@ use actix_web::{
     web::{get, post, resource, to, Json, JsonConfig, ServiceConfig},
     App, HttpRequest, HttpResponse, HttpServer, ResponseError, Route,
 };
-use futures::{stream, StreamExt};
+use futures::{
+    stream::{self, BoxStream},
+    StreamExt,
+};
 use schemars::{generate::SchemaSettings, JsonSchema, Schema, SchemaGenerator};
 use serde_json::{json, Map, Value};
 
-use crate::{Deployment, StreamingDeployment};
+use crate::{Deployment, Detached, StreamingDeployment, StreamingDetached};
 
 const SCHEMAS: &str = "#/components/schemas/";
 const DESCRIPTION_PATH: &str = "/openapi.json";
@@ -92,20 +95,35 @@ impl Api {
     }
 
     /// Responds with the answer of a deployment as JSON.
-    pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(
+    pub fn post<Q: Data + JsonSchema, R: Data + JsonSchema>(self, path: &str, deployment: &Deployment<Q, R>) -> Self {
+        let own = deployment.clone();
+        self.add_post(path, deployment.name(), move |request| own.call(request))
+    }
+
+    /// As [`Api::post`]. The route ends with this process, although the deployment does not.
+    pub fn post_detached<Q: Data + JsonSchema, R: Data + JsonSchema>(
+        self,
+        path: &str,
+        deployment: &Detached<Q, R>,
+    ) -> Self {
+        let own = deployment.clone();
+        self.add_post(path, deployment.name(), move |request| own.call(request))
+    }
+
+    fn add_post<Q: Data + JsonSchema, R: Data + JsonSchema, F: Future<Output = Result<R, TaskError>> + 'static>(
         mut self,
         path: &str,
-        deployment: &Deployment<Q, R>,
+        name: &str,
+        call: impl Fn(Q) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
-        let (name, deployment) = (deployment.name().to_owned(), deployment.clone());
         let handler = move |Json(request): Json<Q>| {
-            let answer = deployment.call(request);
+            let answer = call(request);
             async move { answer.await.map(Json).map_err(Error::from) }
         };
         let route = Arc::new(move || post().to(handler.clone()));
         self.endpoints.push(Endpoint {
             path: absolute(path),
-            deployment: name,
+            deployment: name.to_owned(),
             route,
             schemas: schemas::<Q, R>,
             is_stream: false,
@@ -116,13 +134,32 @@ impl Api {
     /// Responds with the items of a stream as server-sent events. The response begins with the first item, so an error before that has its
     /// status. A later one is an event of the type `failure`.
     pub fn stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
-        mut self,
+        self,
         path: &str,
         deployment: &StreamingDeployment<Q, T>,
     ) -> Self {
-        let (name, deployment) = (deployment.name().to_owned(), deployment.clone());
+        let own = deployment.clone();
+        self.add_stream(path, deployment.name(), move |request| own.stream(request))
+    }
+
+    /// As [`Api::stream`]. The route ends with this process, although the deployment does not.
+    pub fn stream_detached<Q: Data + JsonSchema, T: Data + JsonSchema>(
+        self,
+        path: &str,
+        deployment: &StreamingDetached<Q, T>,
+    ) -> Self {
+        let own = deployment.clone();
+        self.add_stream(path, deployment.name(), move |request| own.stream(request))
+    }
+
+    fn add_stream<Q: Data + JsonSchema, T: Data + JsonSchema>(
+        mut self,
+        path: &str,
+        name: &str,
+        open: impl Fn(Q) -> BoxStream<'static, Result<T, TaskError>> + Clone + Send + Sync + 'static,
+    ) -> Self {
         let handler = move |Json(request): Json<Q>| {
-            let mut items = deployment.stream(request);
+            let mut items = open(request);
             async move {
                 let first = items.next().await.transpose()?;
                 Ok::<_, Error>(events(stream::iter(first.map(Ok)).chain(items)))
@@ -131,7 +168,7 @@ impl Api {
         let route = Arc::new(move || post().to(handler.clone()));
         self.endpoints.push(Endpoint {
             path: absolute(path),
-            deployment: name,
+            deployment: name.to_owned(),
             route,
             schemas: schemas::<Q, T>,
             is_stream: true,

@@ -1,7 +1,7 @@
 //! Model serving on Actinic, after Ray Serve: replicated actors behind one handle, and behind Actix-web.
 //!
 //! A [`Deployment`] keeps *replicas* of an ordinary actor class running, and sends each request to one of them. A [`Version`] says how a
-//! replica is created and called. An [`Api`] serves deployments over HTTP.
+//! replica is created and called. An [`Api`] serves deployments over HTTP. A [`Detached`] deployment outlives its program.
 //!
 //! ```
 //! use actinic::prelude::*;
@@ -33,9 +33,11 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod cache;
+mod concurrency;
 mod controller;
 mod core;
 mod deployment;
+mod detached;
 mod http;
 mod neighbours;
 mod router;
@@ -47,12 +49,21 @@ use std::time::Duration;
 pub use self::{
     cache::ModelCache,
     deployment::{Deployment, DeploymentBuilder},
+    detached::{Detached, StreamingDetached},
     http::Api,
     stream::{Sink, Streamed, StreamingDeployment},
     version::Version,
 };
 
-/// Why a deployment was not started or changed. The error of a request is a [`TaskError`](actinic::TaskError).
+/// For [`recipe!`] only.
+#[doc(hidden)]
+pub mod __private {
+    pub use inventory;
+
+    pub use crate::detached::recipe::{start, Recipe, Started};
+}
+
+/// Why a deployment was not started, found or changed. The error of a request is a [`TaskError`](actinic::TaskError).
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -75,7 +86,13 @@ pub enum Error {
         /// What is in the way.
         reason: &'static str,
     },
-    /// This thread has no runtime.
+    /// There is no [`Detached`] deployment with this name.
+    #[error("there is no detached deployment `{0}`")]
+    NotFound(String),
+    /// The cluster has not answered a request about a [`Detached`] deployment.
+    #[error(transparent)]
+    Cluster(Box<dyn std::error::Error + Send + Sync>),
+    /// This thread has no runtime, or the host of a [`Detached`] deployment was lost.
     #[error(transparent)]
     Runtime(#[from] actinic::TaskError),
     /// The operating system refuses the thread of the deployment.
@@ -126,7 +143,7 @@ impl Autoscaling {
 }
 
 /// The state of a deployment at one moment.
-#[derive(Clone, Debug, PartialEq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Status {
     /// The intended number, without the canary.

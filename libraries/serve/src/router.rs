@@ -8,6 +8,7 @@
 
 mod attended;
 mod request;
+mod straggler;
 
 use std::{
     collections::BTreeMap,
@@ -29,9 +30,10 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::mpsc::UnboundedSender;
 
+use self::straggler::Unanswered;
 use crate::{
     controller::Command,
-    core::{Effect, FailedCall, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
+    core::{Effect, FailedCall, Load, Queued, ReplicaId, Retries, RouterCore, Ticket, VersionId},
     version::{Answer, Factory, Replica},
 };
 
@@ -40,6 +42,9 @@ const DEATH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The longest wait for the answer of a killed replica, which tells whether the call has run.
 const KILLED_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// A call of this age is examined for the concurrency of its replica.
+const EXAMINED_AGE: Duration = Duration::from_millis(5);
 
 /// The longest wait for [`Router::suspects`].
 const SUSPECT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -87,8 +92,8 @@ pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     pub(crate) retries_max: u32,
     pub(crate) queued_max: usize,
-    /// The period and the timeout.
-    pub(crate) health_check: (Duration, Duration),
+    pub(crate) check_period: Duration,
+    pub(crate) check_timeout: Duration,
 }
 
 pub(crate) struct Router<Q, R> {
@@ -114,6 +119,8 @@ struct Ongoing<Q: Data, R: Data> {
     router: Arc<Router<Q, R>>,
     replica: ReplicaId,
     requests: usize,
+    load: Option<Load>,
+    has_answer: bool,
     /// Its place in [`Router::calls`].
     key: usize,
 }
@@ -122,7 +129,8 @@ impl<Q: Data, R: Data> Drop for Ongoing<Q, R> {
     fn drop(&mut self) {
         self.router.calls.lock().remove(self.key);
         self.router.decide(|state, now, effects| {
-            state.core.on_call_ended(now, self.replica, self.requests, effects);
+            self.load.into_iter().for_each(|load| state.core.on_load_ended(self.replica, load));
+            state.core.on_call_ended(now, self.replica, self.requests, self.has_answer, effects);
         });
     }
 }
@@ -136,31 +144,9 @@ impl<Q: Data, R: Data> Drop for Unhandled<Q, R> {
     }
 }
 
-/// Cancels a call at its drop. A synchronous method runs on, so the call keeps its place until it has ended.
-struct Unanswered<Q: Data, R: Data>(Option<OpenRequest<Q, R>>);
-
-type OpenRequest<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
-
-impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
-    fn drop(&mut self) {
-        let Some((answer, ongoing)) = self.0.take() else { return };
-        let router = ongoing.router.clone();
-        router.entered(|| answer.cancel(&router.rt));
-        router.timers.spawn(async move {
-            let (router, mut ended) = (&ongoing.router, answer.get());
-            let has_run_on = loop {
-                match tokio::time::timeout(router.settings.timeout, &mut ended).await {
-                    Ok(result) => break !result.is_err_and(|error| error.is_cancelled()),
-                    Err(_) if router.state.lock().core.on_overdue(ongoing.replica) => {}
-                    Err(_) => break false,
-                }
-            };
-            if has_run_on {
-                router.state.lock().core.on_late_answer();
-            }
-            drop(ongoing);
-        });
-    }
+/// Whether the method of a call has returned.
+fn has_returned<V>(result: &Result<V, TaskError>) -> bool {
+    result.as_ref().err().is_none_or(|error| error.is_exception() && !error.is_cancelled())
 }
 
 /// A request in the queue. Its drop removes it.
@@ -192,7 +178,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         let value = event(&mut state, self.began.elapsed(), &mut effects);
         for effect in effects {
             match effect {
-                Effect::Call(id, requests) => calls.push((id, state.replicas.get(&id).cloned(), requests)),
+                Effect::Call(id, requests, load) => calls.push((id, state.replicas.get(&id).cloned(), requests, load)),
                 Effect::Start(id, version) => {
                     let start = state.factories.get(&version).map(|factory| Command::Start(id, factory.clone()));
                     start.into_iter().for_each(|start| drop(self.controller.send(start)));
@@ -205,15 +191,22 @@ impl<Q: Data, R: Data> Router<Q, R> {
             }
         }
         drop(state);
-        calls.into_iter().for_each(|(id, replica, requests)| self.seat(id, replica, requests));
+        calls.into_iter().for_each(|(id, replica, requests, load)| self.seat(id, replica, requests, load));
         value
     }
 
-    fn seat(self: &Arc<Self>, id: ReplicaId, replica: Option<Arc<dyn Replica<Q, R>>>, waiters: Vec<Waiter<Q, R>>) {
+    fn seat(
+        self: &Arc<Self>,
+        id: ReplicaId,
+        replica: Option<Arc<dyn Replica<Q, R>>>,
+        waiters: Vec<Waiter<Q, R>>,
+        load: Option<Load>,
+    ) {
         let (requests, senders): (Vec<Q>, Vec<_>) = waiters.into_iter().unzip();
-        let call = self.share(id, requests.len(), |ongoing| async move {
+        let call = self.share(id, requests.len(), load, |ongoing| async move {
             let (replica, answer) = ongoing.router.submit(id, replica, requests)?;
-            ongoing.router.clone().complete(id, replica, Unanswered(Some((answer, ongoing)))).await
+            let examined_at = Instant::now() + EXAMINED_AGE;
+            ongoing.router.clone().complete(replica, Unanswered(Some((answer, ongoing))), examined_at).await
         });
         for (index, sender) in senders.into_iter().enumerate() {
             drop(sender.send(Seat { call: call.clone(), index }));
@@ -225,10 +218,12 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self: &Arc<Self>,
         replica: ReplicaId,
         requests: usize,
+        load: Option<Load>,
         call: impl FnOnce(Ongoing<Q, R>) -> F,
     ) -> SharedCall<R> {
         let key = self.calls.lock().insert(None);
-        let call = call(Ongoing { router: self.clone(), replica, requests, key }).boxed().shared();
+        let call =
+            call(Ongoing { router: self.clone(), replica, requests, load, has_answer: false, key }).boxed().shared();
         self.calls.lock()[key] = call.downgrade();
         call
     }
@@ -258,24 +253,36 @@ impl<Q: Data, R: Data> Router<Q, R> {
         (call, Arc::new(Unhandled(self.clone())))
     }
 
-    /// Waits for the answers of a call.
+    /// Tells the core how many calls the replica runs at a time, if this call shows it.
+    fn examine(self: &Arc<Self>, id: ReplicaId, replica: &dyn Replica<Q, R>, call: &dyn Answer<R>) {
+        if let Some(calls) = replica.concurrency(call).filter(|calls| *calls > 1) {
+            self.decide(|state, now, effects| state.core.on_concurrency(now, id, calls, effects));
+        }
+    }
+
+    /// Waits for the answers of a call. From `examined_at` on, each poll [examines](Router::examine) it.
     async fn complete(
         self: Arc<Self>,
-        id: ReplicaId,
         replica: Arc<dyn Replica<Q, R>>,
         mut unanswered: Unanswered<Q, R>,
+        examined_at: Instant,
     ) -> Answers<R> {
         let (answer, ongoing) = unanswered.0.as_ref().expect("invariant: only this function takes the call");
-        let (mut answers, count) = (answer.get(), ongoing.requests);
+        let (mut answers, id, count) = (answer.get(), ongoing.replica, ongoing.requests);
         // A killed replica that hangs, or is on a silent node, does not answer. The polls of the controller notice that.
         let answers = poll_fn(|cx| match answers.poll_unpin(cx) {
             Poll::Pending if replica.killed_at().is_some_and(|at| at.elapsed() > KILLED_WAIT_MAX) => {
                 Poll::Ready(Err(self.interrupted("its replica was killed, and does not answer")))
             }
+            Poll::Pending if Instant::now() >= examined_at => {
+                self.examine(id, &*replica, &**answer);
+                Poll::Pending
+            }
             polled => polled,
         });
         let answers = AssertUnwindSafe(answers).catch_unwind().await;
-        let _ongoing = unanswered.0.take();
+        let mut ended = unanswered.0.take();
+        ended.iter_mut().for_each(|(_, ongoing)| ongoing.has_answer = answers.as_ref().is_ok_and(has_returned));
         let error = match answers {
             Ok(Ok(answers)) if answers.len() == count => {
                 return Ok(Arc::new(Mutex::new(answers.into_iter().map(Some).collect())))
@@ -381,15 +388,14 @@ impl<Q: Data, R: Data> Router<Q, R> {
         self.within(SUSPECT_WAIT_MAX, retries.is_suspect().then(|| self.suspects.lock().boxed())?).await
     }
 
-    /// Answers a request. `first` is its seat if its call has begun. It is sent again up to `retries` times if it may have run at a lost replica.
+    /// Answers a request. `first` is its seat if its call has begun. `retries` decides whether it is sent again.
     pub(crate) async fn request(
         self: &Arc<Self>,
         admission: &mut Admission,
         request: Q,
-        retries: u32,
+        mut retries: Retries,
         mut first: Option<Seat<R>>,
     ) -> Result<R, TaskError> {
-        let mut retries = Retries::new(retries);
         loop {
             let _turn = self.turn(&retries).await;
             let seat = match first.take() {

@@ -1,6 +1,6 @@
 //! Streaming answers. Each attempt of a request has a `Pipe`, an actor with a bounded buffer between the replica and the caller.
 
-use std::{collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
+use std::{any::Any, collections::VecDeque, marker::PhantomData, sync::Arc, time::Instant};
 
 use actinic::{prelude::*, AcceptedWork, TaskErrorKind};
 use actinic_actors::data::codec::{from_slice, to_vec, CodecError};
@@ -28,6 +28,8 @@ struct Pipe {
     is_closed: bool,
     hold: Option<Reply<()>>,
     read_at: Instant,
+    /// When a send was last answered.
+    sent_at: Option<Instant>,
 }
 
 #[remote]
@@ -40,6 +42,7 @@ impl Pipe {
             is_closed: false,
             hold: None,
             read_at: Instant::now(),
+            sent_at: None,
         }
     }
 
@@ -66,6 +69,14 @@ impl Pipe {
         self.read_at.elapsed()
     }
 
+    /// The time since the last item. A method that waits for the reader is not silent.
+    fn silence(&self) -> Option<Duration> {
+        match self.senders.is_empty() {
+            true => self.sent_at.map(|at| at.elapsed()),
+            false => Some(Duration::ZERO),
+        }
+    }
+
     /// Never answers. So a drain of the runtime waits until the reader has all items, or has left.
     fn hold(&mut self, reply: Reply<()>) {
         self.hold = Some(reply);
@@ -81,9 +92,54 @@ impl Pipe {
         if let Some(reader) = self.reader.take_if(|_| self.is_closed || !self.items.is_empty()) {
             reader.send(std::mem::take(&mut self.items));
         }
-        if self.items.len() < BUFFERED_MAX {
+        if self.items.len() < BUFFERED_MAX && !self.senders.is_empty() {
+            self.sent_at = Some(Instant::now());
             self.senders.drain(..).for_each(|sender| sender.send(()));
         }
+    }
+}
+
+/// The signs of life of one stream.
+#[derive(Clone)]
+pub(crate) struct Pulse(PipeHandle);
+
+impl Pulse {
+    pub(crate) fn is_open(&self) -> bool {
+        !self.0.raw().is_dead()
+    }
+
+    /// The time since its last item. `None` without an item, or without an answer within `timeout`.
+    pub(crate) async fn silence(self, timeout: Duration) -> Option<Duration> {
+        self.0.silence().timeout(timeout).await.ok()?
+    }
+}
+
+/// Encoded items.
+pub(crate) type Items = BoxStream<'static, Result<Bytes, TaskError>>;
+
+/// What code that is generic over the request `Q` needs of a streaming version.
+pub(crate) struct Streaming<Q> {
+    pub(crate) pulse: fn(&Q) -> Pulse,
+    /// Opens a stream of the deployment for an encoded request.
+    pub(crate) open: fn(&dyn Any, &[u8]) -> Result<Items, TaskError>,
+}
+
+impl<Q> Clone for Streaming<Q> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Q> Copy for Streaming<Q> {}
+
+impl<Q: Data, T: Data> Streaming<Streamed<Q, T>> {
+    fn new() -> Self {
+        let open = |deployment: &dyn Any, request: &[u8]| {
+            let deployment: &StreamingDeployment<Q, T> =
+                deployment.downcast_ref().expect("invariant: a deployment has the types of its version");
+            Ok(deployment.items(decode(request)?))
+        };
+        Self { pulse: |streamed| Pulse(streamed.sink.pipe.clone()), open }
     }
 }
 
@@ -107,9 +163,28 @@ fn codec<T>(error: CodecError) -> TaskError {
     TaskErrorKind::codec(std::any::type_name::<T>(), actinic_actors::error::sentence(&error))
 }
 
+pub(crate) fn encode<T: Data>(value: &T) -> Result<Bytes, TaskError> {
+    to_vec(value).map(Bytes::from).map_err(codec::<T>)
+}
+
+pub(crate) fn decode<T: Data>(bytes: &[u8]) -> Result<T, TaskError> {
+    from_slice(bytes).map_err(codec::<T>)
+}
+
+/// Decodes items. An error is the last one.
+pub(crate) fn decoded<T: Data>(items: Items) -> BoxStream<'static, Result<T, TaskError>> {
+    let next = |items: Option<Items>| async move {
+        let mut items = items?;
+        let item = items.next().await?.and_then(|item| decode(&item));
+        let rest = item.is_ok().then_some(items);
+        Some((item, rest))
+    };
+    stream::unfold(Some(items), next).fuse().boxed()
+}
+
 impl<T: Data> Sink<T> {
     fn push(&self, item: &T) -> Result<ObjectRef<()>, TaskError> {
-        Ok(self.pipe.push(Bytes::from(to_vec(item).map_err(codec::<T>)?)))
+        Ok(self.pipe.push(encode(item)?))
     }
 
     /// A wait for room has ended after the reader was silent for this time. Returns the next wait: other sends may have got the room.
@@ -136,6 +211,12 @@ impl<T: Data> Sink<T> {
                 result => return result,
             }
         }
+    }
+
+    /// Ends the stream before the method returns, so that it does not wait for the others of its [batch](Version::streaming_batched).
+    /// A call is cancelled once all of its streams have ended.
+    pub fn finish(self) {
+        self.pipe.close();
     }
 
     /// As [`Sink::send`], for `async` methods.
@@ -178,13 +259,33 @@ impl<Q, T> std::ops::Deref for Streamed<Q, T> {
 pub type StreamingDeployment<Q, T> = Deployment<Streamed<Q, T>, ()>;
 
 impl<H: Handle, Q: Data, T: Data> Version<H, Streamed<Q, T>, ()> {
-    /// Each request is one call that sends its items to a [`Sink`]. A synchronous method occupies its actor until the stream ends, so prefer
-    /// an `async` one on `&self`.
+    /// Each request is one call that sends its items to a [`Sink`]. A synchronous method, or one on `&mut self`, occupies its replica until
+    /// the stream ends.
     pub fn streaming(
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Q, Sink<T>) -> ObjectRef<()> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(create, move |replica, Streamed { request, sink }| call(replica, request, sink))
+        let mut version = Self::new(create, move |replica, Streamed { request, sink }| call(replica, request, sink));
+        version.streaming = Some(Streaming::new());
+        version
+    }
+
+    /// A call takes up to `max_batch_size` of the requests that wait, each with its [`Sink`]. Later requests do not join a running call.
+    ///
+    /// If a send fails, the reader of that sink has left: go on with the others. [`Sink::finish`] ends one stream early. If the
+    /// method returns an `Err` or panics, that is the last item of each open stream.
+    pub fn streaming_batched(
+        max_batch_size: usize,
+        create: impl Fn() -> H + Send + Sync + 'static,
+        call: impl Fn(&H, Vec<(Q, Sink<T>)>) -> ObjectRef<()> + Send + Sync + 'static,
+    ) -> Self {
+        let mut version = Self::of(Some(max_batch_size), create, move |replica, requests| {
+            let count = requests.len();
+            let pairs = requests.into_iter().map(|Streamed { request, sink }| (request, sink));
+            Box::new((call(replica, pairs.collect()), move |()| vec![(); count]))
+        });
+        version.streaming = Some(Streaming::new());
+        version
     }
 }
 
@@ -222,8 +323,9 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         router.rt.continue_work(|| pipe.hold());
         let sink = Sink { pipe: pipe.clone(), timeout: router.settings.timeout, item: PhantomData };
         let _open = router.open.clone();
-        let call =
-            async move { router.request(&mut *admission.lock().await, Streamed { request, sink }, 0, None).await };
+        let call = async move {
+            router.request(&mut *admission.lock().await, Streamed { request, sink }, Retries::of_stream(), None).await
+        };
         self.attempt = Some(Attempt { _open, pipe, call: Either::Left(call.boxed()) });
         Ok(())
     }
@@ -293,7 +395,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
         self.pulled_at = Instant::now();
     }
 
-    async fn next(&mut self) -> Result<Option<T>, TaskError> {
+    async fn next(&mut self) -> Result<Option<Bytes>, TaskError> {
         let router = self.deployment.router().clone();
         self.make_room().await;
         if self.items.is_empty() {
@@ -313,7 +415,7 @@ impl<Q: Data, T: Data> Reader<Q, T> {
             let items = router.within(waited, pull).await.ok_or(TaskErrorKind::TimedOut { waited })??;
             (self.items, self.pulled_at) = (items.into(), Instant::now());
         }
-        self.items.pop_front().map(|item| from_slice(&item)).transpose().map_err(codec::<T>)
+        Ok(self.items.pop_front())
     }
 }
 
@@ -323,6 +425,10 @@ impl<Q: Data, T: Data> StreamingDeployment<Q, T> {
     /// After the loss of its replica, a request is sent again only if no item has arrived.
     /// The request starts at the first poll, but a drain of the runtime waits for it from now on.
     pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
+        decoded(self.items(request))
+    }
+
+    fn items(&self, request: Q) -> Items {
         let reader = Reader {
             deployment: self.clone(),
             request,

@@ -7,18 +7,25 @@ use std::{
 };
 
 use actinic::{actor::ActorClass, supervision::Exit, Data, Handle, ObjectRef, Runtime, TaskError};
+use actinic_actors::runtime::task::Task;
 use futures::{future::BoxFuture, FutureExt};
+use parking_lot::Mutex;
 
-use crate::core::{Intake, Placement};
+use crate::{
+    concurrency,
+    core::{Intake, Placement},
+    stream::{Pulse, Streaming},
+};
 
 /// The result of a call, without its type.
 pub(crate) trait Answer<R>: Send + Sync {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>>;
     fn cancel(&self, rt: &Runtime);
+    fn task(&self) -> Option<Arc<dyn Task>>;
 }
 
 /// The result, and its conversion into the answers of the requests.
-impl<T: Data, R: Data> Answer<R> for (ObjectRef<T>, fn(T) -> Vec<R>) {
+impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> Answer<R> for (ObjectRef<T>, F) {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>> {
         let convert = self.1;
         self.0.clone().into_future().map(move |result| result.map(convert)).boxed()
@@ -26,6 +33,10 @@ impl<T: Data, R: Data> Answer<R> for (ObjectRef<T>, fn(T) -> Vec<R>) {
 
     fn cancel(&self, rt: &Runtime) {
         rt.cancel(&self.0);
+    }
+
+    fn task(&self) -> Option<Arc<dyn Task>> {
+        concurrency::producer(&self.0)
     }
 }
 
@@ -35,6 +46,10 @@ pub(crate) trait Replica<Q, R>: Send + Sync {
     fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>>;
     /// `None` if the version has no health check. Runs user code.
     fn check(&self) -> Option<ObjectRef<()>>;
+    /// How many calls like this one it runs at a time. `None` unless the call runs now.
+    fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize>;
+    /// Those of its open streams.
+    fn pulses(&self) -> Vec<Pulse>;
     fn is_alive(&self) -> bool;
     fn is_dead(&self) -> bool;
     /// For a replica that has started: whether it moves to another node, or restarts.
@@ -60,11 +75,26 @@ struct Typed<H, Q, R> {
     exit: OnceLock<ObjectRef<Exit>>,
     call: Call<H, Q, R>,
     check: Option<Check<H>>,
+    streaming: Option<Streaming<Q>>,
+    pulses: Mutex<Vec<Pulse>>,
 }
 
 impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
     fn call(&self, requests: Vec<Q>) -> Box<dyn Answer<R>> {
+        if let Some(streaming) = &self.streaming {
+            let mut pulses = self.pulses.lock();
+            pulses.retain(Pulse::is_open);
+            pulses.extend(requests.iter().map(streaming.pulse));
+        }
         (self.call)(&self.handle, requests)
+    }
+
+    fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize> {
+        concurrency::of(self.handle.raw(), &*call.task()?)
+    }
+
+    fn pulses(&self) -> Vec<Pulse> {
+        self.pulses.lock().iter().filter(|pulse| pulse.is_open()).cloned().collect()
     }
 
     fn check(&self) -> Option<ObjectRef<()>> {
@@ -129,20 +159,34 @@ pub struct Version<H, Q, R> {
     call: Call<H, Q, R>,
     check: Option<Check<H>>,
     pub(crate) intake: Intake,
+    pub(crate) streaming: Option<Streaming<Q>>,
 }
 
 impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
+    /// `batch_max` is `None` without batches.
+    pub(crate) fn of(
+        batch_max: Option<usize>,
+        create: impl Fn() -> H + Send + Sync + 'static,
+        call: impl Fn(&H, Vec<Q>) -> Box<dyn Answer<R>> + Send + Sync + 'static,
+    ) -> Self {
+        let intake = Intake {
+            ongoing_max: if batch_max.is_some() { 2 } else { 8 },
+            is_fixed: false,
+            concurrency: 1,
+            batch_max: batch_max.unwrap_or(1),
+            batch_wait: Duration::ZERO,
+        };
+        Self { create: Arc::new(create), call: Arc::new(call), check: None, intake, streaming: None }
+    }
+
     /// Each request is one call. `create` makes a replica, and must give a new actor each time.
     pub fn new(
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Q) -> ObjectRef<R> + Send + Sync + 'static,
     ) -> Self {
-        let alone: fn(R) -> Vec<R> = |answer| vec![answer];
-        let call = move |replica: &H, mut requests: Vec<Q>| -> Box<dyn Answer<R>> {
-            Box::new((call(replica, requests.swap_remove(0)), alone))
-        };
-        let intake = Intake { ongoing_max: 8, batch_max: 1, batch_wait: Duration::ZERO };
-        Self { create: Arc::new(create), call: Arc::new(call), check: None, intake }
+        Self::of(None, create, move |replica, mut requests| {
+            Box::new((call(replica, requests.swap_remove(0)), |answer: R| vec![answer]))
+        })
     }
 
     /// A call takes up to `max_batch_size` of the requests that wait, and returns their answers in the same order.
@@ -155,11 +199,9 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         create: impl Fn() -> H + Send + Sync + 'static,
         call: impl Fn(&H, Vec<Q>) -> ObjectRef<Vec<R>> + Send + Sync + 'static,
     ) -> Self {
-        let unchanged: fn(Vec<R>) -> Vec<R> = |answers| answers;
-        let call =
-            move |replica: &H, requests| -> Box<dyn Answer<R>> { Box::new((call(replica, requests), unchanged)) };
-        let intake = Intake { ongoing_max: 2, batch_max: max_batch_size, batch_wait: Duration::ZERO };
-        Self { create: Arc::new(create), call: Arc::new(call), check: None, intake }
+        Self::of(Some(max_batch_size), create, move |replica, requests| {
+            Box::new((call(replica, requests), |answers: Vec<R>| answers))
+        })
     }
 
     /// How long a request waits for its batch to fill, rounded up to milliseconds. With the default of zero, batches grow only while the
@@ -169,13 +211,18 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
         self
     }
 
-    /// The calls that one replica has at a time; further requests wait in the deployment. The default is 8, or 2 for batches.
+    /// The calls that one replica has at a time, also if they wait in its mailbox. Further requests wait in the deployment.
+    ///
+    /// By default, a replica gets as many calls as it runs at a time, up to 8, or 2 for batches. For a synchronous method that is one,
+    /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms.
+    ///
+    /// Set 1 for an `async` method that computes without an `await`, and more for a method that keeps a `Reply`.
     pub fn max_ongoing_calls(mut self, calls: usize) -> Self {
-        self.intake.ongoing_max = calls;
+        self.intake = Intake { ongoing_max: calls, is_fixed: true, ..self.intake };
         self
     }
 
-    /// A call that each replica gets periodically. A replica that fails it, or does not answer in time, is killed and replaced. See
+    /// A call that each replica gets periodically. A replica that fails it, or shows no sign of life in time, is killed and replaced. See
     /// [`DeploymentBuilder::health_check_times`](crate::DeploymentBuilder::health_check_times).
     pub fn health_check(mut self, check: impl Fn(&H) -> ObjectRef<()> + Send + Sync + 'static) -> Self {
         self.check = Some(Arc::new(check));
@@ -183,7 +230,7 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     }
 
     pub(crate) fn into_factory(self) -> Factory<Q, R> {
-        let Self { create, call, check, .. } = self;
+        let Self { create, call, check, streaming, .. } = self;
         Arc::new(move || {
             Arc::new(Typed {
                 handle: create(),
@@ -191,6 +238,8 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
                 exit: OnceLock::new(),
                 call: call.clone(),
                 check: check.clone(),
+                streaming,
+                pulses: Mutex::default(),
             })
         })
     }

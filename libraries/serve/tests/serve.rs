@@ -44,6 +44,11 @@ macro_rules! both {
     };
 }
 
+#[path = "serve/detached.rs"]
+mod detached;
+#[path = "serve/slow_calls.rs"]
+mod slow_calls;
+
 fn wait_until(what: &str, mut has_happened: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(100);
     while !has_happened() {

@@ -25,6 +25,8 @@ pub(crate) struct FailedCall {
 #[derive(Default)]
 pub(crate) struct Retries {
     losses_max: u32,
+    /// Whether the error of a batch is that of each of its requests.
+    shares_errors: bool,
     losses: u32,
     refusals: u32,
     /// The error of a call that may have had an effect.
@@ -36,6 +38,11 @@ pub(crate) struct Retries {
 impl Retries {
     pub(crate) fn new(losses_max: u32) -> Self {
         Self { losses_max, ..Self::default() }
+    }
+
+    /// For one attempt of a stream. It is sent again only if it has not run, since it may have items already.
+    pub(crate) fn of_stream() -> Self {
+        Self { shares_errors: true, ..Self::default() }
     }
 
     /// Whether the request may itself end its replicas.
@@ -53,7 +60,7 @@ impl Retries {
                 // Most losses have another cause than a request, and single calls are slow.
                 self.part = (self.is_suspect() || self.losses + 1 >= self.losses_max).then_some(1).or(self.part);
             }
-            _ if is_loss(&error) || requests == 1 => return Err(self.final_error(error)),
+            _ if is_loss(&error) || requests == 1 || self.shares_errors => return Err(self.final_error(error)),
             // Another request of the batch may be the cause.
             _ if error.is_safe_to_retry() => self.part = Some(1),
             // Halves need fewer calls. With a panic, each would cost a replica.

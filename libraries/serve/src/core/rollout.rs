@@ -7,7 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use actinic::ResourceSet;
 
-use super::{sharing::fits, Effect, Intake, Phase, Replica, ReplicaId, Room, RouterCore, VersionId};
+use super::{sharing::fits, Effect, Health, Intake, Pace, Phase, Replica, ReplicaId, Room, RouterCore, VersionId};
 use crate::Autoscaling;
 
 const FAILURES_MAX: u32 = 3;
@@ -88,6 +88,10 @@ impl Rollout {
             version,
             Version { intake, failures: 0, counted: ReplicaId(0), losses: 0, next_start: Duration::ZERO },
         );
+    }
+
+    pub(super) fn set_intake(&mut self, version: VersionId, intake: Intake) {
+        self.versions.get_mut(&version).into_iter().for_each(|version| version.intake = intake);
     }
 
     /// Earlier failures do not count against a change.
@@ -358,7 +362,8 @@ impl<T> RouterCore<T> {
         live.sort_by_key(|(id, replica)| {
             // The newest starting replica has made the least progress.
             let start = Reverse((replica.phase != Phase::Running).then_some(**id));
-            (replica.phase == Phase::Running, replica.waits_since.is_none(), !replica.may_hang, replica.calls, start)
+            let is_sound = replica.health.stragglers == 0;
+            (replica.phase == Phase::Running, replica.waits_since.is_none(), is_sound, replica.calls, start)
         });
         live.into_iter().map(|(id, _)| *id).collect()
     }
@@ -377,7 +382,8 @@ impl<T> RouterCore<T> {
         let in_phase = |phase| {
             self.replicas
                 .iter()
-                .filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase) && !replica.is_leaving)
+                .filter(move |(_, replica)| (replica.version, replica.phase) == (version, phase))
+                .filter(|(_, replica)| !replica.is_leaving && !replica.health.is_hung)
         };
         // A replica that gives way does not stand in for one in its constructor.
         let pool = self.rollout.pool_of(version);
@@ -423,7 +429,8 @@ impl<T> RouterCore<T> {
                 delays_drain_since: None,
                 is_leaving: false,
                 calls: 0,
-                may_hang: false,
+                pace: Pace::new(),
+                health: Health::default(),
                 models: [].into(),
                 last_load: 0,
                 open_at: None,

@@ -1,18 +1,23 @@
 //! Tests of the router in virtual time.
 
 mod contention;
+mod hangs;
 mod sharing;
+mod slow_calls;
 mod tenants;
 mod worlds;
-
-use std::collections::BTreeSet;
 
 use super::*;
 
 const TICK: Duration = Duration::from_millis(100);
 
 fn intake(ongoing_max: usize, batch_max: usize) -> Intake {
-    Intake { ongoing_max, batch_max, batch_wait: Duration::ZERO }
+    Intake { ongoing_max, is_fixed: true, concurrency: ongoing_max, batch_max, batch_wait: Duration::ZERO }
+}
+
+/// That of a version with default settings.
+fn default_intake() -> Intake {
+    Intake { is_fixed: false, concurrency: 1, ..intake(8, 1) }
 }
 
 fn limits(scaling: Autoscaling) -> Limits {
@@ -22,7 +27,7 @@ fn limits(scaling: Autoscaling) -> Limits {
         surge_max: 1,
         models_max: 2,
         start_timeout: Duration::from_secs(60),
-        patience_max: 30 * TICK,
+        timeout: 120 * TICK,
     }
 }
 
@@ -31,6 +36,8 @@ struct Kit {
     core: RouterCore<u32>,
     now: Duration,
     calls: VecDeque<(ReplicaId, Vec<u32>)>,
+    /// Those of the calls that bring a model.
+    loads: Vec<((ReplicaId, Vec<u32>), Load)>,
     starting: VecDeque<ReplicaId>,
     stopping: VecDeque<ReplicaId>,
     versions: BTreeMap<ReplicaId, u64>,
@@ -40,9 +47,9 @@ struct Kit {
 
 impl Kit {
     fn new(limits: Limits, intake: Intake) -> Self {
-        let core = RouterCore::new(limits, (VersionId(0), intake), 7);
-        let (calls, starting, stopping, versions, settled, refused) = Default::default();
-        let mut kit = Self { core, now: Duration::ZERO, calls, starting, stopping, versions, settled, refused };
+        let core = RouterCore::new(limits, (VersionId(0), intake));
+        let (calls, loads, starting, stopping, versions, settled, refused) = Default::default();
+        let mut kit = Self { core, now: Duration::ZERO, calls, loads, starting, stopping, versions, settled, refused };
         kit.tick();
         kit.settle(|_| true);
         assert_eq!(std::mem::take(&mut kit.settled), [Ok(())]);
@@ -54,8 +61,9 @@ impl Kit {
         event(&mut self.core, self.now, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Call(replica, requests) => {
+                Effect::Call(replica, requests, load) => {
                     assert!(!self.stopping.contains(&replica) && !self.starting.contains(&replica));
+                    self.loads.extend(load.map(|load| ((replica, requests.clone()), load)));
                     self.calls.push_back((replica, requests));
                 }
                 Effect::Start(replica, version) => {
@@ -73,8 +81,8 @@ impl Kit {
         for (id, replica) in &self.core.replicas {
             assert!(replica.calls <= replica.intake.ongoing_max);
             assert_eq!(
-                replica.open_at.map(|(pool, at)| self.core.open[pool][at]),
-                replica.has_room(&self.core.overload).then_some(*id)
+                replica.open_at.and_then(|(pool, rank)| self.core.open[pool].get(&rank)).map(|rank| (rank.0, rank.2)),
+                replica.has_room(&self.core.overload).then_some((replica.calls, *id))
             );
         }
     }
@@ -91,7 +99,7 @@ impl Kit {
             self.event(|core, now, effects| {
                 let place = core.on_lone_request(now, effects);
                 is_lone = place.is_some();
-                effects.extend(place.map(|(_, replica)| Effect::Call(replica, vec![request])));
+                effects.extend(place.map(|(_, replica)| Effect::Call(replica, vec![request], None)));
             });
         }
         if is_lone {
@@ -106,7 +114,10 @@ impl Kit {
 
     fn end_call(&mut self) -> Option<(ReplicaId, Vec<u32>)> {
         let (replica, requests) = self.calls.pop_front()?;
-        self.event(|core, now, effects| core.on_call_ended(now, replica, requests.len(), effects));
+        if let Some(at) = self.loads.iter().position(|(call, _)| (call.0, &call.1) == (replica, &requests)) {
+            self.core.on_load_ended(replica, self.loads.remove(at).1);
+        }
+        self.event(|core, now, effects| core.on_call_ended(now, replica, requests.len(), true, effects));
         Some((replica, requests))
     }
 
@@ -501,15 +512,6 @@ fn a_shutdown_keeps_its_replicas_for_a_failed_call() {
 }
 
 #[test]
-fn a_replica_that_may_hang_is_the_first_to_end() {
-    let mut kit = Kit::new(limits(Autoscaling::fixed(2)), intake(1, 1));
-    kit.request(0, None);
-    assert!(kit.core.on_overdue(kit.calls[0].0));
-    kit.event(|core, now, effects| core.on_scaling(now, Autoscaling::fixed(1), effects));
-    assert!(!kit.core.on_overdue(kit.calls[0].0));
-}
-
-#[test]
 fn models_stay_on_their_replicas_under_a_backlog() {
     let (mut kit, mut random) = (Kit::new(limits(Autoscaling::fixed(4)), intake(1, 1)), fastrand::Rng::with_seed(1));
     (0..800).for_each(|n| _ = kit.request(n, Some(&random.u8(..8).to_string())));
@@ -556,10 +558,25 @@ fn a_busy_replica_causes_no_early_eviction_at_another() {
     ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
     kit.end_call();
     for loads in [2, 3] {
-        kit.now += kit.core.limits.patience_max / 2;
+        kit.now += MODEL_IN_USE / 2;
         kit.tick();
         assert_eq!(kit.core.loads, loads);
     }
+}
+
+#[test]
+fn a_model_in_steady_use_is_evicted_only_after_a_long_wait() {
+    let mut kit = Kit::new(Limits { models_max: 1, ..limits(Autoscaling::fixed(2)) }, intake(1, 1));
+    ["a", "b", "b"].into_iter().for_each(|model| _ = kit.request(0, Some(model)));
+    let began = kit.now;
+    kit.end_call();
+    while kit.core.loads == 2 {
+        kit.request(1, Some("a"));
+        kit.calls.rotate_right(1);
+        kit.end_call();
+        kit.tick();
+    }
+    assert_eq!(kit.now - began, kit.core.limits.patience_max());
 }
 
 #[test]
@@ -618,7 +635,7 @@ fn only_synchronous_replicas_get_fewer_calls_in_an_overload() {
         (0..300).for_each(|n| _ = kit.request(n, None));
         for _ in 0..150 {
             kit.event(RouterCore::on_abandoned);
-            is_synchronous.then(|| kit.core.on_late_answer());
+            is_synchronous.then(|| kit.core.overload.on_late_answer());
             kit.end_call();
         }
         assert_eq!(kit.calls.len(), calls);

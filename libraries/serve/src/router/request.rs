@@ -14,7 +14,7 @@ use std::{
     pin::pin,
     sync::{Arc, Weak},
     task::{Poll, Waker},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use actinic::{Data, TaskError, TaskErrorKind};
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use slab::Slab;
 
 use super::{attended::Attended, Admission, Router, Seat, Seated, SharedCall, Submitted, Unanswered};
-use crate::core::ReplicaId;
+use crate::core::{ReplicaId, Retries};
 
 /// A request with a shorter timeout needs its timer from the start.
 const LONE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -89,7 +89,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
         if let Some(answer) = self.await_lone(registered.1, answers).await {
             match registered.into_lone() {
                 Ok(call) => {
-                    self.end_lone(call.replica);
+                    self.end_lone(call.replica, true);
                     return Ok(answer);
                 }
                 Err(kept) => registered = kept,
@@ -121,13 +121,13 @@ impl<Q: Data, R: Data> Router<Q, R> {
         };
         (request.admission.ticket, request.since) = (Some(ticket), Some(now));
         let value = self.guarded("the clone of its request", || request.value.clone());
-        match self.submit(id, replica, vec![value.inspect_err(|_| self.end_lone(id))?]) {
+        match self.submit(id, replica, vec![value.inspect_err(|_| self.end_lone(id, false))?]) {
             Ok(submitted) => {
                 let answers = submitted.1.get();
                 Ok((insert(Some(LoneCall { request, replica: id, submitted, waker }), None), Some(answers)))
             }
             Err(failure) => {
-                self.end_lone(id);
+                self.end_lone(id, false);
                 Ok((insert(None, Some(self.attend(request, Some(ready(Err(failure)).boxed().shared())))), None))
             }
         }
@@ -150,13 +150,15 @@ impl<Q: Data, R: Data> Router<Q, R> {
         .await
     }
 
-    fn end_lone(self: &Arc<Self>, replica: ReplicaId) {
-        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, effects));
+    fn end_lone(self: &Arc<Self>, replica: ReplicaId, has_answer: bool) {
+        self.decide(|state, now, effects| state.core.on_call_ended(now, replica, 1, has_answer, effects));
     }
 
     /// The shared call that takes over the place of a lone one.
     fn share_lone(self: &Arc<Self>, id: ReplicaId, (replica, answer): Submitted<Q, R>) -> SharedCall<R> {
-        self.share(id, 1, |ongoing| self.clone().complete(id, replica, Unanswered(Some((answer, ongoing)))))
+        self.share(id, 1, None, |ongoing| {
+            self.clone().complete(replica, Unanswered(Some((answer, ongoing))), Instant::now())
+        })
     }
 
     /// Makes a lone call attended. Returns its waker, which must be dropped without the lock.
@@ -174,7 +176,8 @@ impl<Q: Data, R: Data> Router<Q, R> {
                 let Request { mut admission, value, timeout, since } = request;
                 let left = since.map_or(timeout, |since| timeout.saturating_sub(router.began.elapsed() - since));
                 let first = first.map(|call| Seat { call, index: 0 });
-                let answer = pin!(router.request(&mut admission, value, router.settings.retries_max, first));
+                let answer =
+                    pin!(router.request(&mut admission, value, Retries::new(router.settings.retries_max), first));
                 router
                     .within(left, answer)
                     .await

@@ -88,7 +88,15 @@ impl World {
         let status = core.status();
         assert!(refused.is_empty(), "an accepted request is refused");
         assert_eq!(status.queued_requests + status.ongoing_requests, self.open.len());
-        let may_wait = |head: Head| head.ticket.lane.model.is_some() && *now - head.since < EVICTION_PATIENCE;
+        let is_loading = |name: &Arc<str>| {
+            core.replicas
+                .values()
+                .flat_map(|replica| &replica.models)
+                .any(|model| model.name == *name && model.load.is_some())
+        };
+        let may_wait = |head: Head| {
+            head.ticket.lane.model.is_some_and(|model| *now - head.since < EVICTION_PATIENCE || is_loading(&model))
+        };
         assert!(
             core.open[0].is_empty() || core.queue.head_from(0, [true, false]).is_none_or(may_wait),
             "a replica is left idle"

@@ -1,0 +1,175 @@
+//! Tells a hung replica from a working one.
+//!
+//! A replica hangs if a *straggler*, a call without a caller, does not end. It also hangs if it answers neither its health check nor a call,
+//! and sends no item. Only time can tell that from slow work. So each replacement doubles the [`Patience`], and so does each late answer
+//! with its own duration: a slow call costs a few replicas at most.
+//!
+//! Invariants:
+//! - A replica gets no call that could only wait behind stragglers.
+//! - A hung replica never gets a call again.
+
+use std::time::Duration;
+
+use super::{Effect, Phase, ReplicaId, RouterCore};
+
+/// The least time for a straggler. On a busy machine, even a cancel can take longer than a short timeout.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// A raised patience lasts for this time after its last cause.
+pub(super) const MEMORY: Duration = Duration::from_secs(3_600);
+
+#[derive(Default)]
+pub(super) struct Health {
+    pub(super) stragglers: usize,
+    /// The time of its last answer or item.
+    pub(super) alive_at: Duration,
+    pub(super) is_hung: bool,
+}
+
+/// The time that replicas get if it exceeds the configured one.
+#[derive(Default)]
+pub(super) struct Patience {
+    raised: Duration,
+    until: Duration,
+}
+
+impl Patience {
+    fn at(&self, now: Duration) -> Duration {
+        if now < self.until {
+            self.raised
+        } else {
+            Duration::ZERO
+        }
+    }
+}
+
+/// A wait for a replica. Its limit is fixed, so that replicas that hang together are replaced together.
+pub(crate) struct Vigil {
+    replica: ReplicaId,
+    since: Duration,
+    limit: Duration,
+}
+
+/// A call that runs on although all its callers have left.
+pub(crate) struct Straggler {
+    vigil: Vigil,
+    is_spared: bool,
+}
+
+impl Straggler {
+    /// Whether it must not be cancelled yet, since it loads a model for later requests.
+    pub(crate) fn is_spared(&self) -> bool {
+        self.is_spared
+    }
+}
+
+impl<T> RouterCore<T> {
+    /// Begins a wait of `least` or more.
+    pub(crate) fn vigil(&self, now: Duration, replica: ReplicaId, least: Duration) -> Vigil {
+        Vigil { replica, since: now, limit: least.max(self.patience.at(now)) }
+    }
+
+    /// A replica was silent for this time, and may have worked.
+    fn allow_for(&mut self, now: Duration, silence: Duration) {
+        let (needed, present) = (silence.saturating_mul(2).min(self.limits.start_timeout), self.patience.at(now));
+        if needed >= present / 2 {
+            self.patience = Patience { raised: needed.max(present), until: now + MEMORY };
+        }
+    }
+
+    fn straggler_vigil(&self, now: Duration, id: ReplicaId) -> Vigil {
+        self.vigil(now, id, self.limits.timeout.max(PATIENCE_MIN))
+    }
+
+    /// The last caller of a call has left. [`RouterCore::on_straggler_ended`] must follow.
+    pub(crate) fn on_straggler(
+        &mut self,
+        now: Duration,
+        id: ReplicaId,
+        is_load: bool,
+        effects: &mut Vec<Effect<T>>,
+    ) -> Straggler {
+        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.health.stragglers += 1);
+        self.update(id, effects);
+        Straggler { vigil: self.straggler_vigil(now, id), is_spared: is_load }
+    }
+
+    /// A periodic tick. Returns whether the straggler keeps its place.
+    pub(crate) fn on_straggler_runs(
+        &mut self,
+        now: Duration,
+        straggler: &mut Straggler,
+        effects: &mut Vec<Effect<T>>,
+    ) -> bool {
+        let Vigil { replica: id, since, limit } = straggler.vigil;
+        if self.is_gone(id) || self.is_hung(id) {
+            return false;
+        }
+        let waited = now.saturating_sub(since);
+        let stays = self.replicas[&id].phase == Phase::Running && !self.is_closed;
+        if straggler.is_spared {
+            if !stays || waited >= self.limits.start_timeout {
+                *straggler = Straggler { vigil: self.straggler_vigil(now, id), is_spared: false };
+            }
+            return true;
+        }
+        if !stays {
+            return waited < self.limits.timeout;
+        }
+        if waited >= limit {
+            self.allow_for(now, limit);
+            let reason = format!(
+                "a replica hangs: a call has not returned {limit:.1?} after its caller left or timed out; \
+                 if it is only slow, raise the `timeout`"
+            );
+            self.replace_hung(now, id, &reason, effects);
+        }
+        waited < limit
+    }
+
+    /// The straggler has ended, or has lost its place. `has_answer`: its method has run to its end, as a synchronous one does.
+    pub(crate) fn on_straggler_ended(&mut self, now: Duration, straggler: &Straggler, has_answer: bool) {
+        let Vigil { replica: id, since, .. } = straggler.vigil;
+        if !straggler.is_spared && !self.is_gone(id) && !self.is_hung(id) {
+            self.allow_for(now, now.saturating_sub(since));
+        }
+        if has_answer && !straggler.is_spared {
+            self.overload.on_late_answer();
+        }
+        self.replicas.get_mut(&id).into_iter().for_each(|replica| replica.health.stragglers -= 1);
+    }
+
+    /// A health check still has no answer. `silence` is the time since the last item of the replica's streams. Returns why it has failed.
+    pub(crate) fn on_check_waits(&mut self, now: Duration, check: &Vigil, silence: Option<Duration>) -> Option<String> {
+        let replica = self.replicas.get_mut(&check.replica)?;
+        let item_at = silence.map_or(Duration::ZERO, |silence| now.saturating_sub(silence));
+        replica.health.alive_at = replica.health.alive_at.max(item_at);
+        if now.saturating_sub(replica.health.alive_at.max(check.since)) < check.limit {
+            return None;
+        }
+        if replica.calls > 0 {
+            self.allow_for(now, check.limit);
+        }
+        Some(format!(
+            "a replica has failed its health check: it has given no answer and no item for {:.1?}; \
+             if it is only slow, raise `health_check_times`",
+            check.limit
+        ))
+    }
+
+    /// The replica first completes the calls that run beside its stragglers.
+    fn replace_hung(&mut self, now: Duration, id: ReplicaId, reason: &str, effects: &mut Vec<Effect<T>>) {
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        replica.health.is_hung = true;
+        if replica.is_blocked() {
+            return self.on_broken(now, id, reason, effects);
+        }
+        self.rollout.last_failure = Some(reason.to_owned());
+        self.drain(id, effects);
+        self.reconcile(now, effects);
+    }
+
+    /// Whether a replica must be killed at its end.
+    pub(crate) fn is_hung(&self, id: ReplicaId) -> bool {
+        self.replicas.get(&id).is_some_and(|replica| replica.health.is_hung)
+    }
+}

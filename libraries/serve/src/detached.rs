@@ -1,0 +1,360 @@
+//! `Detached`: the handle to a deployment that lives in a [host] on the cluster, and not in a program.
+
+mod host;
+pub(crate) mod recipe;
+
+use std::{any::type_name, future::Future, marker::PhantomData, sync::Arc};
+
+use actinic::{prelude::*, TaskErrorKind};
+use futures::{
+    channel::oneshot,
+    stream::{self, BoxStream},
+    StreamExt, TryStreamExt,
+};
+
+use self::host::{HostHandle, Hosted, Order, Role, NAMESPACE};
+use crate::{
+    deployment::wait_for,
+    stream::{decode, decoded, encode},
+    DeploymentBuilder, Error, Result, Status, Streamed,
+};
+
+/// The longest wait for the role or the status of a host. It covers a restart.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A host, as it was when it was found.
+#[derive(Clone)]
+struct Found {
+    host: HostHandle,
+    /// Which of the two names it has.
+    slot: usize,
+    role: Role,
+    timeout: Duration,
+}
+
+/// The way to the hosts of one deployment.
+struct Link {
+    name: String,
+    rt: Runtime,
+    /// The host that has taken the last request.
+    latest: tokio::sync::Mutex<Option<Found>>,
+}
+
+fn cluster(error: actinic::Error) -> Error {
+    Error::Cluster(Box::new(error))
+}
+
+fn is_dead(error: &TaskError) -> bool {
+    matches!(error.kind(), TaskErrorKind::ActorDied { .. })
+}
+
+impl Link {
+    fn new(name: &str) -> Result<Arc<Self>> {
+        Ok(Arc::new(Self { name: name.to_owned(), rt: Runtime::current()?, latest: tokio::sync::Mutex::default() }))
+    }
+
+    fn host_name(&self, slot: usize) -> String {
+        format!("{}/{slot}", self.name)
+    }
+
+    fn conflict(&self, reason: &'static str) -> Error {
+        Error::Conflict { deployment: self.name.clone(), reason }
+    }
+
+    fn ended(&self) -> TaskError {
+        let (actor, method) = (self.name.clone(), "a request".to_owned());
+        TaskErrorKind::ActorDied { actor, method, reason: "its deployment has ended".to_owned() }.into()
+    }
+
+    /// The living hosts. The last one gets the requests.
+    fn hosts(&self) -> Result<Vec<Found>> {
+        let mut hosts = Vec::new();
+        // An update can pass the deployment from the second name to the first between two lookups.
+        for slot in [0, 1, 0] {
+            if hosts.iter().any(|found: &Found| found.slot == slot) {
+                continue;
+            }
+            let Some(host) = host::named(&self.rt, &self.host_name(slot)).map_err(cluster)? else { continue };
+            let (role, timeout) = match self.rt.continue_work(|| host.role().get_timeout(ANSWER_TIMEOUT)) {
+                Ok(answer) => answer,
+                Err(error) if is_dead(&error) => continue,
+                // It can still be deleted.
+                Err(error) if error.is_timeout() => (Role::Starting, ANSWER_TIMEOUT),
+                Err(error) => return Err(error.into()),
+            };
+            hosts.push(Found { host, slot, role, timeout });
+        }
+        hosts.sort_by_key(|found| found.role);
+        Ok(hosts)
+    }
+
+    fn serving(&self) -> Result<Found> {
+        self.hosts()?.pop().ok_or_else(|| Error::NotFound(self.name.clone()))
+    }
+
+    /// The host for a request that `refuser` has not taken. One request looks it up for all.
+    async fn host(self: &Arc<Self>, refuser: Option<&HostHandle>) -> Result<Found, TaskError> {
+        let is_new = |found: &Found| refuser.is_none_or(|refuser| refuser.raw() != found.host.raw());
+        let mut latest = self.latest.lock().await;
+        if let Some(found) = latest.clone().filter(is_new) {
+            return Ok(found);
+        }
+        let unreachable =
+            |error: &dyn std::error::Error| TaskError::from(TaskErrorKind::NoRuntime { hint: error.to_string() });
+        let (link, (sender, hosts)) = (self.clone(), oneshot::channel());
+        // The lookup blocks.
+        std::thread::Builder::new()
+            .spawn(move || drop(sender.send(link.hosts())))
+            .map_err(|error| unreachable(&error))?;
+        *latest = hosts.await.map_err(|error| unreachable(&error))?.map_err(|error| unreachable(&error))?.pop();
+        latest.clone().filter(is_new).ok_or_else(|| self.ended())
+    }
+
+    /// Sends a request to one host after the other, until one takes it.
+    async fn send<V, F: Future<Output = Result<Option<V>, TaskError>>>(
+        self: &Arc<Self>,
+        send: impl Fn(&Found) -> F,
+    ) -> Result<V, TaskError> {
+        let _work = self.rt.accept_work()?;
+        let mut refuser = None;
+        loop {
+            let found = self.host(refuser.as_ref()).await?;
+            match self.rt.continue_work(|| send(&found)).await {
+                Ok(Some(value)) => return Ok(value),
+                Err(error) if !is_dead(&error) => return Err(error),
+                _ => refuser = Some(found.host),
+            }
+        }
+    }
+
+    /// Creates a host, and waits until it has replaced `predecessor`.
+    fn create(&self, mut order: Order, predecessor: Option<&Found>) -> Result<()> {
+        let _entered = self.rt.enter();
+        if let Some(Found { host, slot, .. }) = predecessor {
+            order.predecessor = Some((self.host_name(*slot), host.raw().id()?));
+        }
+        let name = self.host_name(predecessor.map_or(0, |found| 1 - found.slot));
+        let options = host::Host::options().name(name).namespace(NAMESPACE).lifetime(Lifetime::Detached);
+        let host = options.try_remote(order).map_err(|error| match error {
+            actinic::Error::NameTaken { .. } => self.conflict("another program starts or updates it"),
+            error => cluster(error),
+        })?;
+        let Some(reason) = host.take_over().get()? else { return Ok(()) };
+        host.raw().watch().get()?;
+        Err(Error::Start { deployment: self.name.clone(), reason })
+    }
+}
+
+/// The name of a recipe's deployment, and the order for its host.
+fn order<F, S: Data, Q: Data, R: Data>(recipe: F, settings: S) -> Result<(String, Order)>
+where
+    F: Fn(S) -> DeploymentBuilder<Q, R>,
+{
+    let name = type_name::<F>();
+    if recipe::find(name).is_none() {
+        return Err(Error::Invalid(format!(
+            "`{name}` is no recipe; pass a function that `actinic_serve::recipe!` names"
+        )));
+    }
+    let order = Order { recipe: name.to_owned(), settings: encode(&settings)?, predecessor: None };
+    let builder = recipe(settings);
+    builder.check()?;
+    Ok((builder.name().to_owned(), order))
+}
+
+/// The handle to a deployment that outlives its program. Any program on the cluster finds it by its name, in any namespace.
+///
+/// A [*recipe*](crate::recipe!) describes it: a function from settings to a [`DeploymentBuilder`]. A detached actor, the *host*, calls the
+/// recipe and keeps the deployment. So the requests of all programs share one queue, and each takes one more hop. Settings, requests and
+/// answers travel through serde, and cannot contain references or handles. Embedded, the deployment ends with the runtime.
+///
+/// If the host is lost, its open requests fail with `ActorUnavailable`. It then restarts with new replicas.
+///
+/// ```
+/// use actinic::prelude::*;
+/// use actinic_serve::{Deployment, DeploymentBuilder, Detached, Version};
+///
+/// # #[remote]
+/// # struct Scaler(f64);
+/// # #[remote]
+/// # impl Scaler {
+/// #     fn new(factor: f64) -> Self { Self(factor) }
+/// #     fn scale(&self, x: f64) -> f64 { self.0 * x }
+/// # }
+/// fn scaler(factor: f64) -> DeploymentBuilder<f64, f64> {
+///     Deployment::builder("scaler", Version::new(move || Scaler::remote(factor), |replica, x: f64| replica.scale(x)))
+/// }
+/// actinic_serve::recipe!(scaler);
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let _rt = Runtime::init()?;
+/// Detached::start(scaler, 2.0)?;
+/// let found = Detached::<f64, f64>::find("scaler")?;
+/// assert_eq!(found.call_blocking(4.0)?, 8.0);
+/// found.delete()?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Detached<Q, R> {
+    link: Arc<Link>,
+    types: PhantomData<fn(Q) -> R>,
+}
+
+/// A detached deployment that answers a request `Q` with a stream of `T`.
+pub type StreamingDetached<Q, T> = Detached<Streamed<Q, T>, ()>;
+
+impl<Q, R> Clone for Detached<Q, R> {
+    fn clone(&self) -> Self {
+        Self { link: self.link.clone(), types: PhantomData }
+    }
+}
+
+impl<Q, R> std::fmt::Debug for Detached<Q, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Detached").field(&self.link.name).finish()
+    }
+}
+
+impl<Q: Data, R: Data> Detached<Q, R> {
+    /// Starts the deployment of `recipe(settings)`, and blocks until its first replicas run. The recipe is also called in this process.
+    ///
+    /// # Errors
+    /// As [`DeploymentBuilder::start`]. If the function is no [recipe](crate::recipe!), or a deployment with its name exists.
+    pub fn start<S: Data>(recipe: impl Fn(S) -> DeploymentBuilder<Q, R>, settings: S) -> Result<Self> {
+        let (name, order) = order(recipe, settings)?;
+        let link = Link::new(&name)?;
+        if !link.hosts()?.is_empty() {
+            return Err(link.conflict("it exists; find it, and update or delete it"));
+        }
+        link.create(order, None)?;
+        Ok(Self { link, types: PhantomData })
+    }
+
+    /// Finds a deployment. This program needs neither its recipe nor its class. If `Q` or `R` does not fit, requests fail with `Codec`.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or if the cluster does not answer.
+    pub fn find(name: &str) -> Result<Self> {
+        let link = Link::new(name)?;
+        link.serving()?;
+        Ok(Self { link, types: PhantomData })
+    }
+
+    /// The name that its recipe gives to [`Deployment::builder`](crate::Deployment::builder).
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.link.name
+    }
+
+    /// As [`Deployment::call`](crate::Deployment::call).
+    ///
+    /// # Errors
+    /// The same, and `ActorUnavailable` if the host was lost.
+    pub fn call(&self, request: Q) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
+        Self::answer(self.link.clone(), request, None)
+    }
+
+    /// As [`Detached::call`], with a timeout of its own.
+    ///
+    /// # Errors
+    /// As [`Detached::call`].
+    pub fn call_within(
+        &self,
+        request: Q,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<R, TaskError>> + Send + 'static + use<Q, R> {
+        Self::answer(self.link.clone(), request, Some(timeout))
+    }
+
+    /// As [`Detached::call`], for synchronous code.
+    ///
+    /// # Errors
+    /// As [`Detached::call`].
+    pub fn call_blocking(&self, request: Q) -> Result<R, TaskError> {
+        wait_for(self.call(request))
+    }
+
+    async fn answer(link: Arc<Link>, request: Q, timeout: Option<Duration>) -> Result<R, TaskError> {
+        let request = encode(&request)?;
+        let call = |found: &Found| {
+            let timeout = timeout.unwrap_or(found.timeout);
+            found.host.call(request.clone(), timeout).timeout(timeout)
+        };
+        decode(&link.send(call).await??)
+    }
+
+    /// Replaces the deployment by that of `recipe(settings)`, with the code of this program. No request fails, and all handles follow.
+    ///
+    /// The new replicas start beside the old ones, so both need resources. It blocks until the old ones have completed their requests.
+    ///
+    /// # Errors
+    /// As [`Detached::start`]; the old replicas then stay. If the recipe gives another name, the deployment is deleted, or another
+    /// update runs.
+    pub fn update<S: Data>(&self, recipe: impl Fn(S) -> DeploymentBuilder<Q, R>, settings: S) -> Result<()> {
+        let (name, order) = order(recipe, settings)?;
+        if name != self.name() {
+            return Err(Error::Invalid(format!("the recipe describes `{name}`, and not `{}`", self.name())));
+        }
+        match &self.link.hosts()?[..] {
+            [] => Err(Error::NotFound(name)),
+            [only] if only.role != Role::Retiring => self.link.create(order, Some(only)),
+            _ => Err(self.link.conflict("another change has not ended; wait for it")),
+        }
+    }
+
+    /// The numbers of replicas and requests at this moment. During an update, they are those of the version that gets the requests.
+    ///
+    /// # Errors
+    /// `ActorDied` if the deployment is deleted, or if its host does not answer.
+    pub fn status(&self) -> Result<Status, TaskError> {
+        wait_for(self.link.send(|found| found.host.status().timeout(ANSWER_TIMEOUT)))
+    }
+
+    /// Refuses further requests of all programs, completes the accepted ones, and blocks until the replicas have ended and the name is free.
+    /// It has no effect on a deployment that is deleted already.
+    ///
+    /// # Errors
+    /// If the cluster does not answer.
+    pub fn delete(&self) -> Result<()> {
+        let _entered = self.link.rt.enter();
+        self.link.hosts()?.iter().try_for_each(|found| Ok(wait_for(found.host.retire_and_wait())?))
+    }
+}
+
+/// The next item of a host's stream. `None` at its end.
+async fn next_item(items: &mut ObjectRefStream<Hosted>, timeout: Duration) -> Result<Option<Hosted>, TaskError> {
+    items.ready().timeout(timeout).await?;
+    match StreamExt::next(items).await {
+        Some(item) => item.await.map(Some),
+        None => Ok(None),
+    }
+}
+
+impl<Q: Data, T: Data> StreamingDetached<Q, T> {
+    /// As [`StreamingDeployment::stream`](crate::StreamingDeployment::stream). The method can be about 100 items ahead of the reader.
+    pub fn stream(&self, request: Q) -> BoxStream<'static, Result<T, TaskError>> {
+        let link = self.link.clone();
+        let opened = async move {
+            let request = encode(&request)?;
+            let open = |found: &Found| {
+                let (mut items, timeout) = (found.host.stream(request.clone()), found.timeout);
+                async move {
+                    Ok(match next_item(&mut items, timeout).await? {
+                        Some(None) => None,
+                        first => Some((first.flatten(), items, timeout)),
+                    })
+                }
+            };
+            let (first, items, timeout) = link.send(open).await?;
+            let rest = stream::try_unfold(items, move |mut items| async move {
+                let item = next_item(&mut items, timeout).await.map_err(|error| match error.is_safe_to_retry() {
+                    true => host::interrupted("its stream was cut off"),
+                    false => error,
+                })?;
+                Ok(item.flatten().transpose()?.map(|item| (item, items)))
+            });
+            Ok::<_, TaskError>(stream::iter(first).chain(rest))
+        };
+        decoded(stream::once(opened).try_flatten().boxed())
+    }
+}

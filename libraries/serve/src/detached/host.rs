@@ -1,0 +1,216 @@
+//! `Host`: the detached actor that keeps a deployment in its process, and so owns its replicas.
+//!
+//! A worker runs the executable of the program that has created its actor. So an update is a second host, which retires the first one once
+//! its own replicas run. The hosts do that themselves, so an update ends well without its program.
+//!
+//! Invariants:
+//! - A deployment has two names for hosts, so at most one update runs.
+//! - A retiring host completes its accepted requests. It answers further ones with `None`, and has not run them.
+
+use std::{
+    panic::{catch_unwind, AssertUnwindSafe},
+    sync::Arc,
+};
+
+use actinic::{ids::ActorId, prelude::*, TaskErrorKind};
+use futures::{
+    channel::oneshot,
+    future::{ready, BoxFuture, Shared},
+    stream, FutureExt, Stream, StreamExt,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::recipe::{self, Encoded, Started};
+use crate::{deployment::outcome, stream::Items, Status};
+
+/// The same for all jobs, so that a later program needs only the name.
+pub(super) const NAMESPACE: &str = "actinic-serve";
+
+/// Of two hosts, the greater one gets the requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Role {
+    Retiring,
+    Starting,
+    Serving,
+}
+
+/// What a host starts in each of its lives.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) recipe: String,
+    pub(super) settings: Bytes,
+    /// The host that it replaces, with the name of that actor.
+    pub(super) predecessor: Option<(String, ActorId)>,
+}
+
+/// `None` if the request must go to another host.
+pub(super) type Hosted = Option<Result<Bytes, TaskError>>;
+
+/// The living host with this name.
+pub(super) fn named(rt: &Runtime, name: &str) -> actinic::Result<Option<HostHandle>> {
+    match rt.get_actor_in(NAMESPACE, name) {
+        Err(actinic::Error::NoSuchActor { .. }) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+pub(super) fn interrupted(reason: &str) -> TaskError {
+    let (actor, method) = ("the host of a deployment".to_owned(), "a request".to_owned());
+    TaskErrorKind::ActorUnavailable { actor, method, reason: reason.to_owned() }.into()
+}
+
+// The queue of the deployment bounds the requests.
+#[remote(max_restarts = -1, max_concurrency = 1_000_000)]
+pub(super) struct Host {
+    role: Mutex<Role>,
+    /// `None` if it could not be built, or is retired.
+    deployment: Mutex<Option<Arc<dyn Encoded>>>,
+    settled: Shared<BoxFuture<'static, Result<(), String>>>,
+    ended: Option<Shared<oneshot::Receiver<()>>>,
+    timeout: Duration,
+    predecessor: Option<HostHandle>,
+    /// Whether this is a restart of the only host.
+    is_restart: bool,
+}
+
+#[remote]
+impl Host {
+    pub(super) fn new(order: Order) -> actinic::Result<Self> {
+        let predecessor = match &order.predecessor {
+            Some((name, id)) => named(&Runtime::current()?, name)?.filter(|host| host.raw().id() == Ok(*id)),
+            None => None,
+        };
+        let start = || {
+            let recipe = recipe::find(&order.recipe).ok_or("its recipe is missing in the worker")?;
+            (recipe.start)(&order.settings).map_err(|error| error.to_string())
+        };
+        let started = catch_unwind(AssertUnwindSafe(start));
+        let (deployment, settled, ended, timeout) = match started.unwrap_or(Err("its recipe has panicked".to_owned())) {
+            Ok(Started { deployment, settled, ended, timeout }) => {
+                (Some(deployment), outcome(settled).boxed(), Some(ended), timeout)
+            }
+            Err(reason) => (None, ready(Err(reason)).boxed(), None, super::ANSWER_TIMEOUT),
+        };
+        // In the first life, the program makes this call.
+        if let Some(me) = HostHandle::current().filter(|_| actinic::attempt() > 0) {
+            me.take_over();
+        }
+        Ok(Self {
+            role: Mutex::new(Role::Starting),
+            deployment: Mutex::new(deployment),
+            settled: settled.shared(),
+            ended,
+            timeout,
+            is_restart: actinic::attempt() > 0 && predecessor.is_none(),
+            predecessor,
+        })
+    }
+
+    /// Waits for the replicas, and then for the end of the predecessor. Returns why the replicas do not start; the host then ends.
+    pub(super) async fn take_over(&self) -> Option<String> {
+        let me = HostHandle::current();
+        if let Err(reason) = self.settled.clone().await {
+            let tries_again = self.is_restart && *self.role.lock() != Role::Retiring;
+            match me.filter(|_| tries_again) {
+                Some(me) => me.raw().restart(),
+                None => self.retire().await,
+            }
+            return Some(reason);
+        }
+        {
+            let mut role = self.role.lock();
+            if *role == Role::Retiring {
+                return Some("it was deleted".to_owned());
+            }
+            *role = Role::Serving;
+        }
+        if let Some(predecessor) = &self.predecessor {
+            let _ = predecessor.retire_and_wait().await;
+        }
+        None
+    }
+
+    /// Completes the accepted requests, and ends the replicas and then the host.
+    #[remote(max_task_retries = 10)]
+    pub(super) async fn retire(&self) {
+        let (me, timeout) = (HostHandle::current(), self.timeout);
+        *self.role.lock() = Role::Retiring;
+        // Each open request has a handle of its own.
+        let deployment = self.deployment.lock().take();
+        drop(deployment);
+        if let Some(ended) = self.ended.clone() {
+            let _ = ended.await;
+        }
+        let Some(me) = me else { return };
+        // A stop waits for the readers of the last items.
+        let stopped = me.raw().stop();
+        tokio::spawn(async move {
+            if tokio::time::timeout(timeout, stopped).await.is_err() {
+                tokio::task::spawn_blocking(move || me.raw().kill());
+            }
+        });
+    }
+
+    /// With the timeout of the deployment.
+    #[remote(num_returns = 1, max_task_retries = 10)]
+    pub(super) fn role(&self) -> (Role, Duration) {
+        (*self.role.lock(), self.timeout)
+    }
+
+    #[remote(max_task_retries = 10)]
+    pub(super) fn status(&self) -> Option<Status> {
+        self.current().map(|deployment| deployment.status())
+    }
+
+    pub(super) async fn call(&self, request: Bytes, timeout: Duration) -> Hosted {
+        let deployment = self.current()?;
+        Some(async move { deployment.call(&request, timeout)?.await }.await)
+    }
+
+    pub(super) fn stream(&self, request: Bytes) -> impl Stream<Item = Hosted> {
+        let Some(deployment) = self.current() else { return stream::iter([None]).boxed() };
+        let refused = || Err(TaskErrorKind::codec("a stream", "the deployment does not stream".to_owned()));
+        match deployment.stream(&request).unwrap_or_else(refused) {
+            Ok(items) => relayed(items, self.timeout).map(Some).boxed(),
+            Err(error) => stream::iter([Some(Err(error))]).boxed(),
+        }
+    }
+
+    #[local]
+    fn current(&self) -> Option<Arc<dyn Encoded>> {
+        self.deployment.lock().clone()
+    }
+}
+
+impl HostHandle {
+    /// Retires the host, and waits for its end.
+    pub(super) async fn retire_and_wait(&self) -> Result<(), TaskError> {
+        match self.retire().await {
+            Err(error) if !matches!(error.kind(), TaskErrorKind::ActorDied { .. }) => Err(error),
+            _ => self.raw().watch().await.map(drop),
+        }
+    }
+}
+
+/// Drops `items` if their reader pauses for `timeout`. Otherwise a lost program would keep the deployment from ending.
+fn relayed(mut items: Items, timeout: Duration) -> Items {
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    let relay = tokio::spawn(async move {
+        loop {
+            let item = tokio::select! {
+                item = items.next() => item,
+                () = sender.closed() => None,
+            };
+            let Some(item) = item else { return true };
+            if sender.send_timeout(item, timeout).await.is_err() {
+                return false;
+            }
+        }
+    });
+    let failure = stream::once(relay).filter_map(|is_complete| {
+        let error = || Err(interrupted("the reader of its stream has paused for longer than the timeout"));
+        ready((!is_complete.unwrap_or(false)).then(error))
+    });
+    stream::poll_fn(move |cx| receiver.poll_recv(cx)).chain(failure).boxed()
+}

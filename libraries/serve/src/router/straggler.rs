@@ -1,0 +1,48 @@
+//! The shell of a call that has lost all its callers. A synchronous method runs on, so the call keeps its place until it has ended.
+
+use std::time::Duration;
+
+use actinic::Data;
+use tokio::time::timeout;
+
+use super::{has_returned, Ongoing};
+use crate::version::Answer;
+
+/// The interval at which the core decides about such a call.
+const TICK: Duration = Duration::from_millis(50);
+
+/// A call without an answer. Its drop cancels the call, unless that loads a model.
+pub(super) struct Unanswered<Q: Data, R: Data>(pub(super) Option<OpenCall<Q, R>>);
+
+type OpenCall<Q, R> = (Box<dyn Answer<R>>, Ongoing<Q, R>);
+
+impl<Q: Data, R: Data> Drop for Unanswered<Q, R> {
+    fn drop(&mut self) {
+        let Some((answer, mut ongoing)) = self.0.take() else { return };
+        let (router, id, is_load) = (ongoing.router.clone(), ongoing.replica, ongoing.load.is_some());
+        let (mut straggler, replica) = router.decide(|state, now, effects| {
+            (state.core.on_straggler(now, id, is_load, effects), state.replicas.get(&id).cloned())
+        });
+        if !straggler.is_spared() {
+            router.entered(|| answer.cancel(&router.rt));
+        }
+        router.timers.clone().spawn(async move {
+            let mut ended = answer.get();
+            ongoing.has_answer = loop {
+                if let Ok(result) = timeout(TICK, &mut ended).await {
+                    break has_returned(&result);
+                }
+                replica.iter().for_each(|replica| router.examine(id, &**replica, &*answer));
+                let was_spared = straggler.is_spared();
+                if !router.decide(|state, now, effects| state.core.on_straggler_runs(now, &mut straggler, effects)) {
+                    break false;
+                }
+                if was_spared && !straggler.is_spared() {
+                    router.entered(|| answer.cancel(&router.rt));
+                }
+            };
+            router.decide(|state, now, _| state.core.on_straggler_ended(now, &straggler, ongoing.has_answer));
+            drop(ongoing);
+        });
+    }
+}
