@@ -3,6 +3,8 @@
 
 #[path = "rl/games.rs"]
 mod games;
+#[cfg(feature = "gymnasium")]
+mod gymnasium;
 #[path = "rl/networks.rs"]
 mod networks;
 #[path = "rl/training.rs"]
