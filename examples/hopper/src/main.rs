@@ -1,0 +1,129 @@
+//! Tunes, trains and serves a policy for a MuJoCo robot, on a cluster that loses a node.
+//!
+//! 1. Three node processes start on this machine.
+//! 2. A search compares settings of PPO in short trials.
+//! 3. PPO trains with the best ones, from Python simulators on all nodes. One node is killed on the way.
+//! 4. A deployment serves the exported policy. The program plays an episode, and asks the service for each action.
+//!
+//! `make hopper`, or `cargo run --release -p hopper` with `ACTINIC_PYTHON` set to an interpreter that has `gymnasium[mujoco]`.
+
+mod search;
+mod service;
+
+use std::{
+    error::Error,
+    path::{Path, PathBuf},
+};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_rl::{
+    env::Spaces,
+    ppo::{Ppo, PpoOptions, PpoSettings},
+    Point, Policy, Training,
+};
+use clap::Parser;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+const NODES: usize = 3;
+
+/// Tunes, trains and serves a policy, on a cluster that loses a node
+#[derive(Parser)]
+struct Arguments {
+    /// The environment, such as gymnasium:HalfCheetah-v5
+    #[arg(long, default_value = "gymnasium:Hopper-v5")]
+    env: String,
+    /// The steps of the training
+    #[arg(long, default_value_t = 1_000_000, default_value_if("quick", "true", "8000"))]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    steps: u64,
+    /// The seed of the search and of the training
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Tiny sizes: shows that all runs, and learns little
+    #[arg(long)]
+    quick: bool,
+    /// Trains in this process with the standard settings: no search, cluster or service
+    #[arg(long, conflicts_with = "serve")]
+    train_only: bool,
+    /// Keeps serving after the episode
+    #[arg(long)]
+    serve: bool,
+    /// The folder of the results, from which a run resumes. The default is below actinic-data
+    #[arg(long)]
+    out: Option<PathBuf>,
+}
+
+impl Arguments {
+    fn folder(&self) -> PathBuf {
+        let Self { env, steps, seed, .. } = self;
+        let env = env.replace(|letter: char| !letter.is_alphanumeric() && letter != '.', "-");
+        let kind = if self.train_only { "standard" } else { "tuned" };
+        self.out.clone().unwrap_or_else(|| format!("actinic-data/{env}-{kind}-{steps}-steps-seed-{seed}").into())
+    }
+}
+
+fn main() -> Outcome {
+    let arguments = Arguments::parse();
+    let folder = arguments.folder();
+    let settings = PpoSettings { seed: arguments.seed, ..PpoSettings::for_control(&arguments.env) };
+    if arguments.train_only {
+        let _rt = Runtime::init()?;
+        return train(settings, arguments.steps, &folder, |_| ());
+    }
+
+    let mut cluster = Cluster::builder().gcs_replicas(3).start(&[&[("CPU", 1.0)][..]; NODES])?;
+    let rt = Runtime::builder().address(cluster.address()).init()?;
+    println!("1. A cluster of {NODES} nodes runs on this machine, as processes {:?}.", cluster.pids());
+    println!("   An observation of {} has the shape {:?}.\n", arguments.env, Spaces::of(&arguments.env)?.shape);
+
+    println!("2. A search compares learning rates and values of lambda.");
+    let settings = search::best_settings(settings, arguments.quick, &folder.join("search"))?;
+
+    println!("\n3. PPO trains for {} steps, with a simulation actor on each node.", arguments.steps);
+    let (settings, mut killed) = (PpoSettings { actors: NODES, rollouts: NODES, envs: 6, ..settings }, None);
+    train(settings, arguments.steps, &folder, |point| {
+        if killed.is_none() && (arguments.steps / 4..arguments.steps).contains(&point.steps) {
+            let node = &mut cluster.nodes()[NODES - 1];
+            println!("   kill -9 {}: a node is lost, with its simulator", node.pid());
+            killed = Some(node.kill());
+        }
+    })?;
+    killed.transpose()?;
+
+    let policy = Policy::load(folder.join("policy.safetensors"))?;
+    let example = serde_json::to_string(&vec![0; policy.observation_width()])?;
+    let url = service::start(&rt, policy)?;
+    println!("\n4. Two replicas serve the best policy:\n   curl {url} --json '{example}'");
+    service::play(&url, &arguments.env, arguments.seed)?;
+    if arguments.serve {
+        println!("\nThe service keeps running. Press Enter to end it.");
+        std::io::stdin().read_line(&mut String::new())?;
+    }
+    rt.shutdown();
+    Ok(())
+}
+
+fn train(settings: PpoSettings, steps: u64, folder: &Path, mut on_point: impl FnMut(&Point)) -> Outcome {
+    let training = Training {
+        steps_max: steps,
+        evaluate_every: steps / 20,
+        episodes: 4,
+        folder: Some(folder.to_owned()),
+        ..Training::until(f32::INFINITY)
+    };
+    let exploring = |point: &Point| point.training_return.map_or("none".to_owned(), |mean| format!("{mean:.1}"));
+    let outcome = training.run(&mut Ppo::with_options(settings, PpoOptions::for_control(steps))?, |point| {
+        println!("{point}   with exploration {:>8}", exploring(point));
+        on_point(point);
+    })?;
+    let last = outcome.curve.points.last().ok_or("the curve is empty")?;
+    let best = outcome.curve.points.iter().map(|point| point.mean_return).fold(f32::MIN, f32::max);
+    println!(
+        "   After {} steps, the return with exploration is {}. The best policy has {best:.1}.",
+        last.steps,
+        exploring(last)
+    );
+    println!("   The learning curve is {}.", folder.join("curve.svg").display());
+    Ok(())
+}

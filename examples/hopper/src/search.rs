@@ -1,0 +1,66 @@
+//! The search for settings of PPO. Each trial is an actor with a simulation actor of its own.
+
+use std::path::Path;
+
+use actinic::prelude::*;
+use actinic_rl::{
+    ppo::{Ppo, PpoOptions, PpoSettings},
+    Algorithm, Failure,
+};
+use actinic_tune::{actors, Config, Scheduler, Space, Tuner};
+
+use crate::Outcome;
+
+fn configured(settings: &PpoSettings, config: &Config) -> PpoSettings {
+    PpoSettings {
+        learning_rate: config.float("rate") as f32,
+        lambda: config.float("lambda") as f32,
+        ..settings.clone()
+    }
+}
+
+#[remote]
+struct PpoTrial {
+    ppo: Ppo,
+    /// The updates in one step of the trial, at least.
+    updates: usize,
+}
+
+#[remote]
+impl PpoTrial {
+    fn new(settings: PpoSettings, updates: usize, checkpoint: Bytes) -> Result<Self, Failure> {
+        let settings = PpoSettings { actors: 1, rollouts: 1, envs: settings.rollouts * settings.envs, ..settings };
+        let mut ppo = Ppo::with_options(settings, PpoOptions::default().age_max(0))?;
+        if !checkpoint.is_empty() {
+            ppo.restore(rmp_serde::from_slice(&checkpoint)?);
+        }
+        Ok(Self { ppo, updates })
+    }
+
+    /// The score is the mean return with exploration, so it costs no further simulation.
+    fn step(&mut self) -> actinic_rl::Result<f64> {
+        let (mut returns, mut updates) = (Vec::new(), 0);
+        while updates < self.updates || returns.is_empty() {
+            returns.extend(self.ppo.iterate()?.returns);
+            updates += 1;
+        }
+        Ok(f64::from(returns.iter().sum::<f32>()) / returns.len() as f64)
+    }
+
+    fn save(&self) -> Result<Bytes, rmp_serde::encode::Error> {
+        rmp_serde::to_vec(&self.ppo.save()).map(Bytes::from)
+    }
+}
+
+/// Short trials favour high learning rates, so the space has only those that also suit a long training.
+pub(crate) fn best_settings(settings: PpoSettings, is_quick: bool, folder: &Path) -> Outcome<PpoSettings> {
+    let (trials, steps, updates) = if is_quick { (2, 2, 1) } else { (6, 4, 6) };
+    let space = Space::new().log_uniform("rate", 1e-4, 6e-4).uniform("lambda", 0.92, 0.97);
+    let tuner =
+        Tuner::maximize(space).scheduler(Scheduler::Asha { grace: steps / 2, reduction: 2 }).seed(settings.seed);
+    let tuner = tuner.trials(trials).steps(steps).checkpoint_every(2).folder(folder);
+    let create = |config: Config, checkpoint| PpoTrial::remote(configured(&settings, &config), updates, checkpoint);
+    let results = tuner.run(actors(create, PpoTrialHandle::step, PpoTrialHandle::save))?;
+    println!("{results}");
+    Ok(configured(&settings, &results.best().ok_or("all trials have failed")?.config))
+}
