@@ -214,7 +214,7 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
     /// The calls that one replica has at a time, also if they wait in its mailbox. Further requests wait in the deployment.
     ///
     /// By default, a replica gets as many calls as it runs at a time, up to 8, or 2 for batches. For a synchronous method that is one,
-    /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms.
+    /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms on average.
     ///
     /// Set 1 for an `async` method that computes without an `await`, and more for a method that keeps a `Reply`.
     pub fn max_ongoing_calls(mut self, calls: usize) -> Self {

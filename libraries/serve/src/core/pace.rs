@@ -1,14 +1,19 @@
 //! `Pace`: decides whether a replica gets calls ahead, which wait in its mailbox.
 //!
 //! A call in a mailbox cannot go to another replica that becomes idle. But without such calls, a replica pauses for a round trip after each
-//! answer, which is most of the time for a call of microseconds. So a replica gets calls ahead only while it spends its time in quick ones:
-//! each slow call adds its duration to a debt, and each quick call with others behind it takes its own away.
+//! answer, which is most of the time for a call of microseconds. So a replica gets calls ahead only while its calls are quick.
+//! Each call adds its duration to a debt, and each call with others behind it takes [`QUICK`] away. Long calls add much more than their
+//! duration. So rare calls of seconds keep a replica in debt, and the stalls of a busy machine do not.
 
 use std::time::Duration;
 
-/// The longest call that counts as quick. It is also the debt after a pause, since the next burst can have other requests.
+/// The longest mean duration of quick calls.
 pub(super) const QUICK: Duration = Duration::from_millis(10);
-const DEBT_MAX: Duration = Duration::from_secs(10);
+/// A call of this duration counts twice, and one of ten times this duration eleven times.
+const LONG: Duration = Duration::from_millis(100);
+/// The debt after a pause, since the next burst can have other requests.
+const DEBT_AT_FIRST: Duration = QUICK.saturating_mul(16);
+const DEBT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Pace {
     debt: Duration,
@@ -18,7 +23,7 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) fn new() -> Self {
-        Self { debt: QUICK, since: Duration::ZERO }
+        Self { debt: DEBT_AT_FIRST, since: Duration::ZERO }
     }
 
     pub(super) fn is_quick(&self) -> bool {
@@ -27,18 +32,18 @@ impl Pace {
 
     /// An idle replica gets a call.
     pub(super) fn on_busy(&mut self, now: Duration) {
-        self.on_time(now);
+        if now > self.since + QUICK {
+            self.debt = self.debt.max(DEBT_AT_FIRST);
+        }
         self.since = now;
     }
 
     /// `has_others`: whether further requests wait or run.
     pub(super) fn on_call_ended(&mut self, now: Duration, has_others: bool) {
-        let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
-        if took > QUICK {
-            self.debt = DEBT_MAX.min(self.debt + took);
-        } else if has_others {
-            self.debt = self.debt.saturating_sub(took);
-        }
+        let took = now.saturating_sub(std::mem::replace(&mut self.since, now)).min(DEBT_MAX);
+        let cost = took.mul_f64(1.0 + took.div_duration_f64(LONG));
+        let repaid = if has_others { QUICK } else { QUICK.min(cost) };
+        self.debt = (self.debt + cost).saturating_sub(repaid).min(DEBT_MAX);
     }
 
     /// Returns whether the replica has just stopped being quick.

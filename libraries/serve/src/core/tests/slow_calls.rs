@@ -103,7 +103,14 @@ fn replicas_get_calls_ahead_while_those_are_quick() {
     // Rare slow calls still take most of the time.
     farm.serve(64, None, (1..3_000).map(|n| if n % 500 == 0 { SECOND_US } else { 1_000 }));
     assert_eq!(farm.depth_max, 1);
-    farm.serve(64, None, [5_000; 4_100]);
+    farm.serve(64, None, std::iter::repeat_n(50, 13_000));
+    assert_eq!(farm.depth_max, 8);
+}
+
+#[test]
+fn stalls_of_a_busy_machine_do_not_make_quick_calls_slow() {
+    let mut farm = Farm::new(Autoscaling::fixed(1));
+    farm.serve(64, None, (0..600).map(|n| if n % 15 == 0 { 40_000 } else { 50 }));
     assert_eq!(farm.depth_max, 8);
 }
 
