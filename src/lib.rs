@@ -349,6 +349,7 @@ pub mod __private {
             proxy::{MessageProbe, NotPortable as NotPortableMessage, Portable as PortableMessage, RegisteredMessage},
             Guarded, GuardedReply,
         },
+        object_ref::has_reply,
         options::retry_limit,
         stream::{StreamSource, Streaming},
         task::arg::{Arg, ArgSet, IntoArg},

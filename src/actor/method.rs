@@ -127,6 +127,7 @@ pub struct MethodCall<M: Method> {
 impl<M: Method> Invoke for MethodCall<M> {
     type Args = M::Args;
     type Out = M::Out;
+    const HAS_REPLY: bool = M::HAS_REPLY;
     const IS_INLINE: bool = M::IS_INLINE;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
@@ -402,6 +403,7 @@ pub fn method_id<M: Method>() -> FunctionId {
 impl<M: Method> Invoke for RemoteCall<M> {
     type Args = M::Args;
     type Out = M::Out;
+    const HAS_REPLY: bool = M::HAS_REPLY;
     const CAN_LEAVE: bool = true;
     const IS_ASYNC: bool = M::INFO.is_async && !M::INFO.exclusive;
     const IS_EXCLUSIVE: bool = M::INFO.exclusive;

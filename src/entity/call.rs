@@ -337,6 +337,7 @@ impl<M: Method> EntityCall<M> {
 impl<M: Method> Invoke for EntityCall<M> {
     type Args = M::Args;
     type Out = M::Out;
+    const HAS_REPLY: bool = M::HAS_REPLY;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {
         // A method runs in a turn of its actor, so this cell is never in a queue of tasks.

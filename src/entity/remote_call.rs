@@ -351,6 +351,7 @@ impl<M: Method> TaskCell<ToHost<M>> {
 impl<M: Method> Invoke for ToHost<M> {
     type Args = M::Args;
     type Out = M::Out;
+    const HAS_REPLY: bool = M::HAS_REPLY;
     const IS_ASYNC: bool = M::INFO.is_async && !M::INFO.exclusive;
 
     fn execute(_cell: Arc<TaskCell<Self>>, _node: &Arc<Engine>) {

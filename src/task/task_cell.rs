@@ -788,4 +788,8 @@ impl<T: Data, K: Invoke<Out = Single<T>>> TypedObject<T> for TaskCell<K> {
     fn slot(&self) -> &ResultSlot<T> {
         &self.out.0
     }
+
+    fn has_reply(&self) -> bool {
+        K::HAS_REPLY
+    }
 }

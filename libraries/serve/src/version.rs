@@ -22,6 +22,7 @@ pub(crate) trait Answer<R>: Send + Sync {
     fn get(&self) -> BoxFuture<'static, Result<Vec<R>, TaskError>>;
     fn cancel(&self, rt: &Runtime);
     fn task(&self) -> Option<Arc<dyn Task>>;
+    fn has_reply(&self) -> bool;
 }
 
 /// The result, and its conversion into the answers of the requests.
@@ -37,6 +38,10 @@ impl<T: Data, R: Data, F: FnOnce(T) -> Vec<R> + Copy + Send + Sync + 'static> An
 
     fn task(&self) -> Option<Arc<dyn Task>> {
         concurrency::producer(&self.0)
+    }
+
+    fn has_reply(&self) -> bool {
+        actinic::__private::has_reply(&self.0)
     }
 }
 
@@ -90,6 +95,10 @@ impl<H: Handle, Q, R> Replica<Q, R> for Typed<H, Q, R> {
     }
 
     fn concurrency(&self, call: &dyn Answer<R>) -> Option<usize> {
+        // The answer may wait for further calls.
+        if call.has_reply() {
+            return Some(usize::MAX);
+        }
         concurrency::of(self.handle.raw(), &*call.task()?)
     }
 
@@ -213,10 +222,10 @@ impl<H: Handle, Q: Data, R: Data> Version<H, Q, R> {
 
     /// The calls that one replica has at a time, also if they wait in its mailbox. Further requests wait in the deployment.
     ///
-    /// By default, a replica gets as many calls as it runs at a time, up to 8, or 2 for batches. For a synchronous method that is one,
+    /// By default, a replica gets as many calls as it runs at a time, up to 8, or 2 for batches. For a synchronous method without a `Reply` that is one,
     /// unless the class sets `max_concurrency`. It gets the full number also while its calls take less than 10 ms on average.
     ///
-    /// Set 1 for an `async` method that computes without an `await`, and more for a method that keeps a `Reply`.
+    /// Set 1 for an `async` method that computes without an `await`.
     pub fn max_ongoing_calls(mut self, calls: usize) -> Self {
         self.intake = Intake { ongoing_max: calls, is_fixed: true, ..self.intake };
         self

@@ -48,6 +48,8 @@ pub trait Invoke: Send + Sync + Sized + 'static {
     const IS_EXCLUSIVE: bool = false;
     /// See [`Method::IS_INLINE`](crate::actor::method::Method::IS_INLINE).
     const IS_INLINE: bool = false;
+    /// See [`Method::HAS_REPLY`](crate::actor::method::Method::HAS_REPLY).
+    const HAS_REPLY: bool = false;
     /// The id by which another process finds the function. `None` if the call cannot leave this process.
     fn function() -> Option<FunctionId> {
         None

@@ -120,6 +120,24 @@ impl Slow {
     }
 }
 
+/// Answers when it has three calls.
+#[remote]
+struct Collector(Vec<Reply<usize>>);
+
+#[remote]
+impl Collector {
+    fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    fn join(&mut self, reply: Reply<usize>) {
+        self.0.push(reply);
+        if self.0.len() == 3 {
+            self.0.drain(..).for_each(|reply| reply.send(3));
+        }
+    }
+}
+
 fn name_of(gate: &Path) -> String {
     gate.display().to_string()
 }
@@ -160,6 +178,11 @@ both! {
         let threads = || Slow::options().max_concurrency(3).remote();
         model.update(Version::new(threads, |replica, gate: PathBuf| replica.blocking(gate))).unwrap();
         assert_at_once(&model, 3);
+    }
+
+    fn a_method_with_a_reply_gets_further_calls(_rt: Runtime) {
+        let model = Deployment::builder("model", Version::new(Collector::remote, |replica, (): ()| replica.join())).start().unwrap();
+        assert_eq!(block_on(join_all([(); 3].map(|()| model.call(())))), [Ok(3), Ok(3), Ok(3)]);
     }
 
     fn new_replicas_take_the_requests_of_a_burst(_rt: Runtime) {
