@@ -14,6 +14,7 @@ const ROUNDS: u64 = 8;
 #[derive(Default)]
 struct Seen {
     activations: u64,
+    is_mended: bool,
     /// The rounds in which the method has panicked, and those in which the read has ended.
     panicked: BTreeSet<u64>,
     read: BTreeSet<u64>,
@@ -40,7 +41,7 @@ impl Flaky {
     #[hook]
     fn started(&mut self) {
         seen(|seen| seen.activations += 1);
-        if seen(|seen| seen.activations % 2 == 1) {
+        if seen(|seen| !seen.is_mended && seen.activations % 2 == 1) {
             resume_unwind(Box::new("on purpose"));
         }
     }
@@ -89,9 +90,12 @@ async fn failing_entities_keep_their_rules(sim: Simulation) {
         sleep(Duration::from_millis(sim.random(0..300))).await;
     }
     sim.heal().await;
+    // Until now, each retry of the first message may have met a failing activation, and that of the second one the good one.
+    seen(|seen| seen.is_mended = true);
+    sim.heal().await;
     let state = |key: u64| sim.until_ok(move || async move { Flaky::of(key).state().await });
     let expected: Vec<_> = (0..2 * ROUNDS).map(|number| (number, true)).collect();
-    assert_eq!(state(1).await.messages, expected, "a message has overtaken an earlier one");
+    assert_eq!(state(1).await.messages, expected, "a message is missing, or has overtaken an earlier one");
     let calls = state(2).await.calls;
     assert!(calls.is_sorted_by(|one, next| one < next), "a call has taken effect twice: {calls:?}");
     assert!(!refused.iter().any(|number| calls.contains(number)), "a call that was safe to retry has taken effect");
