@@ -6,9 +6,9 @@ use actinic::{cluster::Cluster, prelude::*};
 use actinic_plot::{short, Line, Plot};
 use actinic_rl::{
     dqn::{Dqn, DqnSettings},
-    env::VectorEnv,
+    env::{Spaces, VectorEnv},
     es::{Es, EsSettings},
-    ppo::{Ppo, PpoSettings},
+    ppo::{Ppo, PpoOptions, PpoSettings},
     simulation::{steps_per_second, Schedule},
     Algorithm, Curve, Point, Rng, Training,
 };
@@ -18,6 +18,7 @@ use crate::{median, page::Block, programs::NOT_MEASURED, Options, Outcome};
 const ENVS: [&str; 5] = ["CartPole-v1", "Pendulum-v1", "Acrobot-v1", "MountainCar-v0", "Crane-v0"];
 /// The mean return at which each of them counts as solved here.
 const TARGETS: [f32; 5] = [475.0, -200.0, -100.0, -130.0, -15.0];
+const HUMANOID: &str = "gymnasium:Humanoid-v5";
 const SOLVED_HEADER: [&str; 6] = ["", "target", "seeds that reach it", "median seconds", "longest", "median steps"];
 
 /// 1, 2, 4, … up to the cores of this machine.
@@ -137,7 +138,7 @@ pub(crate) fn ppo(options: &Options) -> Outcome {
     let exploring = median((1..=5).map(|seed| seconds_with_exploration(options, seed)).collect::<Outcome<_>>()?);
     let text = format!(
         "Smaller problems than the paper's, embedded, without an MPI implementation beside them. The mean return is that of the \
-         deterministic policy in 100 new episodes. The last 100 training episodes of CartPole, with exploration, reach the target \
+         deterministic policy, in 100 new episodes if it reaches the target. The last 100 training episodes of CartPole, with exploration, reach the target \
          after a median of {exploring:.2} seconds. Goal for CartPole: under 2 seconds."
     );
     Ok([Block::table(&SOLVED_HEADER, rows), Block::text(text)].into_iter().chain(plots).collect())
@@ -169,6 +170,62 @@ pub(crate) fn evolution(options: &Options) -> Outcome {
     Ok(vec![
         Block::table(&SOLVED_HEADER, rows),
         Block::text("A smaller problem than the paper's, embedded, with one actor for each CPU."),
+    ])
+}
+
+pub(crate) fn evolution_on_humanoid(options: &Options) -> Outcome {
+    on_humanoid(options, options.size(1, 300_000), |cpus| {
+        let sizes =
+            EsSettings { actors: cpus, pairs: options.size(2, 64), hidden: vec![32], ..EsSettings::for_env(HUMANOID) };
+        Es::new(EsSettings { seed: 1, deviation: 0.02, learning_rate: 0.01, ..sizes })
+    })
+}
+
+pub(crate) fn ppo_on_humanoid(options: &Options) -> Outcome {
+    let steps = options.size(1, 300_000);
+    on_humanoid(options, steps, |cpus| {
+        let standard = PpoSettings::for_control(HUMANOID);
+        // The samples of an update stay the same up to 16 CPUs.
+        let (envs, horizon) = ((standard.rollouts * standard.envs / cpus).max(1), options.size(4, standard.horizon));
+        let settings = PpoSettings { seed: 1, actors: cpus, rollouts: cpus, envs, horizon, ..standard };
+        Ppo::with_options(settings, PpoOptions::for_control(steps))
+    })
+}
+
+/// Trains for `steps` steps with each number of CPUs.
+fn on_humanoid<A: Algorithm>(
+    options: &Options,
+    steps: u64,
+    create: impl Fn(usize) -> actinic_rl::Result<A>,
+) -> Outcome {
+    if let Err(error) = Spaces::of(HUMANOID) {
+        let reason = error.to_string();
+        return Ok(vec![Block::text(format!(
+            "Humanoid is {NOT_MEASURED}: {}",
+            reason.lines().next().unwrap_or_default()
+        ))]);
+    }
+    let (evaluate_every, episodes) = (steps / 10, options.size(1, 8));
+    let training = Training { steps_max: steps, evaluate_every, episodes, ..Training::until(f32::INFINITY) };
+    let (mut rows, mut lines, mut first_rate) = (Vec::new(), Vec::new(), None);
+    for cpus in cpu_counts().take(options.size(1, usize::MAX)) {
+        let _rt = Runtime::builder().num_cpus(cpus).init()?;
+        let curve = training.run(&mut create(cpus)?, |_| ())?.curve;
+        let last = curve.points.last().ok_or("the curve is empty")?;
+        let rate = last.steps as f64 / last.seconds;
+        let best = curve.points.iter().map(|point| point.mean_return).fold(f32::MIN, f32::max);
+        let numbers = [last.steps as f64, last.seconds, rate, rate / *first_rate.get_or_insert(rate), best.into()];
+        rows.push([cpus.to_string()].into_iter().chain(numbers.map(short)).collect());
+        lines.push(line(format!("{cpus} CPUs"), &curve));
+    }
+    let title = format!("{} on Humanoid-v5", A::NAME);
+    Ok(vec![
+        Block::table(&["CPUs", "steps", "seconds", "steps a second", "speed-up", "best return"], rows),
+        Block::text(
+            "MuJoCo's Humanoid through Gymnasium, embedded, with one Python process for each CPU, and one seed. The paper trains \
+             until a return of 6,000; this is only the start of such a training.",
+        ),
+        Block::plot(&Plot { title: &title, x: "seconds", y: "mean return", lines, log: false })?,
     ])
 }
 
