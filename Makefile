@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-entities chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits hopper shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-entities chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -14,6 +14,9 @@ demo: ## Train PPO on a cluster of three processes that loses a node, serve the 
 
 digits: ## Train and serve a small digit recogniser on a cluster of three processes, one of which is killed half-way.
 	$(CARGO) run --profile demo -p digits
+
+hopper: ## Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
+	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --release -p hopper -- $(ARGS)
 
 shop: ## Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
 	@scripts/setup.sh services
@@ -99,7 +102,8 @@ PEERS_FOLDER = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/paper
 paper: setup ## The figures and tables of Ray's paper as paper/index.html; ONLY=12a,tune picks sections, PEERS=no leaves other tools out.
 	$(if $(filter no,$(PEERS)),,@benches/paper/peers/install.sh "$(PEERS_FOLDER)")
 	$(CARGO) build --release -p actinic-bench -p actinic-scale -p actinic-paper
-	$(or $(CARGO_TARGET_DIR),target)/release/actinic-paper $(if $(ONLY),--only $(ONLY)) $(if $(filter no,$(PEERS)),,--peers "$(PEERS_FOLDER)")
+	ACTINIC_PYTHON=$$(scripts/python.sh) \
+		$(or $(CARGO_TARGET_DIR),target)/release/actinic-paper $(if $(ONLY),--only $(ONLY)) $(if $(filter no,$(PEERS)),,--peers "$(PEERS_FOLDER)")
 
 pictures: ## Make the pictures of the README again, in docs/pictures.
 	@scripts/setup.sh browser

@@ -125,6 +125,11 @@ step "the end of the cluster" on_cluster "$target/suite/actinic" stop
 
 step "the demo" bounded 60 "$target/suite/cartpole"
 step "the digits" bounded 300 "$target/suite/digits"
+if [[ -n $ACTINIC_PYTHON ]]; then
+    step "the hopper, short" bounded 300 "$target/suite/hopper" --quick --out "$results/hopper"
+else
+    skip "the hopper, short" "MuJoCo is not installed"
+fi
 if compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || command -v initdb >/dev/null; then
     step "the drill of the shop" bounded 600 "$target/suite/shop-drill"
 else

@@ -68,10 +68,13 @@ fn each_file_of_a_library_has_its_released_bytes() {
     for name in ["tune", "data"] {
         assert_eq!(files(&today.path().join(name)), files(&data.path().join(name)), "{name}: {CHANGED}");
     }
-    // The numbers of a training depend on the machine. Version 2 adds its mark and these names.
+    // The numbers of a training depend on the machine. Version 3 has its mark, a fifth field and these names.
     let names = ["ppo", "dqn", "es"].map(|name| {
-        assert_eq!(fs::read(today.path().join(name).join(CHECKPOINT)).unwrap()[0], 2);
-        field_names(&rmp_serde::from_slice(&checkpoint(&today.path().join(name)).3).unwrap())
+        let file = fs::read(today.path().join(name).join(CHECKPOINT)).unwrap();
+        assert_eq!(file[0], 3);
+        let (.., state, _): (String, Policy, Curve, Bytes, serde_json::Value) =
+            rmp_serde::from_slice(&file[1..file.len() - 8]).unwrap();
+        field_names(&rmp_serde::from_slice(&state).unwrap())
     });
     assert_eq!(names.join("\n") + "\n", include_str!("rl_fields.txt"), "{CHANGED}");
 }
