@@ -80,10 +80,12 @@ impl Flaky {
 
 #[actinic::test(seeds = 30)]
 async fn failing_entities_keep_their_rules(sim: Simulation) {
+    let mut answered = Vec::new();
     let mut refused = Vec::new();
     for round in 0..ROUNDS {
         for number in 3 * round..3 * round + 3 {
             let called = sim.request(async { Flaky::of(2_u64).call(number).await }).await;
+            answered.extend(matches!(called, Ok(Ok(()))).then_some(number));
             refused.extend(matches!(called, Ok(Err(error)) if error.is_safe_to_retry()).then_some(number));
         }
         sim.until_ok(|| async { Flaky::of(0_u64).idempotent(round.to_string()).send(round).await }).await;
@@ -97,6 +99,9 @@ async fn failing_entities_keep_their_rules(sim: Simulation) {
     let expected: Vec<_> = (0..2 * ROUNDS).map(|number| (number, true)).collect();
     assert_eq!(state(1).await.messages, expected, "a message is missing, or has overtaken an earlier one");
     let calls = state(2).await.calls;
-    assert!(calls.is_sorted_by(|one, next| one < next), "a call has taken effect twice: {calls:?}");
+    assert_eq!(BTreeSet::from_iter(&calls).len(), calls.len(), "a call has taken effect twice: {calls:?}");
+    // The call of a lost replica can arrive after later calls of other replicas.
+    let stored: Vec<_> = calls.iter().copied().filter(|number| answered.contains(number)).collect();
+    assert_eq!(stored, answered, "an answered call is lost, or has changed its place");
     assert!(!refused.iter().any(|number| calls.contains(number)), "a call that was safe to retry has taken effect");
 }
