@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Python tools that the models are compared with into a folder; FOLDER/bin/python has them. It takes about 2 GB.
-# Without micromamba, PyTorch comes from PyPI, whose build for Linux brings several gigabytes of CUDA.
+# Without micromamba, PyTorch comes from PyPI, with several gigabytes of CUDA.
 set -euo pipefail
 folder=${1:?usage: install.sh FOLDER}
 [[ -e $folder/installed ]] && exit 0

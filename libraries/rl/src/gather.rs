@@ -95,7 +95,7 @@ impl<H, T: Data> Gather<H, T> {
             if let Some(at) = self.running.iter().position(|call| self.is_ordered || call.result.is_ready()) {
                 return Ok(self.running.remove(at));
             }
-            actinic::wait(&self.running.iter().map(|call| call.result.clone()).collect::<Vec<_>>(), 1, None)?;
+            actinic::wait(self.running.iter().map(|call| call.result.clone()).collect::<Vec<_>>(), 1, None)?;
         }
     }
 }

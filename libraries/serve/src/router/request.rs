@@ -34,6 +34,7 @@ const LONE_AGE_MAX: Duration = Duration::from_millis(10);
 pub(crate) type Entries<Q, R> = Mutex<Slab<Entry<Q, R>>>;
 type AttendedRequest<R> = Attended<Result<R, TaskError>>;
 type LoneAnswers<R> = BoxFuture<'static, Result<Vec<R>, TaskError>>;
+type Admitted<'a, Q, R> = (Registered<'a, Q, R>, Option<LoneAnswers<R>>);
 
 /// An open request. Exactly one of the fields is set.
 pub(crate) struct Entry<Q, R> {
@@ -103,11 +104,7 @@ impl<Q: Data, R: Data> Router<Q, R> {
     }
 
     /// Adds the entry of a request. If a replica has room now, makes the lone call, and also returns its answers.
-    fn register(
-        self: &Arc<Self>,
-        mut request: Request<Q>,
-        waker: Waker,
-    ) -> Result<(Registered<'_, Q, R>, Option<LoneAnswers<R>>), TaskError> {
+    fn register(self: &Arc<Self>, mut request: Request<Q>, waker: Waker) -> Result<Admitted<'_, Q, R>, TaskError> {
         let insert = |lone, attended| Registered(self, self.requests.lock().insert(Entry { lone, attended }));
         let may_be_lone = request.timeout >= LONE_TIMEOUT_MIN && self.model_of.is_none();
         let place = || {
