@@ -1,0 +1,211 @@
+//! [candle](https://docs.rs/candle-core) on Actinic: conversions of tensors, and what a candle model needs in a
+//! [`TrainLoop`](actinic_train::TrainLoop).
+//!
+//! ```
+//! use actinic::prelude::*;
+//! use actinic_candle::{average_gradients, broadcast_weights, load_weights, to_candle, to_weights};
+//! use actinic_train::{Failure, TrainLoop, Trainer, Weights, Worker};
+//! use candle_core::{DType, Device};
+//! use candle_nn::{loss::mse, Module, Optimizer, VarBuilder, VarMap, SGD};
+//!
+//! /// Learns `y = 2 x` from these `x`.
+//! #[derive(Clone, serde::Serialize, serde::Deserialize)]
+//! struct Line(Tensor<f32>);
+//!
+//! impl TrainLoop for Line {
+//!     type Output = Weights;
+//!
+//!     fn run(&self, worker: &mut Worker) -> Result<Weights, Failure> {
+//!         let vars = VarMap::new();
+//!         let model = candle_nn::linear_no_bias(1, 1, VarBuilder::from_varmap(&vars, DType::F32, &Device::Cpu))?;
+//!         broadcast_weights(worker, &vars)?;
+//!         let (done, weights) = worker.restore()?.unwrap_or((0_u64, to_weights(&vars)?));
+//!         load_weights(&vars, &weights)?;
+//!         let mut optimizer = SGD::new(vars.all_vars(), 0.05)?;
+//!         for epoch in done + 1..=20 {
+//!             for batch in worker.batches(self.0.len(), 4, epoch) {
+//!                 let x: Tensor<f32> = batch.samples.iter().map(|at| self.0.as_slice()[*at]).collect();
+//!                 let x = to_candle(&x, &Device::Cpu)?.unsqueeze(1)?;
+//!                 let mut gradients = mse(&model.forward(&x)?, &(&x * 2.0)?)?.backward()?;
+//!                 average_gradients(worker, &vars, &mut gradients, batch.weight)?;
+//!                 optimizer.step(&gradients)?;
+//!             }
+//!             worker.save(epoch, &[], &(epoch, to_weights(&vars)?))?;
+//!         }
+//!         Ok(to_weights(&vars)?)
+//!     }
+//! }
+//! actinic_train::register!(Line);
+//!
+//! let _rt = Runtime::init()?;
+//! let weights = Trainer::new(2).run(&Line(vec![1.0, 2.0, 3.0, 4.0].into()))?.output.ok_or("stopped")?;
+//! assert!((weights.get::<f32>("weight")?.as_slice()[0] - 2.0).abs() < 1e-3);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! candle's `AdamW` does not expose its moments, so they start from zero after a restore. To continue exactly, keep the state of an
+//! optimiser in a second [`VarMap`], and save both.
+#![deny(missing_docs)]
+
+use std::{collections::BTreeMap, fmt, sync::PoisonError};
+
+use actinic::{collective::ReduceOp, data::Element, Tensor};
+use actinic_train::{TrainError, Weights, WeightsError, Worker};
+use candle_core::{backprop::GradStore, DType, Device, Var, WithDType};
+use candle_nn::VarMap;
+
+/// Why an operation of this crate failed.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// An operation of candle failed, or a tensor has another element type than the caller needs.
+    #[error(transparent)]
+    Candle(#[from] candle_core::Error),
+    /// The group of workers is broken.
+    #[error(transparent)]
+    Train(#[from] TrainError),
+    /// Weights do not fit the model.
+    #[error(transparent)]
+    Weights(#[from] WeightsError),
+}
+
+/// Prints the sentence, since `main` prints a returned error with `Debug`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The result type of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Copies a tensor to a device. Both libraries have `f16`, `bf16`, `f32`, `f64`, `u8`, `u32`, `i16`, `i32` and `i64`. Convert other
+/// integers with `Tensor::map` first.
+///
+/// # Errors
+/// If the device refuses the tensor.
+pub fn to_candle<T: Element + WithDType>(tensor: &Tensor<T>, device: &Device) -> Result<candle_core::Tensor> {
+    Ok(candle_core::Tensor::from_slice(tensor.as_slice(), tensor.shape(), device)?)
+}
+
+/// Copies a tensor from its device, in row-major order.
+///
+/// # Errors
+/// If its elements have another type than `T`; convert them with `to_dtype` first.
+pub fn from_candle<T: Element + WithDType>(tensor: &candle_core::Tensor) -> Result<Tensor<T>> {
+    let elements = tensor.flatten_all()?.to_vec1()?;
+    Ok(Tensor::from_vec(tensor.dims(), elements).map_err(candle_core::Error::wrap)?)
+}
+
+/// The order of a `VarMap` differs between ranks.
+fn sorted(vars: &VarMap) -> BTreeMap<String, Var> {
+    vars.data().lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter().collect()
+}
+
+fn mismatch(name: &str, reason: String) -> Error {
+    WeightsError::Mismatch { name: name.to_owned(), reason }.into()
+}
+
+/// A copy of the variables under their names, for a checkpoint or a safetensors file.
+///
+/// # Errors
+/// If a variable has an element type that [`from_candle`] lacks.
+pub fn to_weights(vars: &VarMap) -> Result<Weights> {
+    let mut weights = Weights::new();
+    for (name, var) in sorted(vars) {
+        match var.dtype() {
+            DType::F16 => weights.insert(name, &from_candle::<half::f16>(&var)?),
+            DType::BF16 => weights.insert(name, &from_candle::<half::bf16>(&var)?),
+            DType::F32 => weights.insert(name, &from_candle::<f32>(&var)?),
+            DType::F64 => weights.insert(name, &from_candle::<f64>(&var)?),
+            DType::U8 => weights.insert(name, &from_candle::<u8>(&var)?),
+            DType::U32 => weights.insert(name, &from_candle::<u32>(&var)?),
+            DType::I16 => weights.insert(name, &from_candle::<i16>(&var)?),
+            DType::I32 => weights.insert(name, &from_candle::<i32>(&var)?),
+            DType::I64 => weights.insert(name, &from_candle::<i64>(&var)?),
+            other => return Err(mismatch(&name, format!("has the type {other:?}, which Actinic lacks"))),
+        }
+    }
+    Ok(weights)
+}
+
+/// Sets each variable to the tensor of its name, converted to its element type. Further tensors are ignored.
+///
+/// # Errors
+/// If a tensor is missing, or has another shape. No variable has changed then.
+pub fn load_weights(vars: &VarMap, weights: &Weights) -> Result<()> {
+    load_safetensors(vars, &weights.to_bytes()?)
+}
+
+fn load_safetensors(vars: &VarMap, bytes: &[u8]) -> Result<()> {
+    let mut tensors = candle_core::safetensors::load_buffer(bytes, &Device::Cpu)?;
+    let mut values = Vec::new();
+    for (name, var) in sorted(vars) {
+        let tensor = tensors.remove(&name).ok_or_else(|| WeightsError::Missing(name.clone()))?;
+        if tensor.dims() != var.dims() {
+            return Err(mismatch(&name, format!("has the shape {:?}, not {:?}", tensor.dims(), var.dims())));
+        }
+        values.push((tensor.to_dtype(var.dtype())?, var));
+    }
+    for (value, var) in values {
+        var.set(&value.to_device(var.device())?)?;
+    }
+    Ok(())
+}
+
+/// Gives all ranks the variables of rank 0. candle initialises them at random, and has no seed on the CPU.
+///
+/// # Errors
+/// If the group is broken, or the ranks have different models.
+pub fn broadcast_weights(worker: &mut Worker, vars: &VarMap) -> Result<()> {
+    let mut bytes = Tensor::from(to_weights(vars)?.to_bytes()?.to_vec());
+    worker.broadcast(&mut bytes, 0)?;
+    load_safetensors(vars, bytes.as_slice())
+}
+
+/// Replaces the gradients of the variables by their weighted mean over all ranks, in one allreduce. `weight` is this rank's share of the
+/// samples: [`Batch::weight`](actinic_train::Batch::weight), or `1 / size` for equal batches.
+///
+/// A missing gradient counts as zero. If no rank has one for a variable, it stays missing, so an optimiser skips that variable. The sum
+/// is in `f32`, or in `f64` if a variable has that type.
+///
+/// # Errors
+/// If the group is broken, or the ranks have models of different sizes.
+pub fn average_gradients(worker: &mut Worker, vars: &VarMap, gradients: &mut GradStore, weight: f32) -> Result<()> {
+    let vars: Vec<Var> = sorted(vars).into_values().filter(|var| var.dtype().is_float()).collect();
+    if vars.iter().any(|var| var.dtype() == DType::F64) {
+        average_in::<f64>(worker, &vars, gradients, weight.into())
+    } else {
+        average_in::<f32>(worker, &vars, gradients, weight.into())
+    }
+}
+
+fn average_in<T: Element + WithDType>(
+    worker: &mut Worker,
+    vars: &[Var],
+    gradients: &mut GradStore,
+    weight: f64,
+) -> Result<()> {
+    let dtype = <T as WithDType>::DTYPE;
+    // One flag for each variable tells whether it has a gradient. The gradients follow.
+    let flags: Vec<T> = vars.iter().map(|var| T::from_f64(u8::from(gradients.get(var).is_some()).into())).collect();
+    let mut parts = vec![candle_core::Tensor::from_vec(flags, vars.len(), &Device::Cpu)?];
+    for var in vars {
+        parts.push(match gradients.remove(var) {
+            Some(gradient) => gradient.detach().to_device(&Device::Cpu)?.to_dtype(dtype)?.flatten_all()?,
+            None => candle_core::Tensor::zeros(var.elem_count(), dtype, &Device::Cpu)?,
+        });
+    }
+    let mut sum = from_candle::<T>(&(candle_core::Tensor::cat(&parts, 0)? * weight)?)?;
+    worker.allreduce(&mut sum, ReduceOp::Sum)?;
+    let (flags, mut rest) = sum.as_slice().split_at(vars.len());
+    for (var, flag) in vars.iter().zip(flags) {
+        let own;
+        (own, rest) = rest.split_at(var.elem_count());
+        if WithDType::to_f64(*flag) > 0.0 {
+            let gradient = candle_core::Tensor::from_slice(own, var.shape(), &Device::Cpu)?;
+            gradients.insert(var, gradient.to_dtype(var.dtype())?.to_device(var.device())?);
+        }
+    }
+    Ok(())
+}
