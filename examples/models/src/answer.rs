@@ -1,0 +1,105 @@
+//! `Answer`: turns the tokens of a language model into pieces of text that a client can show.
+//!
+//! - A piece has whole characters, also if a token ends within one.
+//! - No piece has a part of a stop sequence. A text that may become one is held back.
+
+use tokenizers::Tokenizer;
+
+use crate::Outcome;
+
+pub(crate) struct Answer<'a> {
+    tokenizer: &'a Tokenizer,
+    /// None of them is empty.
+    stops: &'a [String],
+    /// The latest tokens, their text that is already decoded, and the number of those. `tokenizers` updates all three.
+    window: (Vec<u32>, String, usize),
+    held_back: String,
+    has_stopped: bool,
+}
+
+impl<'a> Answer<'a> {
+    pub(crate) fn new(tokenizer: &'a Tokenizer, stops: &'a [String]) -> Self {
+        Self { tokenizer, stops, window: Default::default(), held_back: String::new(), has_stopped: false }
+    }
+
+    /// Whether the text has reached a stop sequence.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
+
+    /// The text that this token makes certain. It can be empty.
+    pub(crate) fn push(&mut self, token: u32) -> Outcome<String> {
+        let (tokens, decoded, count) = &mut self.window;
+        let text = tokenizers::step_decode_stream(self.tokenizer, vec![token], true, tokens, decoded, count)?;
+        self.append(&text.unwrap_or_default());
+        let may_stop = |at: &usize| self.stops.iter().any(|stop| stop.starts_with(&self.held_back[*at..]));
+        let open = self.held_back.char_indices().map(|(at, _)| at).find(may_stop).filter(|_| !self.has_stopped);
+        Ok(self.held_back.drain(..open.unwrap_or(self.held_back.len())).collect())
+    }
+
+    /// The rest of the text, after the last token. An incomplete character becomes U+FFFD.
+    pub(crate) fn finish(&mut self) -> Outcome<String> {
+        let (tokens, decoded, _) = std::mem::take(&mut self.window);
+        self.append(self.tokenizer.decode(&tokens, true)?.strip_prefix(&decoded).unwrap_or_default());
+        Ok(std::mem::take(&mut self.held_back))
+    }
+
+    fn append(&mut self, text: &str) {
+        if self.has_stopped {
+            return;
+        }
+        self.held_back.push_str(text);
+        if let Some(end) = self.stops.iter().filter_map(|stop| self.held_back.find(stop)).min() {
+            self.held_back.truncate(end);
+            self.has_stopped = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each byte is one token. Returns the pieces that are not empty, and whether a stop sequence has ended them.
+    fn pieces(bytes: &[u8], stops: &[&str]) -> (Vec<String>, bool) {
+        // The alphabet of GPT-2: visible bytes stand for themselves, and the others are numbered from U+0100.
+        let is_visible = |byte: &u32| matches!(byte, 33..=126 | 161..=172 | 174..);
+        let moved = (0..256).filter(|byte| !is_visible(byte)).zip(256..);
+        let letters = (0..256).filter(is_visible).map(|byte| (byte, byte)).chain(moved);
+        let vocab: serde_json::Map<_, _> =
+            letters.map(|(byte, letter)| (char::from_u32(letter).unwrap().to_string(), json!(byte))).collect();
+        let decoder = json!({ "type": "ByteLevel", "add_prefix_space": false, "trim_offsets": false });
+        let file = json!({ "model": { "type": "BPE", "vocab": vocab, "merges": [] }, "decoder": decoder });
+        let tokenizer: Tokenizer = file.to_string().parse().unwrap();
+
+        let stops: Vec<String> = stops.iter().map(|stop| (*stop).to_owned()).collect();
+        let mut answer = Answer::new(&tokenizer, &stops);
+        let mut pieces: Vec<String> = bytes.iter().map(|byte| answer.push((*byte).into()).unwrap()).collect();
+        pieces.push(answer.finish().unwrap());
+        pieces.retain(|piece| !piece.is_empty());
+        (pieces, answer.has_stopped())
+    }
+
+    #[test]
+    fn pieces_have_whole_characters() {
+        assert_eq!(pieces("aé 猫🦀".as_bytes(), &[]).0, ["a", "é", " ", "猫", "🦀"]);
+        assert_eq!(pieces(&"a猫🦀".as_bytes()[..6], &[]).0, ["a", "猫", "\u{fffd}"]);
+    }
+
+    #[test]
+    fn a_stop_sequence_ends_the_text_before_it() {
+        for (text, stops, expected, has_stopped) in [
+            ("one END two", &["END"][..], "one ", true),
+            ("one EN", &["END"], "one EN", false),
+            ("aaab!", &["aab"], "a", true),
+            ("x猫犬猫🦀y", &["y", "猫🦀"], "x猫犬", true),
+            ("abcd", &["abce", "bc"], "a", true),
+        ] {
+            let (pieces, stopped) = pieces(text.as_bytes(), stops);
+            assert_eq!((pieces.concat().as_str(), stopped), (expected, has_stopped), "{text}");
+        }
+        assert_eq!(pieces(b"aENb", &["END"]).0, ["a", "ENb"]);
+    }
+}

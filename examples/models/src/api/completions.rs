@@ -1,0 +1,152 @@
+//! `POST /v1/chat/completions`, as one response or as server-sent events.
+
+use std::convert::Infallible;
+
+use actix_web::{
+    http::header,
+    web::{Bytes, Data, Json},
+    HttpResponse,
+};
+use futures::{stream, StreamExt, TryStreamExt};
+use serde::Deserialize;
+use serde_json::{json, Value};
+
+use super::{fields::Fields, unix_seconds, Backend, Served};
+use crate::{
+    chat::{Ending, Item, Message, Piece, Prompt},
+    refusal::Refusal,
+};
+
+const MESSAGES_MAX: usize = 2_048;
+/// A longer conversation is refused without the work of the tokenizer.
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+const STOPS_MAX: usize = 4;
+
+#[derive(Deserialize)]
+struct StreamOptions {
+    include_usage: Option<bool>,
+}
+
+fn message(message: &Value) -> Result<Message, Refusal> {
+    let role = match message["role"].as_str() {
+        Some("developer") => "system",
+        Some(role @ ("system" | "user" | "assistant")) => role,
+        _ => return Err(Refusal::invalid("messages", "a role must be system, developer, user or assistant")),
+    };
+    let content = match &message["content"] {
+        Value::Array(parts) => {
+            let texts = parts.iter().map(|part| part["text"].as_str().filter(|_| part["type"] == "text"));
+            texts.collect::<Option<Vec<_>>>().map(|texts| texts.join("\n"))
+        }
+        content => content.as_str().map(Into::into),
+    };
+    let content = content.ok_or_else(|| Refusal::invalid("messages", "a content must be a text, or parts of text"))?;
+    Ok(Message { role: role.to_owned(), content })
+}
+
+fn prompt(fields: &mut Fields) -> Result<Prompt, Refusal> {
+    let messages: Vec<Value> = fields.required("messages")?;
+    if !(1..=MESSAGES_MAX).contains(&messages.len()) {
+        return Err(Refusal::invalid("messages", format!("send 1 to {MESSAGES_MAX} of them")));
+    }
+    let messages: Vec<Message> = messages.iter().map(message).collect::<Result<_, _>>()?;
+    if messages.iter().map(|message| message.content.len()).sum::<usize>() > CONTENT_BYTES_MAX {
+        return Err(Refusal::too_long("messages", format!("they have over {CONTENT_BYTES_MAX} bytes")));
+    }
+    let tokens = 1..=u32::MAX as usize;
+    Ok(Prompt {
+        messages,
+        tokens_max: fields.within("max_completion_tokens", tokens.clone())?.or(fields.within("max_tokens", tokens)?),
+        temperature: fields.within("temperature", 0.0..=2.0)?.unwrap_or(1.0),
+        // For 0, candle would sample from all tokens instead of the likeliest.
+        top_p: fields.within("top_p", 0.0..=1.0)?.map(|share: f64| share.max(1e-9)),
+        seed: fields.optional("seed")?.map_or_else(|| fastrand::u64(..), i64::cast_unsigned),
+        stops: fields.texts("stop", 0..=STOPS_MAX)?,
+    })
+}
+
+fn finish_reason(ending: &Ending) -> &'static str {
+    if ending.is_cut {
+        "length"
+    } else {
+        "stop"
+    }
+}
+
+fn usage(&Ending { prompt_tokens, answer_tokens, .. }: &Ending) -> Value {
+    let total = prompt_tokens + answer_tokens;
+    json!({ "prompt_tokens": prompt_tokens, "completion_tokens": answer_tokens, "total_tokens": total })
+}
+
+/// What all objects of one response have in common.
+struct Completion {
+    id: String,
+    created: u64,
+    model: String,
+}
+
+impl Completion {
+    fn object(&self, kind: &str, choices: Value, usage: Value) -> Value {
+        let Self { id, created, model } = self;
+        json!({ "id": id, "object": kind, "created": created, "model": model, "choices": choices, "usage": usage })
+    }
+
+    fn event(&self, choices: Value, usage: Value) -> String {
+        format!("data: {}\n\n", self.object("chat.completion.chunk", choices, usage))
+    }
+
+    fn delta(&self, delta: Value, finish_reason: Option<&str>) -> String {
+        self.event(json!([{ "index": 0, "delta": delta, "finish_reason": finish_reason }]), Value::Null)
+    }
+
+    fn events(&self, item: Item, includes_usage: bool) -> String {
+        match item {
+            // A comment keeps proxies from closing the connection.
+            Ok(Piece::Text(text)) if text.is_empty() => ":\n\n".to_owned(),
+            Ok(Piece::Text(text)) => self.delta(json!({ "content": text }), None),
+            Ok(Piece::End(ending)) => {
+                let usage = if includes_usage { self.event(json!([]), usage(&ending)) } else { String::new() };
+                format!("{}{usage}data: [DONE]\n\n", self.delta(json!({}), Some(finish_reason(&ending))))
+            }
+            Err(refusal) => format!("data: {}\n\n", refusal.body()),
+        }
+    }
+}
+
+pub(super) async fn create(served: Data<Served>, Json(body): Json<Value>) -> Result<HttpResponse, Refusal> {
+    let mut fields = served.fields(body)?;
+    let Backend::Chat(deployment) = &served.backend else {
+        return Err(Refusal::invalid("model", "it is no chat model"));
+    };
+    let prompt = prompt(&mut fields)?;
+    let is_stream = fields.optional("stream")?.unwrap_or(false);
+    let options: Option<StreamOptions> = fields.optional("stream_options")?;
+    let includes_usage = options.is_some_and(|options| options.include_usage == Some(true));
+    fields.finish()?;
+
+    let id = format!("chatcmpl-{:032x}", fastrand::u128(..));
+    let completion = Completion { id, created: unix_seconds(), model: served.name.clone() };
+    // The server drops this stream when the client leaves, which cancels the call.
+    let mut items = deployment.stream(prompt).map(|item| -> Item { item? });
+    if is_stream {
+        // The response begins after the first item, so that a refusal has its status.
+        let first = items.try_next().await?;
+        let role = completion.delta(json!({ "role": "assistant", "content": "" }), None);
+        let events = stream::iter(first.map(Ok)).chain(items).map(move |item| completion.events(item, includes_usage));
+        let body = stream::iter([role]).chain(events).map(|events| Ok::<_, Infallible>(Bytes::from(events)));
+        let mut response = HttpResponse::Ok();
+        response.content_type("text/event-stream").insert_header((header::CACHE_CONTROL, "no-cache"));
+        return Ok(response.streaming(body));
+    }
+    let mut content = String::new();
+    let mut ending = Ending::default();
+    while let Some(piece) = items.try_next().await? {
+        match piece {
+            Piece::Text(text) => content.push_str(&text),
+            Piece::End(last) => ending = last,
+        }
+    }
+    let message = json!({ "role": "assistant", "content": content });
+    let choices = json!([{ "index": 0, "message": message, "finish_reason": finish_reason(&ending) }]);
+    Ok(HttpResponse::Ok().json(completion.object("chat.completion", choices, usage(&ending))))
+}

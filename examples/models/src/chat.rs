@@ -1,0 +1,200 @@
+//! Chat: a language model of the Llama family as an actor, and its deployment with streams.
+//!
+//! The calls of a replica share the weights, and each has its own cache of keys and values. A call sends an item after each pass
+//! through the network. So it ends within one pass after its client has left, and a long prompt causes no timeout.
+
+use actinic::prelude::*;
+use actinic_serve::{Sink, StreamingDeployment, Version};
+use candle_core::{DType, Device};
+use candle_transformers::{
+    generation::LogitsProcessor,
+    models::llama::{Cache, Llama, LlamaConfig, LlamaEosToks},
+};
+use minijinja::{Environment, ErrorKind};
+use serde::{Deserialize, Serialize};
+use serde_json::{json, Value};
+use tokenizers::Tokenizer;
+
+use crate::{answer::Answer, files::ModelFiles, refusal::Refusal, Failure, Outcome, Replicas};
+
+pub(crate) const MODEL: &str = "HuggingFaceTB/SmolLM2-135M-Instruct";
+/// The answers that a replica writes at a time.
+const CALLS_MAX: usize = 4;
+/// The most tokens of a prompt in one pass.
+const PASS_TOKENS_MAX: usize = 128;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) role: String,
+    pub(crate) content: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Prompt {
+    pub(crate) messages: Vec<Message>,
+    /// Without it, the answer can fill the context.
+    pub(crate) tokens_max: Option<usize>,
+    /// With 0, each token is the likeliest.
+    pub(crate) temperature: f64,
+    pub(crate) top_p: Option<f64>,
+    pub(crate) seed: u64,
+    pub(crate) stops: Vec<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Piece {
+    /// It can be empty.
+    Text(String),
+    End(Ending),
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Ending {
+    /// Whether the limit of tokens has ended the answer.
+    pub(crate) is_cut: bool,
+    pub(crate) prompt_tokens: usize,
+    pub(crate) answer_tokens: usize,
+}
+
+/// A refusal is the only item of its stream.
+pub(crate) type Item = Result<Piece, Refusal>;
+
+/// The chat template of a model, with the variables and functions that `transformers` gives it.
+fn template(files: &ModelFiles) -> Outcome<Environment<'static>> {
+    let config: Value = files.json("tokenizer_config.json")?;
+    let source =
+        files.optional_text("chat_template.jinja")?.or_else(|| config["chat_template"].as_str().map(Into::into));
+    let mut environment = Environment::new();
+    environment.set_trim_blocks(true);
+    environment.set_lstrip_blocks(true);
+    environment.add_function("raise_exception", |text: String| {
+        Err::<String, _>(minijinja::Error::new(ErrorKind::InvalidOperation, text))
+    });
+    for name in ["bos_token", "eos_token"] {
+        environment.add_global(name, config[name].as_str().or(config[name]["content"].as_str()).unwrap_or_default());
+    }
+    environment.add_template_owned("chat", source.ok_or("the model has no chat template; use an instruct model")?)?;
+    Ok(environment)
+}
+
+fn llama_config(files: &ModelFiles) -> Outcome<LlamaConfig> {
+    let mut config = files.config("llama")?;
+    if config["attention_bias"] == true || config["mlp_bias"] == true {
+        return Err("the model has biases, which the Llama of candle lacks".into());
+    }
+    // From version 5 on, `transformers` stores these in one object. candle would take its defaults.
+    if let Some(rope) = config.get("rope_parameters").filter(|rope| rope.is_object()).cloned() {
+        config["rope_theta"] = rope["rope_theta"].clone();
+        config["rope_scaling"] = if rope["rope_type"] == "default" { Value::Null } else { rope };
+    }
+    if let Some(ends) = files.optional_json("generation_config.json")?.get("eos_token_id") {
+        config["eos_token_id"] = ends.clone();
+    }
+    Ok(serde_json::from_value(config)?)
+}
+
+#[remote(max_concurrency = CALLS_MAX)]
+pub(crate) struct Assistant {
+    tokenizer: Tokenizer,
+    template: Environment<'static>,
+    llama: Llama,
+    empty_cache: Cache,
+    /// The tokens that end an answer.
+    ends: Vec<u32>,
+    context_tokens: usize,
+}
+
+#[remote]
+impl Assistant {
+    fn new(model: String) -> Result<Self, Failure> {
+        let files = ModelFiles::open(&model)?;
+        let config = llama_config(&files)?.into_config(false);
+        Ok(Self {
+            tokenizer: files.tokenizer()?,
+            template: template(&files)?,
+            llama: Llama::load(files.weights()?, &config)?,
+            empty_cache: Cache::new(true, DType::F32, &config, &Device::Cpu)?,
+            context_tokens: config.max_position_embeddings,
+            ends: match config.eos_token_id {
+                Some(LlamaEosToks::Single(token)) => vec![token],
+                Some(LlamaEosToks::Multiple(tokens)) => tokens,
+                None => Vec::new(),
+            },
+        })
+    }
+
+    fn answer(&self, prompt: Prompt, sink: Sink<Item>) -> Result<(), Failure> {
+        let mut tokens = match self.tokens(&prompt) {
+            Ok(tokens) => tokens,
+            Err(refusal) => return Ok(sink.send(Err(refusal))?),
+        };
+        let prompt_tokens = tokens.len();
+        let is_cut = self.generate(&prompt, &mut tokens, |text| sink.send(Ok(Piece::Text(text))));
+        let answer_tokens = tokens.len() - prompt_tokens;
+        let state = if is_cut.is_ok() { "complete" } else { "interrupted" };
+        eprintln!("answer {state}: {answer_tokens} tokens, after a prompt of {prompt_tokens}");
+        Ok(sink.send(Ok(Piece::End(Ending { is_cut: is_cut?, prompt_tokens, answer_tokens })))?)
+    }
+}
+
+impl Assistant {
+    /// The tokens of a prompt that leaves room for its answer.
+    fn tokens(&self, prompt: &Prompt) -> Result<Vec<u32>, Refusal> {
+        let encode = || -> Outcome<Vec<u32>> {
+            let variables = json!({ "messages": prompt.messages, "add_generation_prompt": true });
+            let text = self.template.get_template("chat")?.render(variables)?;
+            Ok(self.tokenizer.encode_fast(text, false)?.get_ids().to_vec())
+        };
+        let tokens = encode().map_err(|error| Refusal::invalid("messages", error))?;
+        let wanted = prompt.tokens_max.unwrap_or(1);
+        if tokens.len().saturating_add(wanted) > self.context_tokens {
+            let reason = format!(
+                "{} tokens, and {wanted} for the answer, exceed the model's context of {}",
+                tokens.len(),
+                self.context_tokens
+            );
+            return Err(Refusal::too_long("messages", reason));
+        }
+        Ok(tokens)
+    }
+
+    /// Appends the answer to `tokens`. Returns whether the limit of tokens has ended it.
+    fn generate(
+        &self,
+        prompt: &Prompt,
+        tokens: &mut Vec<u32>,
+        send: impl Fn(String) -> Result<(), TaskError>,
+    ) -> Outcome<bool> {
+        let length_max = prompt.tokens_max.map_or(self.context_tokens, |wanted| tokens.len() + wanted);
+        let mut sampler = LogitsProcessor::new(prompt.seed, Some(prompt.temperature), prompt.top_p);
+        let mut cache = self.empty_cache.clone();
+        let mut answer = Answer::new(&self.tokenizer, &prompt.stops);
+        let mut cached = 0;
+        let mut has_ended = false;
+        while !has_ended && !answer.has_stopped() && tokens.len() < length_max {
+            let pass = &tokens[cached..tokens.len().min(cached + PASS_TOKENS_MAX)];
+            let input = candle_core::Tensor::new(pass, &Device::Cpu)?.unsqueeze(0)?;
+            let logits = self.llama.forward(&input, cached, &mut cache)?.squeeze(0)?;
+            cached += pass.len();
+            let mut text = String::new();
+            if cached == tokens.len() {
+                let token = sampler.sample(&logits)?;
+                tokens.push(token);
+                has_ended = self.ends.contains(&token);
+                if !has_ended {
+                    text = answer.push(token)?;
+                }
+            }
+            send(text)?;
+        }
+        send(answer.finish()?)?;
+        Ok(!has_ended && !answer.has_stopped())
+    }
+}
+
+pub(crate) fn deploy(replicas: &Replicas) -> Outcome<StreamingDeployment<Prompt, Item>> {
+    let model = replicas.model.clone();
+    let create = move || Assistant::remote(model.clone());
+    let version = Version::streaming(create, |replica, prompt: Prompt, sink| replica.answer(prompt, sink));
+    replicas.start("chat", version.max_ongoing_calls(CALLS_MAX))
+}

@@ -1,0 +1,223 @@
+//! A convolutional network of candle in Actinic's trainer, on a local cluster that loses a node.
+//!
+//! Its default images are the handwritten digits of UCI; `libraries/train/data/README.md` has their credit. The samples of a step do not
+//! depend on the number of workers, so the loss of a node changes the result only by rounding. `benches/models/convnet.py` has the same
+//! network in PyTorch.
+
+use std::{ops::ControlFlow, path::PathBuf, time::Instant};
+
+use actinic::{cluster::Cluster, prelude::*};
+use actinic_candle::{average_gradients, from_candle, load_weights, to_weights};
+use actinic_train::{Dataset, Report, TrainLoop, Trainer, Weights, Worker};
+use candle_core::{backprop::GradStore, DType, Device};
+use candle_nn::{
+    conv2d, linear, loss::cross_entropy, Activation, Conv2dConfig, Module, Sequential, VarBuilder, VarMap,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::Outcome;
+
+/// The samples of a step, for all workers together.
+const BATCH: usize = 64;
+const LEARNING_RATE: f64 = 0.05;
+const MOMENTUM: f64 = 0.9;
+/// The digits that are not trained on.
+const HELD_OUT: usize = 360;
+
+#[derive(clap::Args)]
+pub(crate) struct Settings {
+    /// A folder with the four files of MNIST or Fashion-MNIST, instead of the included digits.
+    #[arg(long)]
+    images: Option<PathBuf>,
+    /// The passes over the images.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    epochs: u64,
+    /// The workers, each on a node of its own.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(2..=64))]
+    workers: u16,
+    /// Do not kill a node after half of the epochs.
+    #[arg(long)]
+    keep_nodes: bool,
+    /// Gets the model, its scores for the test images, the curves and the checkpoint. A further run resumes from that.
+    #[arg(long, default_value = "actinic-data/convnet")]
+    folder: PathBuf,
+}
+
+/// The side of the square images.
+fn side(images: &Dataset) -> usize {
+    images.features().ncols().isqrt()
+}
+
+/// Strides halve the images, since candle's gradient of max pooling differs from PyTorch's.
+fn network(vars: &VarMap, train: &Dataset) -> Outcome<Sequential> {
+    let builder = VarBuilder::from_varmap(vars, DType::F32, &Device::Cpu);
+    let halving = Conv2dConfig { padding: 1, stride: 2, ..Conv2dConfig::default() };
+    Ok(candle_nn::seq()
+        .add(conv2d(1, 16, 3, halving, builder.pp("conv1"))?)
+        .add(Activation::Relu)
+        .add(conv2d(16, 32, 3, halving, builder.pp("conv2"))?)
+        .add_fn(|images| images.relu()?.flatten_from(1))
+        .add(linear(32 * side(train).div_ceil(4).pow(2), 64, builder.pp("hidden"))?)
+        .add(Activation::Relu)
+        .add(linear(64, train.classes(), builder.pp("head"))?))
+}
+
+/// The images, `[samples, 1, side, side]`, and their labels.
+fn tensors(all: &Dataset, samples: &[usize]) -> Outcome<(candle_core::Tensor, candle_core::Tensor)> {
+    let chosen = all.select(samples);
+    let pixels = chosen.features().to_slice().expect("invariant: the features are contiguous");
+    let images = candle_core::Tensor::from_slice(pixels, (samples.len(), 1, side(all), side(all)), &Device::Cpu)?;
+    Ok((images, candle_core::Tensor::new(chosen.labels(), &Device::Cpu)?.to_dtype(DType::U32)?))
+}
+
+/// The scores of the classes for some images, and the number of images for which the best one is right.
+fn evaluate(network: &Sequential, test: &Dataset, samples: &[usize]) -> Outcome<(Vec<f32>, f64)> {
+    let mut all = Vec::new();
+    let mut right = 0.0;
+    for samples in samples.chunks(BATCH) {
+        let (images, labels) = tensors(test, samples)?;
+        let scores = network.forward(&images)?;
+        right += scores.argmax(1)?.eq(&labels)?.to_dtype(DType::F64)?.sum_all()?.to_scalar::<f64>()?;
+        all.extend_from_slice(from_candle(&scores)?.as_slice());
+    }
+    Ok((all, right))
+}
+
+/// One step of SGD with momentum, as in PyTorch. The optimisers of candle do not expose their state for a checkpoint.
+fn descend(vars: &VarMap, velocities: &VarMap, gradients: &GradStore, rate: f64) -> Outcome {
+    let vars = vars.data().lock().map_err(|_| "the variables are poisoned")?;
+    let velocities = velocities.data().lock().map_err(|_| "the velocities are poisoned")?;
+    for (name, var) in vars.iter() {
+        let gradient = gradients.get(var).ok_or("a variable has no gradient")?;
+        let velocity = ((velocities[name].detach() * MOMENTUM)? + gradient)?;
+        var.set(&(var.detach() - (&velocity * rate)?)?)?;
+        velocities[name].set(&velocity)?;
+    }
+    Ok(())
+}
+
+#[derive(Serialize, Deserialize)]
+struct State {
+    epochs_done: u64,
+    weights: Weights,
+    velocities: Weights,
+}
+
+impl State {
+    /// Kaiming initialisation with a fixed seed, for the variables of `shapes`.
+    fn first(shapes: &Weights) -> Outcome<Self> {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut state = Self { epochs_done: 0, weights: Weights::new(), velocities: Weights::new() };
+        for name in shapes.names() {
+            let zeros = Tensor::<f32>::zeros(shapes.get::<f32>(name)?.shape());
+            let inputs = zeros.len() / zeros.shape()[0];
+            let bound = if name.ends_with("bias") { 0.0 } else { (6.0 / inputs as f32).sqrt() };
+            state.weights.insert(name, &Tensor::from_fn(zeros.shape(), |_| bound * (2.0 * random.f32() - 1.0)));
+            state.velocities.insert(name, &zeros);
+        }
+        Ok(state)
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Training {
+    train: Dataset,
+    test: Dataset,
+    epochs: u64,
+}
+
+impl TrainLoop for Training {
+    type Output = Weights;
+
+    fn run(&self, worker: &mut Worker) -> Outcome<Weights> {
+        let vars = VarMap::new();
+        let velocities = VarMap::new();
+        let model = network(&vars, &self.train)?;
+        network(&velocities, &self.train)?;
+        let state = match worker.restore()? {
+            Some(state) => state,
+            None => State::first(&to_weights(&vars)?)?,
+        };
+        load_weights(&vars, &state.weights)?;
+        load_weights(&velocities, &state.velocities)?;
+        for epoch in state.epochs_done + 1..=self.epochs {
+            let rate = LEARNING_RATE * (1.0 - (epoch - 1) as f64 / self.epochs as f64);
+            worker.barrier()?;
+            let began = Instant::now();
+            let mut losses = 0.0;
+            for batch in worker.batches(self.train.len(), BATCH, epoch) {
+                let (images, labels) = tensors(&self.train, &batch.samples)?;
+                let loss = cross_entropy(&model.forward(&images)?, &labels)?;
+                let mut gradients = loss.backward()?;
+                average_gradients(worker, &vars, &mut gradients, batch.weight)?;
+                descend(&vars, &velocities, &gradients, rate)?;
+                losses += f64::from(batch.weight * loss.to_scalar::<f32>()?);
+            }
+            let seconds = began.elapsed().as_secs_f64();
+            let loss = worker.sum(losses)? / self.train.len().div_ceil(BATCH) as f64;
+            let (_, right) = evaluate(&model, &self.test, &worker.shard(self.test.len()).collect::<Vec<_>>())?;
+            let accuracy = worker.sum(right)? / self.test.len() as f64;
+            let state = State { epochs_done: epoch, weights: to_weights(&vars)?, velocities: to_weights(&velocities)? };
+            worker.save(epoch, &[("loss", loss), ("accuracy", accuracy), ("seconds", seconds)], &state)?;
+        }
+        Ok(to_weights(&vars)?)
+    }
+}
+actinic_train::register!(Training);
+
+impl Training {
+    fn new(settings: &Settings) -> Outcome<Self> {
+        let (train, test) = match &settings.images {
+            Some(folder) => (Dataset::mnist(folder, "train")?, Dataset::mnist(folder, "t10k")?),
+            None => Dataset::digits().split(HELD_OUT),
+        };
+        if [&train, &test].iter().any(|part| part.is_empty() || part.features().ncols() != side(&train).pow(2)) {
+            return Err("both parts need images, which must be squares of one size".into());
+        }
+        Ok(Self { train, test, epochs: settings.epochs })
+    }
+
+    /// Writes the model, and its scores for the test images. Returns its accuracy.
+    fn save(&self, weights: &Weights, folder: &std::path::Path) -> Outcome<f64> {
+        let vars = VarMap::new();
+        let model = network(&vars, &self.train)?;
+        load_weights(&vars, weights)?;
+        let (scores, right) = evaluate(&model, &self.test, &(0..self.test.len()).collect::<Vec<_>>())?;
+        let mut file = Weights::new();
+        file.insert("scores", &Tensor::from_vec([self.test.len(), self.train.classes()], scores)?);
+        file.save(folder.join("scores.safetensors"))?;
+        weights.save(folder.join("model.safetensors"))?;
+        Ok(right / self.test.len() as f64)
+    }
+}
+
+pub(crate) fn run(settings: &Settings) -> Outcome {
+    // Each worker has one CPU, and inherits this variable. candle would start a thread for each core.
+    std::env::set_var("RAYON_NUM_THREADS", "1");
+    let training = Training::new(settings)?;
+    let workers = usize::from(settings.workers);
+    let mut cluster = Cluster::with_resources(&vec![&[("CPU", 1.0)][..]; workers])?;
+    let _rt = Runtime::builder().address(cluster.address()).init()?;
+    println!("{} images to learn from, {} to test; {workers} nodes", training.train.len(), training.test.len());
+
+    let mut victim = cluster.nodes().last_mut().filter(|_| !settings.keep_nodes);
+    let progress = |Report { step, metrics, workers, .. }: &Report| {
+        let [loss, accuracy, seconds] = ["loss", "accuracy", "seconds"].map(|name| metrics[name]);
+        println!("epoch {step}: loss {loss:.4}, {:.1} % right, {seconds:.3} s, {workers} workers", 100.0 * accuracy);
+        match victim.take_if(|_| 2 * step >= settings.epochs).map(|node| (node.pid(), node.kill())) {
+            Some((pid, Ok(()))) => println!("killed the node with the process id {pid}"),
+            Some((pid, Err(error))) => eprintln!("cannot kill the node with the process id {pid}: {error}"),
+            None => {}
+        }
+        ControlFlow::Continue(())
+    };
+    let trainer = Trainer::new(workers).min_workers(workers - 1).num_cpus(1).folder(&settings.folder);
+    let finished = trainer.run_with(&training, progress)?;
+    let accuracy = training.save(&finished.output.ok_or("the training was stopped")?, &settings.folder)?;
+    println!("{:.1} % right; restarts: {}", 100.0 * accuracy, finished.restarts);
+    println!(
+        "{} has model.safetensors, and curves for TensorBoard; remove it to train anew",
+        settings.folder.display()
+    );
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! Sentence embeddings: a BERT of sentence-transformers as an actor, and its deployment with batches.
+
+use actinic::prelude::*;
+use actinic_candle::from_candle;
+use actinic_serve::{Deployment, Version};
+use candle_core::{DType, Device, D};
+use candle_transformers::models::bert::{BertModel, Config};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokenizers::Tokenizer;
+
+use crate::{files::ModelFiles, refusal::Refusal, Failure, Outcome, Replicas};
+
+pub(crate) const MODEL: &str = "sentence-transformers/all-MiniLM-L6-v2";
+/// The most texts in a call of a replica.
+pub(crate) const BATCH_MAX: usize = 32;
+/// The most tokens in a pass through the network, with padding. Short texts are not padded to the length of a much longer one.
+const PASS_TOKENS_MAX: usize = 512;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Embedding {
+    pub(crate) vector: Tensor<f32>,
+    pub(crate) tokens: usize,
+}
+
+/// Each text has an answer of its own, so one that is too long does not fail its batch.
+pub(crate) type Embedded = Result<Embedding, Refusal>;
+
+/// How the vectors of the tokens become one.
+struct Pooling {
+    /// Whether the first token represents the text. Otherwise the mean does.
+    takes_first: bool,
+    normalizes: bool,
+}
+
+impl Pooling {
+    fn read(files: &ModelFiles) -> Outcome<Self> {
+        #[derive(Deserialize)]
+        struct Module {
+            path: String,
+            r#type: String,
+        }
+        let modules: Vec<Module> = files.json("modules.json")?;
+        let kinds: Vec<&str> = modules.iter().filter_map(|module| module.r#type.rsplit('.').next()).collect();
+        if !matches!(kinds[..], ["Transformer", "Pooling"] | ["Transformer", "Pooling", "Normalize"]) {
+            return Err(format!("the modules {kinds:?} are not Transformer, Pooling and an optional Normalize").into());
+        }
+        // Older models have a flag for each mode, and newer ones name it.
+        let config: serde_json::Map<String, Value> = files.json(&format!("{}/config.json", modules[1].path))?;
+        let flags = config.iter().filter(|(_, is_set)| **is_set == true);
+        let flags = flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_"));
+        let modes: Vec<&str> = flags.chain(config.get("pooling_mode").and_then(Value::as_str)).collect();
+        let takes_first = match modes[..] {
+            ["mean" | "mean_tokens"] => false,
+            ["cls" | "cls_token"] => true,
+            _ => return Err(format!("the pooling {modes:?} is neither the mean nor the first token").into()),
+        };
+        Ok(Self { takes_first, normalizes: kinds.len() == 3 })
+    }
+
+    /// `vectors` has the shape `[texts, tokens, width]`. `mask` is `[texts, tokens]`, with 0 for padding.
+    fn apply(&self, vectors: &candle_core::Tensor, mask: &candle_core::Tensor) -> Outcome<candle_core::Tensor> {
+        let pooled = if self.takes_first {
+            vectors.get_on_dim(1, 0)?
+        } else {
+            mask.unsqueeze(1)?.matmul(vectors)?.squeeze(1)?.broadcast_div(&mask.sum_keepdim(1)?)?
+        };
+        if !self.normalizes {
+            return Ok(pooled);
+        }
+        Ok(pooled.broadcast_div(&pooled.sqr()?.sum_keepdim(D::Minus1)?.sqrt()?.maximum(1e-12)?)?)
+    }
+}
+
+#[remote]
+pub(crate) struct Embedder {
+    tokenizer: Tokenizer,
+    bert: BertModel,
+    pooling: Pooling,
+    tokens_max: usize,
+    lowers_case: bool,
+}
+
+#[remote]
+impl Embedder {
+    pub(crate) fn new(model: String) -> Result<Self, Failure> {
+        let files = ModelFiles::open(&model)?;
+        let config: Config = serde_json::from_value(files.config("bert")?)?;
+        let pooling = Pooling::read(&files)?;
+        let settings = files.optional_json("sentence_bert_config.json")?;
+        let of_tokenizer = files.optional_json("tokenizer_config.json")?;
+        let limit = settings["max_seq_length"].as_u64().or(of_tokenizer["model_max_length"].as_u64());
+        Ok(Self {
+            tokenizer: files.tokenizer()?,
+            bert: BertModel::load(files.weights()?, &config)?,
+            pooling,
+            tokens_max: config.max_position_embeddings.min(limit.map_or(usize::MAX, |limit| limit as usize)),
+            lowers_case: settings["do_lower_case"] == true,
+        })
+    }
+
+    pub(crate) fn embed(&self, texts: Vec<String>) -> Result<Vec<Embedded>, Failure> {
+        let mut answers = Vec::new();
+        let mut accepted = Vec::new();
+        for (at, text) in texts.into_iter().enumerate() {
+            let text = if self.lowers_case { text.to_lowercase() } else { text };
+            let ids = self.tokenizer.encode_fast(text, true)?.get_ids().to_vec();
+            if ids.len() <= self.tokens_max {
+                accepted.push((at, ids));
+            } else {
+                let reason =
+                    format!("a text has {} tokens, and the model takes {}; split it", ids.len(), self.tokens_max);
+                answers.push((at, Err(Refusal::too_long("input", reason))));
+            }
+        }
+        accepted.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
+        let mut rest = &accepted[..];
+        while let Some((_, longest)) = rest.first() {
+            let pass;
+            (pass, rest) = rest.split_at((PASS_TOKENS_MAX / longest.len().max(1)).clamp(1, rest.len()));
+            let vectors = self.forward(pass.iter().map(|(_, ids)| &ids[..]), longest.len())?;
+            for (row, (at, ids)) in pass.iter().enumerate() {
+                answers.push((*at, Ok(Embedding { vector: from_candle(&vectors.get(row)?)?, tokens: ids.len() })));
+            }
+        }
+        answers.sort_by_key(|(at, _)| *at);
+        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+    }
+}
+
+impl Embedder {
+    /// Pads the texts to `length` tokens, and returns `[texts, width]`.
+    fn forward<'a>(&self, texts: impl Iterator<Item = &'a [u32]>, length: usize) -> Outcome<candle_core::Tensor> {
+        let mut ids = Vec::new();
+        let mut mask = Vec::<u8>::new();
+        for text in texts {
+            let end = ids.len() + length;
+            ids.extend_from_slice(text);
+            mask.resize(ids.len(), 1);
+            ids.resize(end, 0);
+            mask.resize(end, 0);
+        }
+        let ids = candle_core::Tensor::new(ids, &Device::Cpu)?.reshape(((), length))?;
+        let mask = candle_core::Tensor::new(mask, &Device::Cpu)?.reshape(((), length))?.to_dtype(DType::F32)?;
+        self.pooling.apply(&self.bert.forward(&ids, &ids.zeros_like()?, Some(&mask))?, &mask)
+    }
+}
+
+/// Each request is one text, so a batch has the texts of several clients.
+pub(crate) fn deploy(replicas: &Replicas) -> Outcome<Deployment<String, Embedded>> {
+    let model = replicas.model.clone();
+    let create = move || Embedder::remote(model.clone());
+    replicas.start("embed", Version::batched(BATCH_MAX, create, |replica, texts: Vec<String>| replica.embed(texts)))
+}

@@ -1,0 +1,114 @@
+//! The files of a model in the layout of `transformers`, from a folder or from the hub.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fs,
+    path::{Path, PathBuf},
+};
+
+use candle_core::{DType, Device};
+use candle_nn::VarBuilder;
+use serde::{de::DeserializeOwned, Deserialize};
+use serde_json::Value;
+use tokenizers::Tokenizer;
+
+use crate::{
+    hub::{is_plain_path, Hub, Snapshot},
+    Outcome,
+};
+
+enum Source {
+    Folder(PathBuf),
+    Hub(Box<Snapshot>),
+}
+
+pub(crate) struct ModelFiles {
+    model: String,
+    source: Source,
+}
+
+/// Names the file in an error.
+fn reading<T>(path: &Path, read: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
+    read().map_err(|error| format!("cannot read {}: {error}", path.display()).into())
+}
+
+impl ModelFiles {
+    /// `model` is a folder, or else a name at the hub.
+    pub(crate) fn open(model: &str) -> Outcome<Self> {
+        let source = match Path::new(model).is_dir() {
+            true => Source::Folder(model.into()),
+            false => Source::Hub(Box::new(Hub::from_env()?.snapshot(model)?)),
+        };
+        Ok(Self { model: model.to_owned(), source })
+    }
+
+    fn find(&self, file: &str) -> Outcome<Option<PathBuf>> {
+        // Some names come from other files of the model.
+        if !is_plain_path(file) {
+            return Err(format!("the model `{}` refers to the invalid path `{file}`", self.model).into());
+        }
+        match &self.source {
+            Source::Folder(folder) => Ok(Some(folder.join(file)).filter(|path| path.exists())),
+            Source::Hub(snapshot) => snapshot.file(file),
+        }
+    }
+
+    fn path(&self, file: &str) -> Outcome<PathBuf> {
+        self.find(file)?.ok_or_else(|| format!("the model `{}` has no file {file}", self.model).into())
+    }
+
+    pub(crate) fn optional_text(&self, file: &str) -> Outcome<Option<String>> {
+        self.find(file)?.map(|path| reading(&path, || Ok(fs::read_to_string(&path)?))).transpose()
+    }
+
+    pub(crate) fn json<T: DeserializeOwned>(&self, file: &str) -> Outcome<T> {
+        let path = self.path(file)?;
+        reading(&path, || Ok(serde_json::from_slice(&fs::read(&path)?)?))
+    }
+
+    /// `Null` if the model has no such file.
+    pub(crate) fn optional_json(&self, file: &str) -> Outcome<Value> {
+        self.find(file)?.map_or(Ok(Value::Null), |_| self.json(file))
+    }
+
+    /// `config.json`, which must name this architecture.
+    pub(crate) fn config(&self, model_type: &str) -> Outcome<Value> {
+        let config: Value = self.json("config.json")?;
+        let found = &config["model_type"];
+        if found != model_type {
+            return Err(format!(
+                "the model `{}` has the type {found}; this command needs \"{model_type}\"",
+                self.model
+            )
+            .into());
+        }
+        Ok(config)
+    }
+
+    /// The tokenizer, without the truncation and the padding that its file may set.
+    pub(crate) fn tokenizer(&self) -> Outcome<Tokenizer> {
+        let path = self.path("tokenizer.json")?;
+        let mut tokenizer = reading(&path, || Tokenizer::from_file(&path))?;
+        tokenizer.with_truncation(None)?.with_padding(None);
+        Ok(tokenizer)
+    }
+
+    /// The weights as `f32` on the CPU, from one file or from the shards of an index.
+    pub(crate) fn weights(&self) -> Outcome<VarBuilder<'static>> {
+        const INDEX: &str = "model.safetensors.index.json";
+        #[derive(Deserialize)]
+        struct Index {
+            weight_map: BTreeMap<String, String>,
+        }
+        let shards: BTreeSet<String> = match self.find(INDEX)? {
+            Some(_) => self.json::<Index>(INDEX)?.weight_map.into_values().collect(),
+            None => ["model.safetensors".to_owned()].into(),
+        };
+        let mut tensors = HashMap::new();
+        for shard in shards {
+            let path = self.path(&shard)?;
+            tensors.extend(reading(&path, || Ok(candle_core::safetensors::load(&path, &Device::Cpu)?))?);
+        }
+        Ok(VarBuilder::from_tensors(tensors, DType::F32, &Device::Cpu))
+    }
+}

@@ -1,0 +1,229 @@
+//! A client of the Hugging Face hub. It shares its cache and its variables with the Python library `huggingface_hub`.
+//!
+//! The crate `hf-hub` trusts only its built-in root certificates, and adds a second provider of cryptography to rustls.
+//!
+//! - All files of a [`Snapshot`] belong to one commit.
+//! - A file appears in the cache only when it is complete. One process downloads it, and the others wait.
+//! - The token goes only to the host of the endpoint.
+
+use std::{
+    env,
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use ureq::{
+    config::{ConfigBuilder, RedirectAuthHeaders},
+    http::{header::AUTHORIZATION, Uri},
+    tls::{Certificate, TlsConfig},
+    typestate::{AgentScope, WithoutBody},
+    Agent, RequestBuilder,
+};
+
+use crate::Outcome;
+
+#[cfg(test)]
+mod tests;
+
+const REDIRECTS_MAX: u32 = 8;
+/// The default for the time until a response begins.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Hub {
+    endpoint: String,
+    cache: PathBuf,
+    token: Option<String>,
+    is_offline: bool,
+    agent: Agent,
+}
+
+/// The hub's description of a file.
+struct Entry {
+    url: String,
+    commit: String,
+    etag: String,
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .root_certs(roots.iter().map(|der| Certificate::from_der(der).to_owned()).into());
+    Agent::config_builder()
+        .tls_config(tls.build())
+        .http_status_as_error(false)
+        .max_redirects(REDIRECTS_MAX)
+        .redirect_auth_headers(RedirectAuthHeaders::SameHost)
+        .timeout_connect(Some(timeout))
+        .timeout_recv_response(Some(timeout))
+}
+
+/// Whether a text is a relative path that stays within its folder, and needs no escapes in a URL.
+pub(crate) fn is_plain_path(path: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(is_plain))
+}
+
+/// Commits and etags become names of files.
+fn is_hash(text: &str) -> bool {
+    (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Creates the folder of a file.
+fn make_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)
+}
+
+/// Replaces a file at once. The caller holds a lock for it.
+fn store(path: &Path, mut content: impl Read) -> io::Result<()> {
+    make_parent(path)?;
+    let unfinished = path.with_extension("incomplete");
+    let mut file = File::create(&unfinished)?;
+    io::copy(&mut content, &mut file)?;
+    file.sync_all()?;
+    fs::rename(unfinished, path)
+}
+
+impl Hub {
+    /// Reads `HF_ENDPOINT`, `HF_HOME`, `HF_HUB_CACHE`, `HF_TOKEN`, `HF_HUB_OFFLINE` and `HF_HUB_DOWNLOAD_TIMEOUT`.
+    pub(crate) fn from_env() -> Outcome<Self> {
+        let caches = || variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
+        let home = variable("HF_HOME").map(PathBuf::from).or_else(|| Some(caches()?.join("huggingface")));
+        let home = home.ok_or("this user has no home folder; set HF_HOME")?;
+        let token = variable("HF_TOKEN").or_else(|| fs::read_to_string(home.join("token")).ok());
+        let timeout = variable("HF_HUB_DOWNLOAD_TIMEOUT").map(|seconds| seconds.parse::<u32>()).transpose();
+        let timeout = timeout.map_err(|_| "HF_HUB_DOWNLOAD_TIMEOUT must be a whole number of seconds")?;
+        let is_true = |value: String| ["1", "on", "true", "yes"].contains(&value.to_lowercase().as_str());
+        Ok(Self {
+            endpoint: variable("HF_ENDPOINT").unwrap_or_else(|| "https://huggingface.co".to_owned()),
+            cache: variable("HF_HUB_CACHE").map_or_else(|| home.join("hub"), PathBuf::from),
+            token: token.map(|token| token.trim().to_owned()),
+            is_offline: variable("HF_HUB_OFFLINE").is_some_and(is_true),
+            agent: config(timeout.map_or(TIMEOUT, |seconds| Duration::from_secs(seconds.into()))).build().into(),
+        })
+    }
+
+    /// The newest commit of a model. If the hub does not answer, it is the one in the cache.
+    pub(crate) fn snapshot(mut self, model: &str) -> Outcome<Snapshot> {
+        if !is_plain_path(model) || model.split('/').count() > 2 {
+            return Err(format!("`{model}` is neither a folder nor a name of the form OWNER/MODEL").into());
+        }
+        let repository = format!("models--{}", model.replace('/', "--"));
+        let reference = self.cache.join(&repository).join("refs/main");
+        let cached = fs::read_to_string(&reference).ok().filter(|commit| is_hash(commit));
+        let newest = match self.is_offline {
+            true => Err("HF_HUB_OFFLINE is set".into()),
+            false => self.entry(model, "main", "config.json"),
+        };
+        let commit = match newest {
+            Ok(Some(entry)) => entry.commit,
+            Ok(None) => return Err(format!("`{model}` is neither a folder nor a model of the hub").into()),
+            Err(error) => {
+                self.is_offline = true;
+                cached.clone().ok_or_else(|| format!("the model `{model}` is not in the cache, and {error}"))?
+            }
+        };
+        let snapshot = Snapshot { hub: self, model: model.to_owned(), repository, commit };
+        if cached.as_ref() != Some(&snapshot.commit) {
+            let stored = snapshot.lock("main").and_then(|_lock| store(&reference, snapshot.commit.as_bytes()));
+            stored.map_err(|error| format!("cannot write {}: {error}", reference.display()))?;
+        }
+        Ok(snapshot)
+    }
+
+    fn authorized(&self, request: RequestBuilder<WithoutBody>) -> RequestBuilder<WithoutBody> {
+        match &self.token {
+            Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
+            None => request,
+        }
+    }
+
+    /// Follows the redirects within the hub. The one to the store of large files has the headers that describe the file.
+    fn entry(&self, model: &str, revision: &str, file: &str) -> Outcome<Option<Entry>> {
+        let mut url = format!("{}/{model}/resolve/{revision}/{file}", self.endpoint.trim_end_matches('/'));
+        for _ in 0..=REDIRECTS_MAX {
+            let request = self.authorized(self.agent.head(&url).config().max_redirects(0).build());
+            let response = request.call().map_err(|error| format!("the request for {url} has failed: {error}"))?;
+            let header = |name: &str| response.headers().get(name)?.to_str().ok();
+            match (response.status().as_u16(), header("location")) {
+                (300..=399, Some(path)) if path.starts_with('/') => {
+                    let mut parts = url.parse::<Uri>()?.into_parts();
+                    parts.path_and_query = Some(path.parse()?);
+                    url = Uri::from_parts(parts)?.to_string();
+                }
+                (200..=399, _) => {
+                    let hash = |text: Option<&str>| {
+                        let hash = text.map(|text| text.trim_start_matches("W/").trim_matches('"').to_owned());
+                        hash.filter(|hash| is_hash(hash)).ok_or_else(|| format!("{url} is no file of a hub"))
+                    };
+                    let commit = hash(header("x-repo-commit"))?;
+                    let etag = hash(header("x-linked-etag").or(header("etag")))?;
+                    return Ok(Some(Entry { url, commit, etag }));
+                }
+                (404, _) => return Ok(None),
+                (401 | 403, _) => return Err(format!("the hub refuses {url}; check the name, and HF_TOKEN").into()),
+                (status, _) => return Err(format!("the request for {url} has failed with status {status}").into()),
+            }
+        }
+        Err(format!("{url} has too many redirects").into())
+    }
+}
+
+/// The files of a model at one commit.
+pub(crate) struct Snapshot {
+    hub: Hub,
+    model: String,
+    /// The name of the model's folder in the cache.
+    repository: String,
+    commit: String,
+}
+
+impl Snapshot {
+    /// Keeps other processes from storing a file, until the result is dropped.
+    fn lock(&self, name: &str) -> io::Result<File> {
+        let path = self.hub.cache.join(format!(".locks/{}/{name}.lock", self.repository));
+        make_parent(&path)?;
+        let file = File::create(path)?;
+        file.lock()?;
+        Ok(file)
+    }
+
+    /// The path of a file, after its download if needed. `None` if the model lacks it, or if the cache does without the hub.
+    pub(crate) fn file(&self, file: &str) -> Outcome<Option<PathBuf>> {
+        let folder = self.hub.cache.join(&self.repository);
+        let link = folder.join("snapshots").join(&self.commit).join(file);
+        if link.exists() || self.hub.is_offline {
+            return Ok(Some(link).filter(|link| link.exists()));
+        }
+        let Some(Entry { url, etag, .. }) = self.hub.entry(&self.model, &self.commit, file)? else { return Ok(None) };
+        let download = || -> Outcome {
+            let _lock = self.lock(&etag)?;
+            let blob = folder.join("blobs").join(&etag);
+            if !blob.exists() {
+                eprintln!("downloading {file} of {}", self.model);
+                let response = self.hub.authorized(self.hub.agent.get(&url)).call()?;
+                if response.status() != 200 {
+                    return Err(format!("status {}", response.status()).into());
+                }
+                store(&blob, response.into_body().into_reader())?;
+            }
+            if !link.is_symlink() {
+                make_parent(&link)?;
+                std::os::unix::fs::symlink(
+                    format!("{}blobs/{etag}", "../".repeat(file.split('/').count() + 1)),
+                    &link,
+                )?;
+            }
+            Ok(())
+        };
+        download().map_err(|error| format!("cannot download {url} into {}: {error}", folder.display()))?;
+        Ok(Some(link))
+    }
+}

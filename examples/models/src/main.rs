@@ -1,0 +1,142 @@
+//! Real models on Actinic, with candle: embeddings and chat behind OpenAI's API, and the training of a convolutional network.
+//!
+//! `make chat`, or `cargo run --profile demo -p actinic-models -- --help`. With `ACTINIC_ADDRESS`, the replicas run on a cluster.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod answer;
+mod api;
+mod chat;
+mod convnet;
+mod embedder;
+mod files;
+mod hub;
+mod measure;
+mod refusal;
+
+use std::{io::Write, net::TcpListener, path::Path, process::ExitCode};
+
+use actinic::prelude::*;
+use actinic_serve::{Deployment, Version};
+use clap::Parser;
+
+use self::{
+    api::Backend,
+    chat::{Message, Piece, Prompt},
+};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Outcome<T = ()> = Result<T, Failure>;
+
+/// The start of a replica can include a download.
+const START_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// As long as OpenAI's clients wait.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Real models on Actinic, with candle.
+#[derive(Parser)]
+enum Command {
+    /// Serve a model of sentence-transformers at /v1/embeddings.
+    Embed {
+        /// A name at the Hugging Face hub, or a folder.
+        #[arg(long, default_value = embedder::MODEL)]
+        model: String,
+        #[command(flatten)]
+        service: Service,
+    },
+    /// Serve a Llama model at /v1/chat/completions, or answer one question.
+    Chat {
+        /// A name at the Hugging Face hub, or a folder.
+        #[arg(long, default_value = chat::MODEL)]
+        model: String,
+        #[command(flatten)]
+        service: Service,
+        /// Print the answer to this, and end.
+        #[arg(conflicts_with_all = ["listen", "replicas"])]
+        question: Option<String>,
+    },
+    /// Train a convolutional network on a local cluster that loses a node.
+    Convnet(convnet::Settings),
+    /// Measure the embedding service beside its model alone.
+    Measure(measure::Settings),
+}
+
+#[derive(clap::Args)]
+struct Service {
+    /// The address of the server, which has no authentication.
+    #[arg(long, default_value = "127.0.0.1:8000")]
+    listen: String,
+    /// The copies of the model. One uses all cores of its machine.
+    #[arg(long, default_value_t = 1)]
+    replicas: usize,
+}
+
+/// What a deployment loads, and how often.
+struct Replicas {
+    /// A name, or an absolute path: the workers of a cluster have another working folder.
+    model: String,
+    count: usize,
+}
+
+impl Replicas {
+    fn new(model: &str, count: usize) -> Outcome<Self> {
+        let path = Path::new(model);
+        let model = if path.is_dir() { std::path::absolute(path)?.display().to_string() } else { model.to_owned() };
+        Ok(Self { model, count })
+    }
+
+    fn start<H: Handle, Q: Data, R: Data>(&self, name: &str, version: Version<H, Q, R>) -> Outcome<Deployment<Q, R>> {
+        let builder = Deployment::builder(name, version).replicas(self.count);
+        Ok(builder.start_timeout(START_TIMEOUT).timeout(REQUEST_TIMEOUT).start()?)
+    }
+}
+
+/// Serves until `SIGINT` or `SIGTERM`, and then completes the accepted requests.
+fn serve(model: &str, service: &Service, deploy: impl FnOnce(&Replicas) -> Outcome<Backend>) -> Outcome {
+    let listener = TcpListener::bind(&service.listen);
+    let listener = listener.map_err(|error| format!("cannot listen at {}: {error}; use --listen", service.listen))?;
+    let url = format!("http://{}/v1", listener.local_addr()?);
+    let rt = Runtime::init()?;
+    let server = api::server(&rt, listener, model, deploy(&Replicas::new(model, service.replicas)?)?)?;
+    actix_web::rt::System::new().block_on(async {
+        let stop = actinic::web::termination();
+        println!("serving {model} at {url}");
+        actinic::web::serve(server, rt, stop, DRAIN_TIMEOUT).await
+    })?;
+    Ok(())
+}
+
+/// Prints the likeliest answer while it is written.
+fn ask(model: &str, question: String) -> Outcome {
+    let _rt = Runtime::init()?;
+    let deployment = chat::deploy(&Replicas::new(model, 1)?)?;
+    let prompt = Prompt { messages: vec![Message { role: "user".to_owned(), content: question }], ..Prompt::default() };
+    let mut output = std::io::stdout();
+    for item in futures::executor::block_on_stream(deployment.stream(prompt)) {
+        match item?? {
+            Piece::Text(text) => write!(output, "{text}")?,
+            Piece::End(_) => writeln!(output)?,
+        }
+        output.flush()?;
+    }
+    Ok(())
+}
+
+fn main() -> ExitCode {
+    // Without this variable, candle reads the number of cores from a file for each product of matrices.
+    std::env::set_var("RAYON_NUM_THREADS", candle_core::utils::get_num_threads().to_string());
+    let outcome = match Command::parse() {
+        Command::Embed { model, service } => serve(&model, &service, |of| embedder::deploy(of).map(Backend::Embed)),
+        Command::Chat { model, question: Some(question), .. } => ask(&model, question),
+        Command::Chat { model, service, .. } => serve(&model, &service, |of| chat::deploy(of).map(Backend::Chat)),
+        Command::Convnet(settings) => convnet::run(&settings),
+        Command::Measure(settings) => measure::run(settings),
+    };
+    outcome.map_or_else(
+        |error| {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
