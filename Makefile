@@ -4,7 +4,7 @@
 CARGO ?= cargo
 ONLY ?=
 
-.PHONY: help demo digits hopper shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-entities chaos chaos-gcs hosts fuzz verify fix
+.PHONY: help demo digits hopper chat models shop postgres paper pictures setup check gate test bench benchmarks profile services libraries guide compatible publishable failover recovery flushing peers soak model interleavings sim sim-scale sim-recovery sim-maintenance sim-entities chaos chaos-gcs hosts fuzz verify fix
 
 help: ## Say what there is.
 	@grep -E '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## */  make \1\t/' | expand -t 16
@@ -17,6 +17,21 @@ digits: ## Train and serve a small digit recogniser on a cluster of three proces
 
 hopper: ## Tune and train PPO on MuJoCo's Hopper, on a cluster that loses a node, and serve the policy; ARGS=--help for its options.
 	python=$$(scripts/python.sh) && ACTINIC_PYTHON=$$python $(CARGO) run --release -p hopper -- $(ARGS)
+
+chat: ## Stream an answer of SmolLM2, from the Hugging Face hub; ASK="a question".
+	$(CARGO) run --profile demo -p actinic-models -- chat "$${ASK:-What is the capital of France?}"
+
+MODEL_PEERS = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/actinic-peers/models
+MODELS = $(or $(CARGO_TARGET_DIR),target)/demo/actinic-models
+
+models: setup ## Check embeddings, chat, training, weights and curves beside OpenAI's client, transformers, PyTorch and TensorBoard.
+	@benches/models/install.sh "$(MODEL_PEERS)"
+	$(CARGO) build --profile demo -p actinic-models
+	$(CARGO) test --profile demo -p actinic-candle -p actinic-models
+	"$(MODEL_PEERS)/bin/python" benches/models/services.py $(MODELS)
+	"$(MODEL_PEERS)/bin/python" benches/models/convnet.py $(MODELS)
+	@CARGO="$(CARGO)" scripts/setup.sh nextest
+	"$(MODEL_PEERS)/bin/python" benches/models/interop.py scripts/test.sh --test train interop::
 
 shop: ## Three replicas of a shop on PostgreSQL take orders through a kill, a crash of the database, a canary and a rollback.
 	@scripts/setup.sh services
@@ -33,7 +48,7 @@ check: ## The fast loop: clippy on the libraries, and the tests of all cores, wi
 gate: setup ## Format, clippy, ruff, mypy, rustdoc, and the library without its default features.
 	@CARGO="$(CARGO)" scripts/gate.sh
 
-test: setup ## Every test, every example once, every bench once in its short form.
+test: setup ## Every test and example without candle, every bench once in its short form.
 	@CARGO="$(CARGO)" scripts/setup.sh nextest
 	@scripts/setup.sh network
 	@scripts/setup.sh browser
