@@ -254,6 +254,12 @@ impl Trainer {
         Self { folder: Some(path.into()), ..self }
     }
 
+    /// Whether it has a [folder](Trainer::folder).
+    #[must_use]
+    pub fn has_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
     /// Starts from this checkpoint, unless the folder has one.
     pub fn resume_from(self, checkpoint: Checkpoint) -> Self {
         Self { start: Some(checkpoint), ..self }

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     fs::{self, File},
-    io,
+    io::{self, Write},
     path::{Path, PathBuf},
 };
 
@@ -38,6 +38,15 @@ impl Folder {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
             Err(cause) => return Err(error(&file, cause)),
         };
+        if let Some(step) = checkpoint.as_ref().map(Checkpoint::step) {
+            // The loop may have other settings now, so the user must see this without a subscriber.
+            let text = "to start again, choose another folder";
+            let _ = writeln!(
+                io::stderr(),
+                "actinic: the training resumes after step {step} from {}; {text}",
+                file.display()
+            );
+        }
         let events = EventFile::create(path).map_err(|cause| error(path, cause))?;
         Ok((Self { path: path.to_owned(), events, _lock: lock }, checkpoint))
     }

@@ -122,7 +122,7 @@ impl Reporter {
     /// trial is that [`Checkpoint`](actinic_train::Checkpoint). The workers end with the trial. It needs the feature `train`.
     ///
     /// # Errors
-    /// Those of the training, and of [`Reporter::report`].
+    /// Those of the training, and of [`Reporter::report`]. Also if the trainer has a folder, or the loop never saves.
     #[cfg(feature = "train")]
     pub fn train<L: actinic_train::Registered>(
         &mut self,
@@ -131,16 +131,27 @@ impl Reporter {
     ) -> Result<(), actinic_train::TrainError> {
         use std::ops::ControlFlow;
 
+        use actinic_train::TrainError::Settings;
+
+        if trainer.has_folder() {
+            let hint = "a trial would resume the checkpoint in the trainer's folder; give the folder to the `Tuner`";
+            return Err(Settings(hint.to_owned()));
+        }
         if let Some((_, state)) = self.resume()? {
             trainer = trainer.resume_from(actinic_train::Checkpoint::from_bytes(state)?);
         }
         let mut reported = Ok(());
-        trainer.run_with(program, |report| {
+        let finished = trainer.run_with(program, |report| {
             if let Some(checkpoint) = &report.checkpoint {
                 reported = self.report(report.metrics.clone(), checkpoint.to_bytes());
             }
             reported.as_ref().map_or(ControlFlow::Break(()), |()| ControlFlow::Continue(()))
         })?;
+        if finished.checkpoint.is_none() {
+            return Err(Settings(
+                "the steps of a trial are the calls of `Worker::save`, and the loop has made none".to_owned(),
+            ));
+        }
         Ok(reported?)
     }
 }

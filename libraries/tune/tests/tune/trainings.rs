@@ -86,3 +86,16 @@ fn a_search_over_trainings_needs_no_spare_cpus() {
     let cluster = Cluster::with_resources(&[&[("CPU", 1.0)], &[("CPU", 1.0)]]).unwrap();
     run(Runtime::builder().address(cluster.address()).init().unwrap());
 }
+
+#[remote]
+fn fit_in(folder: std::path::PathBuf, mut reporter: Reporter) -> Result<(), TrainError> {
+    reporter.train(Trainer::new(1).folder(folder), &Fit { rate: 0.1 })
+}
+
+#[test]
+fn trials_do_not_resume_from_the_folder_of_a_trainer() {
+    let (_rt, folder) = (Runtime::init().unwrap(), tempfile::tempdir().unwrap());
+    let (tuner, path) = (Tuner::minimize(Space::new().choice("rate", [0.1])).trials(1), folder.path().to_owned());
+    let results = tuner.run(reporting("loss", |_, reporter| fit_in.remote(path.clone(), reporter))).unwrap();
+    assert!(matches!(&results.trials[0].status, Status::Failed(why) if why.contains("to the `Tuner`")), "{results}");
+}
