@@ -184,9 +184,15 @@ impl RuntimeBuilder {
         self
     }
 
-    /// Adds a custom resource.
+    /// Adds a custom resource. `CPU`, `GPU` and `memory` set the amounts of those.
     pub fn resource(mut self, name: &str, units: impl Units) -> Self {
-        self.resources = self.resources.with(name, units.units());
+        let amount = units.units();
+        match name {
+            CPU => self.num_cpus = Some(amount),
+            GPU => self.num_gpus = Some(amount),
+            MEMORY if amount >= 0.0 => self.memory = Some(amount as u64),
+            _ => self.resources = self.resources.with(name, amount),
+        }
         self
     }
 

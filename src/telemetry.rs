@@ -178,13 +178,22 @@ pub(crate) fn around_body<V: 'static>(
     parent: Option<&TraceContext>,
     body: impl FnOnce() -> Body<V>,
 ) -> Body<V> {
-    let context = match parent {
-        _ if !has_context() => return body(),
-        Some(parent) => context_of(head, parent),
+    let Some(context) = context_of_body(head, parent) else { return body() };
+    in_context(context, Box::new(body))
+}
+
+/// `None` if the context of this thread can stay.
+#[inline]
+fn context_of_body(head: &TaskHead, parent: Option<&TraceContext>) -> Option<Context> {
+    match parent {
+        _ if !has_context() => None,
+        Some(parent) => Some(context_of(head, parent)),
         // A thread that waits inside a span can run a task that does not belong to it.
-        None if Context::map_current(Context::has_active_span) => Context::new(),
-        None => return body(),
-    };
+        None => Context::map_current(Context::has_active_span).then(Context::new),
+    }
+}
+
+fn in_context<V: 'static>(context: Context, body: Box<dyn FnOnce() -> Body<V> + '_>) -> Body<V> {
     let (outcome, _attached) = (SpanOutcome(Some(context.clone())), context.clone().attach());
     match body() {
         Body::Now(given) => Body::Now(outcome.set(given)),

@@ -71,6 +71,23 @@ fn precede_hook(passes_all: bool) {
 /// The panic, with its message and location.
 #[inline]
 pub fn catch<R>(f: impl FnOnce() -> R) -> Result<R, Panic> {
+    let mut f = Some(f);
+    let mut result = None;
+    let caught = catch_erased(&mut || {
+        if let Some(f) = f.take() {
+            result = Some(f());
+        }
+    });
+    match (caught, result) {
+        (Err(panic), _) => Err(panic),
+        (Ok(()), Some(result)) => Ok(result),
+        (Ok(()), None) => unreachable!("invariant: the closure has returned"),
+    }
+}
+
+/// Not generic, since each remote function catches at several places. The optimiser removes the indirection.
+#[inline(always)]
+fn catch_erased(f: &mut dyn FnMut()) -> Result<(), Panic> {
     struct Unguard;
     impl Drop for Unguard {
         #[inline]
@@ -99,9 +116,14 @@ fn describe(payload: Box<dyn Any + Send>) -> Panic {
 
 /// Runs user code without a caller that could receive an error, such as a waker or a `Drop`. A panic is logged.
 pub fn contain(what: &'static str, f: impl FnOnce()) {
-    if let Err(Panic { message, location }) = catch(f) {
-        tracing::error!(%message, %location, "{what} panicked; the runtime continues");
+    if let Err(panic) = catch(f) {
+        log(what, panic);
     }
+}
+
+#[cold]
+fn log(what: &str, Panic { message, location }: Panic) {
+    tracing::error!(%message, %location, "{what} panicked; the runtime continues");
 }
 
 /// Drops a value of a user's type. A panic in its `Drop` is logged.

@@ -3,6 +3,7 @@
 //! It is the same for functions and methods. [`Invoke`] contains the differences.
 
 mod invoke;
+mod untyped;
 
 use std::{
     any::Any,
@@ -19,11 +20,11 @@ use std::{
 };
 
 use actinic_actors::{
-    core_worker::{user_code, CoreWorker, FingerprintHasher},
-    error::{TaskError, TaskErrorKind},
+    core_worker::{user_code, FingerprintHasher},
+    error::TaskError,
     options::TaskOptions,
     panics::{self, Panic},
-    protocol::{Payload, RunTask},
+    protocol::RunTask,
     runtime::{
         actor::{
             inflight::{End, Inflight},
@@ -33,7 +34,6 @@ use actinic_actors::{
         engine::Engine,
         observer::{self, Ending},
         run_queue::Turn,
-        shutdown,
         slot::{ResultSlot, Waiter, WaiterKey},
         task::{
             CallsBefore, FunctionName, Object, RemoteStream, RunMark, Task, TaskEncoder, TaskHead, TaskKind, TaskState,
@@ -48,13 +48,11 @@ use parking_lot::Mutex;
 pub use self::invoke::{AfterAnswer, Invoke};
 use crate::{
     data::Data,
-    error::Error,
     object_ref::{encoded, remote, ObjectRef, TypedObject},
     runtime::group,
     task::arg::{ArgSet, SharedArgs},
     task::output::{Output, Single},
     task::reply::{Deferred, DeferredCall},
-    util::QueueError,
 };
 
 /// The result of user code: a value or an error.
@@ -206,11 +204,6 @@ impl<K: Invoke> TaskCell<K> {
         Arc::new(Self { out: K::Out::new(head.id, None), head, args: Mutex::new(None), kind })
     }
 
-    /// The core worker of this process, if it belongs to a cluster.
-    fn cluster(&self) -> Option<Arc<CoreWorker>> {
-        CoreWorker::of(&*context::engine_of(&self.head)?)
-    }
-
     pub(crate) fn output(&self) -> &K::Out {
         &self.out
     }
@@ -331,9 +324,7 @@ impl<K: Invoke> TaskCell<K> {
     }
 
     fn end_if_deferred_and_cancelled(&self) {
-        let is_deferred = self.head.state() == TaskState::Suspended
-            && self.head.future().is_none_or(|future| future.lock().is_none());
-        if is_deferred && matches!(self.head.kind(), TaskKind::Method(_)) && self.head.is_cancelled() {
+        if untyped::is_deferred_and_cancelled(&self.head) {
             K::on_deferred(self, false);
             self.fail(self.head.cancelled_error());
         }
@@ -347,9 +338,7 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The error of a call after the drop of its reply.
     pub(crate) fn dropped_reply(&self) -> TaskError {
-        let actor = self.head.function().split('.').next().unwrap_or_default().to_owned();
-        let reason = "its `Reply` was dropped, perhaps with the state of the actor".to_owned();
-        TaskErrorKind::ActorUnavailable { actor, method: self.head.function().to_string(), reason }.into()
+        untyped::dropped_reply(&self.head)
     }
 
     /// Stores the result of user code.
@@ -405,20 +394,11 @@ impl<K: Invoke> TaskCell<K> {
     pub(crate) fn end(self: &Arc<Self>, node: &Arc<Engine>, result: Result<(), TaskError>) {
         self.let_go_of_future();
         if let Err(error) = result {
-            if self.head.kind() == TaskKind::Function {
-                group::remove_of_failed(node, self.head.id);
-            }
-            let error = match node.after_attempt(&self.head, || self.is_retried(&error)) {
-                Ok(true) if self.head.is_cancelled() => self.head.cancelled_error(),
-                Ok(true) if !node.is_down() => {
-                    tracing::debug!(task = self.head.name(), %error, "a task runs again");
-                    node.observer.on_end(&self.head, Ending::Retried(&error));
-                    return node.retry(self.clone());
-                }
-                Ok(_) => shutdown::after_run(&self.head, node, error),
-                Err(panic) => self.panicked(panic),
+            let may_retry = |error: &TaskError| !self.out.is_over() && K::may_retry(self, Some(error));
+            return match untyped::final_error(&self.head, node, error, &may_retry) {
+                Some(error) => self.end_without_retry(node, error),
+                None => node.retry(self.clone()),
             };
-            return self.end_without_retry(node, error);
         }
         node.observer.on_end(&self.head, Ending::Finished);
         self.close(node);
@@ -438,20 +418,6 @@ impl<K: Invoke> TaskCell<K> {
         self.end(node, results.and_then(|results| self.out.fill_encoded(results)));
     }
 
-    /// Whether the call runs again after `error`.
-    ///
-    /// # Errors
-    /// If the user's `retry_exceptions` panics.
-    fn is_retried(&self, error: &TaskError) -> Result<bool, Panic> {
-        if self.out.is_over() {
-            return Ok(false);
-        }
-        panics::catch(|| K::may_retry(self, Some(error))).map_err(|panic| {
-            let message = format!("`retry_exceptions` panicked: {}; it was given the error: {error}", panic.message);
-            Panic { message, ..panic }
-        })
-    }
-
     fn close(&self, node: &Engine) {
         self.out.on_closed();
         self.head.finish();
@@ -466,23 +432,12 @@ impl<K: Invoke> TaskCell<K> {
 
     /// The error for an `Err` of user code. Its value is encoded now, while user code may run.
     pub(crate) fn failed(&self, node: &Engine, error: Box<dyn std::error::Error + Send + Sync>) -> TaskError {
-        let error = TaskError::failed(self.head.name(), &node.name, unwrapped(error));
-        if node.config.cluster.is_some() {
-            error.encode_value();
-        }
-        error
+        untyped::failed(&self.head, node, error)
     }
 
     /// The error for a panic of user code.
     pub(crate) fn panicked(&self, panic: Panic) -> TaskError {
-        let node = context::with_thread(|thread| thread.node.name.clone());
-        TaskErrorKind::Panicked {
-            task: self.head.name().to_owned(),
-            node: node.unwrap_or_default(),
-            message: panic.message,
-            location: panic.location,
-        }
-        .into()
+        untyped::panicked(&self.head, panic)
     }
 
     /// Creates the running future of this call, and polls it for the first time.
@@ -518,32 +473,9 @@ impl<K: Invoke> TaskCell<K> {
 
     pub(crate) fn let_go_of_future(&self) {
         if self.head.is_inflight() {
-            let inflight = self.head.future().and_then(|future| future.lock().take());
-            drop(inflight);
+            drop(untyped::take_future(&self.head));
         }
     }
-}
-
-/// The [`TaskError`] within an error of this crate, so that it counts as passed on. Otherwise `error`.
-fn unwrapped(error: Box<dyn std::error::Error + Send + Sync>) -> Box<dyn std::error::Error + Send + Sync> {
-    #[cfg(feature = "topics")]
-    if let Some(crate::topic::TopicError::Failed(inner)) = error.downcast_ref() {
-        return inner.clone().into();
-    }
-    match (error.downcast_ref(), error.downcast_ref()) {
-        (Some(Error::Task(inner)), _) | (_, Some(QueueError::Task(inner))) => inner.clone().into(),
-        _ => error,
-    }
-}
-
-/// Replaces an error that is safe to retry, if an earlier attempt of the function may have had effects.
-fn after_earlier_attempts(head: &TaskHead, error: TaskError) -> TaskError {
-    if head.kind() != TaskKind::Function || head.attempts() == 0 || !error.is_safe_to_retry() {
-        return error;
-    }
-    let node = context::with_thread(|thread| thread.node.name.clone()).unwrap_or_default();
-    let message = "an attempt has failed, and the next one cannot start".to_owned();
-    TaskErrorKind::Failed { task: head.name().to_owned(), node, message, causes: vec![error.to_string()] }.into()
 }
 
 impl<K: Invoke> Drop for TaskCell<K> {
@@ -570,14 +502,13 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn fail(&self, error: TaskError) {
-        let error = after_earlier_attempts(&self.head, error);
+        let error = untyped::after_earlier_attempts(&self.head, error);
         observer::on_failed(&self.head, &error);
         K::on_error(self, &error);
         self.fail_results(error);
         self.head.finish();
         // Also that of an earlier attempt, if the call was to run again.
-        let inflight = self.head.future().and_then(|future| future.lock().take());
-        if let Some(inflight) = inflight {
+        if let Some(inflight) = untyped::take_future(&self.head) {
             inflight.discard_after_shutdown();
         }
         K::failed(self);
@@ -669,35 +600,10 @@ impl<K: Invoke> Task for TaskCell<K> {
     fn export(&self, exporter: &dyn TaskEncoder) -> Option<Result<Box<RunTask>, TaskError>> {
         let Some(function) = K::function() else { return K::export(self, exporter) };
         let args = self.shared_args()?;
-        let num_returns = self.head.options.as_ref().and_then(|options| options.num_returns).unwrap_or(1) as u32;
-        let run = |args| RunTask {
-            id: self.head.id,
-            parent: self.head.parent,
-            caller: K::caller(self),
-            attempt: self.head.attempts(),
-            function,
-            num_returns,
-            args,
-            gpus: Vec::new(),
-            has_cpu: super::function::hosts_children(&self.head),
-            is_additional: self.head.is_essential(),
-            name: self.head.options.as_ref().and_then(|options| options.name.clone()),
-            inputs: self
-                .head
-                .dependencies()
-                .map_or_else(Vec::new, |all| all[..all.len().min(RunTask::INPUTS_MAX)].to_vec()),
-            trace: None,
-            payload: Payload::new(),
-        };
-        let exported = panics::catch(|| K::Args::export(args.borrow(), exporter))
-            .unwrap_or_else(|panic| Err(self.panicked(panic)));
+        let export = || K::Args::export(args.borrow(), exporter);
+        let run = untyped::export(&self.head, function, K::caller(self), &export);
         panics::contain_drop(args);
-        Some(exported.map(|args| {
-            let mut run = Box::new(run(args));
-            run.add_trace_context(self.head.trace_context());
-            run.add_surroundings(super::function::surroundings(&self.head));
-            run
-        }))
+        Some(run)
     }
 
     fn settle(self: Arc<Self>, node: &Arc<Engine>, outcomes: Vec<Result<WireForm, TaskError>>) {
@@ -721,26 +627,7 @@ impl<K: Invoke> Task for TaskCell<K> {
     }
 
     fn nudge(self: Arc<Self>) {
-        if K::on_cancel(&self) {
-            return;
-        }
-        if let (Some(cluster), false) = (self.cluster(), self.head.is_kept_here()) {
-            cluster.cancel(&self.head);
-        }
-        if self.head.state() == TaskState::Done {
-            return;
-        }
-        group::cancel_unplaced(&self.head);
-        if let Some(cluster) =
-            self.cluster().filter(|_| self.head.is_forced() && self.head.kind() == TaskKind::Function)
-        {
-            cluster.host.end_task_if_stuck(&(self.clone() as _));
-        }
-        // Without a check of `is_inflight`: the lock orders this after a new future, or before its first poll.
-        let inflight = self.head.future_or_default().lock().clone();
-        if let Some(inflight) = inflight {
-            std::task::Wake::wake(inflight);
-        } else {
+        if !K::on_cancel(&self) && !untyped::pass_on_cancel(&(self.clone() as _)) {
             self.end_if_deferred_and_cancelled();
         }
     }

@@ -652,3 +652,9 @@ fn a_retry_predicate_lends_the_cpu_of_its_waiter() {
         assert_eq!(waits_for_retries.remote().get_timeout(PATIENCE), Ok(true));
     });
 }
+
+#[test]
+fn built_in_resources_can_be_given_by_name() {
+    let rt = Runtime::builder().resource("CPU", 3).resource("GPU", 2).resource("memory", 1_000).init().unwrap();
+    assert_eq!(["CPU", "GPU", "memory"].map(|name| free(&rt, name)), [3.0, 2.0, 1_000.0]);
+}

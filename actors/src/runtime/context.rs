@@ -354,11 +354,15 @@ pub fn leave(node: &Arc<Engine>) {
 /// `NoRuntime` if no runtime is running.
 #[inline]
 pub fn with_thread<R>(f: impl FnOnce(&ThreadState) -> R) -> Result<R, TaskError> {
-    let state = match state().filter(|state| !state.node.is_down()) {
-        Some(state) => state,
-        None => join_latest()?,
-    };
-    Ok(f(&state))
+    match running_state() {
+        Ok(state) => Ok(f(&state)),
+        Err(error) => Err(error),
+    }
+}
+
+#[inline]
+fn running_state() -> Result<Rc<ThreadState>, TaskError> {
+    state().filter(|state| !state.node.is_down()).map_or_else(join_latest, Ok)
 }
 
 /// The engine of a task, or else that of this thread, if it runs. Unlike [`with_thread`], this joins the thread to none.
