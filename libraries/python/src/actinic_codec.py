@@ -224,6 +224,8 @@ def plain(value: Any) -> Any:
         return list(value)
     if hasattr(type(value), "__dataclass_fields__"):
         return {field.name: getattr(value, field.name) for field in importlib.import_module("dataclasses").fields(value)}
+    if isinstance(value, getattr(sys.modules.get("numpy.ma"), "MaskedArray", ())):
+        raise TypeError("a masked array cannot be sent to Rust; send `.filled(value)`, or its data and its mask")
     if hasattr(type(value), "__array__"):
         return value.item() if isinstance(value, numpy().generic) else numpy().asarray(value)
     raise TypeError(f"a value of the type {type(value).__qualname__} cannot be sent to Rust")

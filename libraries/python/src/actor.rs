@@ -48,10 +48,7 @@ impl PythonActor {
     /// # Errors
     /// As [`PythonProcess::call`].
     pub fn call_with(&mut self, method: String, args: Value) -> Result<Value, Error> {
-        match self.process.call(&method, args) {
-            Err(error) if !self.process.is_running() => panic!("the Python object is lost: {error}"),
-            result => result,
-        }
+        self.process.call(&method, args)
     }
 
     fn check(&mut self) {

@@ -23,7 +23,7 @@ pub enum Error {
     /// An import has failed.
     #[error(
         "`{call}` needs the Python module `{module}`; install its package with `{interpreter} -m pip install`, or set \
-         ACTINIC_PYTHON to an interpreter that has it\n{traceback}"
+         ACTINIC_PYTHON to an interpreter that has it"
     )]
     MissingModule {
         /// The call.
@@ -32,11 +32,12 @@ pub enum Error {
         module: String,
         /// The path of the interpreter.
         interpreter: String,
-        /// As Python prints it.
-        traceback: String,
+        /// Where it has failed.
+        #[source]
+        traceback: Traceback,
     },
     /// The code has raised an exception. The object continues.
-    #[error("`{call}` raised {class}: {message}\n{traceback}")]
+    #[error("`{call}` raised {class}: {message}")]
     Exception {
         /// The call.
         call: String,
@@ -44,8 +45,9 @@ pub enum Error {
         class: String,
         /// Its first 4,000 characters.
         message: String,
-        /// As Python prints it. The middle is left out if it has more than 12,000 characters.
-        traceback: String,
+        /// Where it was raised.
+        #[source]
+        traceback: Traceback,
     },
     /// The process has ended, and the object is lost.
     #[error("the Python process of `{call}` has ended ({status}); its error output may have the reason")]
@@ -56,14 +58,15 @@ pub enum Error {
         status: String,
     },
     /// The call has exceeded [`Python::time_limit`](crate::Python::time_limit).
-    #[error("`{call}` has exceeded its time limit of {limit:?}\n{traceback}")]
+    #[error("`{call}` has exceeded its time limit of {limit:?}")]
     TimedOut {
         /// The call.
         call: String,
         /// The limit.
         limit: Duration,
-        /// Where it was interrupted. Empty if the process had to be killed.
-        traceback: String,
+        /// Where it was interrupted. `None` if the process had to be killed.
+        #[source]
+        traceback: Option<Traceback>,
     },
     /// The task of the caller was [interrupted](actinic::is_cancelled).
     #[error("`{call}` was cancelled")]
@@ -82,6 +85,13 @@ pub enum Error {
 }
 
 actinic_actors::debug_as_sentence!(Error);
+
+/// A traceback as Python prints it. The middle is left out if it has more than 12,000 characters.
+///
+/// It is the source of its error. So a failed call and a log show it, and the clients of a web service do not get it.
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
+#[error("{0}")]
+pub struct Traceback(pub String);
 
 impl Error {
     pub(crate) fn value(what: impl Into<String>, error: &(dyn std::error::Error + 'static)) -> Self {

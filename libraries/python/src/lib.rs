@@ -49,7 +49,7 @@ mod value;
 
 pub use self::{
     actor::{PythonActor, PythonActorHandle},
-    error::{Error, Result},
+    error::{Error, Result, Traceback},
     process::PythonProcess,
     settings::Python,
     value::Value,

@@ -10,7 +10,12 @@ use std::{
 use actinic_actors::data::codec::{self, Encoded, Parts};
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
-use crate::{channel::Channel, child::Child, value::encode, Error, Python, Result};
+use crate::{
+    channel::Channel,
+    child::Child,
+    value::{encode, mismatch},
+    Error, Python, Result, Traceback, Value,
+};
 
 /// The time for an interrupted call to return, and for the process to exit. Then it is killed.
 const GRACE: Duration = Duration::from_secs(2);
@@ -54,7 +59,7 @@ enum Interruption {
 }
 
 impl Interruption {
-    fn error(self, call: String, traceback: String) -> Error {
+    fn error(self, call: String, traceback: Option<Traceback>) -> Error {
         match self {
             Self::Cancel => Error::Cancelled { call },
             Self::TimeLimit(limit) => Error::TimedOut { call, limit, traceback },
@@ -90,8 +95,26 @@ impl PythonProcess {
     /// `KeyboardInterrupt`. If it has not returned two seconds later, the process is killed.
     ///
     /// # Errors
-    /// Any [`Error`] but `Start`. The object continues if it [is running](Self::is_running) afterwards.
+    /// Any [`Error`] but `Start` and `Ended`. The object continues.
+    ///
+    /// # Panics
+    /// If the process has ended. So an actor crashes with it, and the actor's supervisor or deployment creates both again.
     pub fn call<R: DeserializeOwned + 'static>(&mut self, method: &str, args: impl Serialize + 'static) -> Result<R> {
+        match self.try_call(method, args) {
+            Err(error) if !self.is_running() => panic!("the Python object is lost: {error}"),
+            result => result,
+        }
+    }
+
+    /// As [`PythonProcess::call`], for a caller that replaces an ended process itself.
+    ///
+    /// # Errors
+    /// Any [`Error`] but `Start`. The object continues if it [is running](Self::is_running) afterwards.
+    pub fn try_call<R: DeserializeOwned + 'static>(
+        &mut self,
+        method: &str,
+        args: impl Serialize + 'static,
+    ) -> Result<R> {
         let request = encode(&(method.to_owned(), args), || format!("the arguments of `{}`", self.name(Some(method))))?;
         self.exchange(Some(method), &request)
     }
@@ -124,12 +147,17 @@ impl PythonProcess {
 
     fn exchange<R: DeserializeOwned + 'static>(&mut self, method: Option<&str>, request: &Encoded) -> Result<R> {
         let (answer, interruption) = self.transfer(method, request)?;
-        let answer = codec::decode::<Result<R, Raised>>(&answer)
-            .map_err(|error| Error::value(format!("the result of `{}`", self.name(method)), &error))?;
+        let answer = codec::decode::<Result<R, Raised>>(&answer).map_err(|error| {
+            let what = format!("the result of `{}`", self.name(method));
+            match codec::decode::<Result<Value, Raised>>(&answer) {
+                Ok(Ok(value)) => mismatch::<R>(what, &value, &error),
+                _ => Error::value(what, &error),
+            }
+        })?;
         answer.map_err(|Raised { class, message, traceback, missing }| {
-            let call = self.name(method);
+            let (call, traceback) = (self.name(method), Traceback(traceback));
             match (interruption, missing) {
-                (Some(interruption), _) => interruption.error(call, traceback),
+                (Some(interruption), _) => interruption.error(call, Some(traceback)),
                 (None, Some((module, interpreter))) => Error::MissingModule { call, module, interpreter, traceback },
                 (None, None) => Error::Exception { call, class, message, traceback },
             }
@@ -156,7 +184,7 @@ impl PythonProcess {
                 (Ok(None), Some((_, since))) if since.elapsed() < GRACE => {}
                 (_, Some((cause, _))) => {
                     self.child.end(Duration::ZERO);
-                    return Err(cause.error(self.name(method), String::new()));
+                    return Err(cause.error(self.name(method), None));
                 }
             }
             // Each time, since the runner ignores a signal before it has begun the call. It raises one exception at most.

@@ -42,7 +42,10 @@ impl Value {
     /// # Errors
     /// [`Error::Value`] if it cannot be encoded, or contains an object reference.
     pub fn of<T: Serialize + 'static>(value: T) -> Result<Self> {
-        convert(value, type_name::<T>())
+        let what = || format!("a value of the type {}", type_name::<T>());
+        // In a tuple, since the codec has another form for a single text or vector.
+        let parts = Parts::from(encode(&(value,), what)?);
+        codec::decode(&parts).map(|(value,)| value).map_err(|error| Error::value(what(), &error))
     }
 
     /// Converts it into a Rust value.
@@ -50,15 +53,45 @@ impl Value {
     /// # Errors
     /// [`Error::Value`] if it does not fit `T`.
     pub fn decode<T: DeserializeOwned + 'static>(self) -> Result<T> {
-        convert(self, type_name::<T>())
+        let what = || "a value".to_owned();
+        let tuple = (self,);
+        let parts = Parts::from(encode(&tuple, what)?);
+        codec::decode(&parts).map(|(value,)| value).map_err(|error| mismatch::<T>(what(), &tuple.0, &error))
+    }
+
+    /// Its kind in the words of Python, and what Rust needs for it.
+    fn describe(&self) -> String {
+        const ELEMENTS: [&str; 12] =
+            ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64", "f16", "bf16"];
+        let extent = |extent: &Self| if let Tree::Unsigned(extent) = extent.0 { extent } else { 0 };
+        match &self.0 {
+            Tree::None => "`None`".to_owned(),
+            Tree::Bool(_) => "a `bool`".to_owned(),
+            Tree::Unsigned(_) | Tree::Signed(_) => "an `int`".to_owned(),
+            Tree::Float(_) => "a `float`".to_owned(),
+            Tree::Text(_) => "a `str`".to_owned(),
+            Tree::Bytes(_) => "`bytes`".to_owned(),
+            Tree::Map(entries) => format!("a `dict` of {} entries", entries.len()),
+            Tree::List(items) => match &items[..] {
+                [Self(Tree::Unsigned(code @ 0..12)), Self(Tree::List(shape)), Self(Tree::Bytes(_))] => format!(
+                    "an array of the shape {:?}, which needs a `Tensor<{}>` or `.tolist()`",
+                    shape.iter().map(extent).collect::<Vec<_>>(),
+                    ELEMENTS[*code as usize]
+                ),
+                [first, ..] => format!("a `list` of {} items that begins with {}", items.len(), first.describe()),
+                [] => "an empty `list`".to_owned(),
+            },
+        }
     }
 }
 
-fn convert<A: Serialize + 'static, B: DeserializeOwned + 'static>(value: A, type_name: &str) -> Result<B> {
-    let what = || format!("a value of the type {type_name}");
-    // In a tuple, since the codec has another form for a single text or vector.
-    let parts = Parts::from(encode(&(value,), what)?);
-    codec::decode(&parts).map(|(value,)| value).map_err(|error| Error::value(what(), &error))
+/// The error for a value that is no `T`.
+pub(crate) fn mismatch<T>(what: String, value: &Value, error: &(dyn std::error::Error + 'static)) -> Error {
+    let cause = actinic_actors::error::sentence(error);
+    Error::Value {
+        what,
+        reason: format!("Rust expects {}, and Python gave {} ({cause})", type_name::<T>(), value.describe()),
+    }
 }
 
 pub(crate) fn encode<T: Serialize + 'static>(value: &T, what: impl Fn() -> String) -> Result<Encoded> {

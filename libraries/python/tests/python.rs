@@ -13,7 +13,7 @@ use std::{
 };
 
 use actinic::{cluster::Cluster, data::Element, prelude::*, TaskErrorKind};
-use actinic_python::{Error, Python, PythonActor, PythonActorHandle, PythonProcess, Value};
+use actinic_python::{Error, Python, PythonActor, PythonActorHandle, PythonProcess, Traceback, Value};
 use rustix::process::{kill_process, Pid, Signal};
 use serde::{de::DeserializeOwned, Deserialize, Serialize};
 
@@ -235,11 +235,14 @@ fn a_module_gets_its_settings_and_exits_normally_at_a_drop() {
 fn a_time_limit_interrupts_a_call_and_kills_a_stuck_one() {
     let mut process = PythonProcess::start(&subject().time_limit(Duration::from_secs(1))).unwrap();
     let error = process.call::<()>("sleep", ()).unwrap_err();
-    assert!(matches!(&error, Error::TimedOut { traceback, .. } if traceback.contains("time.sleep(600)")), "{error}");
+    assert!(
+        matches!(&error, Error::TimedOut { traceback: Some(traceback), .. } if traceback.0.contains("time.sleep(600)")),
+        "{error}"
+    );
     assert!(process.is_running());
-    assert!(matches!(process.call::<()>("hang", ()), Err(Error::TimedOut { .. })));
+    assert!(matches!(process.try_call::<()>("hang", ()), Err(Error::TimedOut { .. })));
     assert!(!process.is_running());
-    assert!(matches!(process.call::<u8>("add", (1,)), Err(Error::Ended { .. })));
+    assert!(matches!(process.try_call::<u8>("add", (1,)), Err(Error::Ended { .. })));
 }
 
 #[remote]
@@ -258,7 +261,9 @@ fn calls_and_exceptions() {
     let actor = PythonActor::remote(subject().args((10,)));
     assert_eq!(get::<u32>(actor.call_with("add", arguments.remote(2))), 12);
     let error = actor.call("divide", (0,)).get().unwrap_err();
-    let Some(Error::Exception { class, traceback, .. }) = error.downcast_ref() else { panic!("{error}") };
+    let Some(Error::Exception { class, traceback: Traceback(traceback), .. }) = error.downcast_ref() else {
+        panic!("{error}")
+    };
     assert_eq!(class, "ZeroDivisionError");
     assert!(traceback.contains("return self.total // by") && !traceback.contains("actinic_runner"), "{traceback}");
     let bytes: Bytes = (0..1 << 20).map(|at| at as u8).collect();
@@ -404,4 +409,40 @@ fn embedded_actors_see_their_gpus_and_end_with_the_driver() {
     assert_eq!(driver.status().unwrap().code(), None);
     let family: Vec<i32> = fs::read_to_string(report).unwrap().split(' ').map(|pid| pid.parse().unwrap()).collect();
     wait_for_end(&family);
+}
+
+#[remote(max_restarts = 1)]
+struct Owner(PythonProcess);
+
+#[remote]
+impl Owner {
+    fn new() -> Self {
+        Self(start())
+    }
+
+    fn evaluate(&mut self, expression: String) -> Result<i64, Error> {
+        self.0.call("evaluate", (expression,))
+    }
+}
+
+#[test]
+fn an_own_actor_restarts_with_its_process() {
+    let _rt = Runtime::init().unwrap();
+    let owner = Owner::remote();
+    assert_eq!(owner.evaluate("self.add(5)").get().unwrap(), 5);
+    let raised = owner.evaluate("self.divide(0)").get().unwrap_err();
+    assert!(raised.to_string().contains("return self.total // by"), "{raised}");
+    // A web service sends this message to its client.
+    assert!(matches!(raised.kind(), TaskErrorKind::Failed { message, .. } if !message.contains("Traceback")));
+    assert!(owner.evaluate("self.crash()").get().unwrap_err().to_string().contains("the Python object is lost"));
+    assert_eq!(owner.evaluate("self.add(1)").get().unwrap(), 1);
+}
+
+#[test]
+fn an_unfit_result_is_described_in_the_words_of_python() {
+    let Some(mut process) = start_with_numpy("an_unfit_result_is_described_in_the_words_of_python") else { return };
+    let mut error = |code: &str| process.call::<Vec<f32>>("evaluate", (code.to_owned(),)).unwrap_err().to_string();
+    assert!(error("__import__('numpy').zeros((2, 3))").contains("shape [2, 3], which needs a `Tensor<f64>`"));
+    assert!(error("['a']").contains("a `list` of 1 items that begins with a `str`"));
+    assert!(error("__import__('numpy.ma').ma.array([1.0], mask=[True])").contains("masked array"));
 }

@@ -66,7 +66,7 @@ fn flags(bytes: &[u8]) -> Vec<bool> {
 
 impl Gymnasium {
     fn reset_as<T: Element>(&mut self, seed: u64) -> Result<Vec<T>, Failure> {
-        let (observations, masks): (Tensor<T>, Option<Tensor<u8>>) = self.process.call("reset", (seed,))?;
+        let (observations, masks): (Tensor<T>, Option<Tensor<u8>>) = self.process.try_call("reset", (seed,))?;
         self.masks = masks.map(|masks| flags(masks.as_slice()));
         Ok(observations.into_vec())
     }
@@ -78,7 +78,7 @@ impl Gymnasium {
         type Answer<T> =
             (Tensor<T>, Tensor<f32>, actinic::Bytes, actinic::Bytes, Option<Tensor<T>>, Option<Tensor<u8>>);
         let (observations, rewards, terminated, truncated, finals, masks): Answer<T> =
-            self.process.call("step", (actions,))?;
+            self.process.try_call("step", (actions,))?;
         self.masks = masks.map(|masks| flags(masks.as_slice()));
         Ok(Step {
             observations: observations.into_vec().into(),
@@ -118,7 +118,7 @@ impl BatchEnv for Gymnasium {
             python = python.env_var(name, "1");
         }
         let mut process = PythonProcess::start(&python)?;
-        let Description { shape, ranges, choices, bounds } = process.call("describe", ())?;
+        let Description { shape, ranges, choices, bounds } = process.try_call("describe", ())?;
         let actions = choices.map_or_else(|| Actions::Continuous(pairs(&bounds)), Actions::Discrete);
         let spaces = match ranges {
             Some(ranges) => Spaces::floats(shape, actions).with_ranges(pairs(&ranges)),
