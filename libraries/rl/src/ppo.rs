@@ -65,9 +65,12 @@ pub struct PpoSettings {
     pub lambda: f32,
     /// ε of the clipped objective.
     pub clip: f32,
-    /// The factor of rewards if they are not [normalised](PpoOptions::normalize_rewards). Choose it so that discounted returns are about 1 to 10.
+    /// A fixed factor of rewards, in place of their [normalisation](PpoOptions::normalize_rewards). Choose it so that discounted returns
+    /// are about 1 to 10.
     pub reward_scale: f32,
 }
+
+const REWARD_SCALE: f32 = 0.1;
 
 impl PpoSettings {
     /// Settings that solve the environment, if it is CartPole, Pendulum, Acrobot or Crane. For others, they are a start.
@@ -87,7 +90,7 @@ impl PpoSettings {
             discount: 0.99,
             lambda: 0.9,
             clip: 0.2,
-            reward_scale: 0.1,
+            reward_scale: REWARD_SCALE,
         };
         match env {
             "Pendulum-v1" | "Crane-v0" => Self { horizon: 64, discount: 0.95, ..settings },

@@ -95,7 +95,10 @@ impl Learner {
         let statistics = Statistics {
             steps: 0,
             observations: (options.normalizes_observations && !spaces.has_bytes).then(|| Moments::new(spaces.width())),
-            discounted_returns: options.normalizes_rewards.then(|| Moments::new(1)),
+            discounted_returns: options
+                .normalizes_rewards
+                .unwrap_or(settings.reward_scale == super::REWARD_SCALE)
+                .then(|| Moments::new(1)),
         };
         Ok(Self {
             policy_optimizer: Adam::new(model.policy.parameters.len()),

@@ -55,7 +55,7 @@ impl Decay {
 pub struct PpoOptions {
     pub(super) network: Option<String>,
     pub(super) normalizes_observations: bool,
-    pub(super) normalizes_rewards: bool,
+    pub(super) normalizes_rewards: Option<bool>,
     pub(super) rate_decay: Decay,
     pub(super) clip_decay: Decay,
     pub(super) entropy: f32,
@@ -71,7 +71,7 @@ impl Default for PpoOptions {
         Self {
             network: None,
             normalizes_observations: true,
-            normalizes_rewards: true,
+            normalizes_rewards: None,
             rate_decay: Decay::None,
             clip_decay: Decay::None,
             entropy: 0.0,
@@ -102,10 +102,10 @@ impl PpoOptions {
         Self { normalizes_observations, ..self }
     }
 
-    /// Whether rewards are divided by the running deviation of the discounted returns, and clipped to ±10. The default is `true`.
-    /// Otherwise the setting `reward_scale` applies.
+    /// Whether rewards are divided by the running deviation of the discounted returns, and clipped to ±10. Otherwise the setting
+    /// `reward_scale` applies. By default they are, unless the program has changed that setting.
     pub fn normalize_rewards(self, normalizes_rewards: bool) -> Self {
-        Self { normalizes_rewards, ..self }
+        Self { normalizes_rewards: Some(normalizes_rewards), ..self }
     }
 
     /// The schedule of the setting `learning_rate`.

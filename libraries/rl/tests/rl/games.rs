@@ -132,6 +132,10 @@ fn ppo_learns_from_unscaled_observations_and_rewards() {
     let value_loss = |options| after_updates("game:unscaled", options, 1).metrics()["value_loss"];
     assert!(value_loss(PpoOptions::default()) < 1.0);
     assert!(value_loss(PpoOptions::default().normalize_rewards(false)) > 1e6);
+    let scaled = PpoSettings { reward_scale: 1.0, ..PpoSettings::for_env("game:unscaled") };
+    let mut scaled = Ppo::new(scaled).unwrap();
+    scaled.iterate().unwrap();
+    assert!(scaled.metrics()["value_loss"] > 1e6, "a program's `reward_scale` applies");
     let blind = after_updates("game:unscaled", PpoOptions::default().normalize_observations(false), 1);
     assert_eq!(blind.policy().features(ndarray::aview2(&[[5_000.0]]))[(0, 0)], 5_000.0);
 }
