@@ -14,7 +14,7 @@ use crate::files;
 
 /// Named tensors of any element types, as in PyTorch's `state_dict`. It can be an argument, a result or a part of a checkpoint.
 ///
-/// Python reads a saved file with `safetensors.torch.load_file`. Tensors of `f16` and `bf16` need the feature `half`. Those of other
+/// A Python actor gets and gives it as `{"tensors": {name: array}}`. Python reads a saved file with `safetensors.torch.load_file`. Tensors of `f16` and `bf16` need the feature `half`. Those of other
 /// types, such as `bool`, are kept and saved, but cannot be read.
 ///
 /// ```
@@ -33,14 +33,53 @@ use crate::files;
 pub struct Weights {
     tensors: BTreeMap<String, Entry>,
     /// The texts in the header of a loaded file.
+    #[serde(default)]
     metadata: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(into = "EncodedEntry", try_from = "EncodedEntry")]
 struct Entry {
     dtype: Dtype,
     shape: Vec<usize>,
     bytes: Bytes,
+}
+
+/// The encoded form of a [`Tensor`], so that Python gets and gives arrays.
+#[derive(Serialize, Deserialize)]
+struct EncodedEntry(EncodedDtype, Vec<usize>, Bytes);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum EncodedDtype {
+    /// An index of [`ELEMENTS`].
+    Code(usize),
+    Other(Dtype),
+}
+
+/// The element types of tensors, in the order of their codes.
+const ELEMENTS: [Dtype; 12] = {
+    use Dtype::{BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8};
+    [F32, F64, I8, I16, I32, I64, U8, U16, U32, U64, F16, BF16]
+};
+
+impl From<Entry> for EncodedEntry {
+    fn from(Entry { dtype, shape, bytes }: Entry) -> Self {
+        let code = ELEMENTS.iter().position(|element| *element == dtype);
+        Self(code.map_or(EncodedDtype::Other(dtype), EncodedDtype::Code), shape, bytes)
+    }
+}
+
+impl TryFrom<EncodedEntry> for Entry {
+    type Error = &'static str;
+
+    fn try_from(EncodedEntry(dtype, shape, bytes): EncodedEntry) -> Result<Self, Self::Error> {
+        let dtype = match dtype {
+            EncodedDtype::Code(code) => *ELEMENTS.get(code).ok_or("a tensor has an unknown element type")?,
+            EncodedDtype::Other(dtype) => dtype,
+        };
+        Ok(Self { dtype, shape, bytes })
+    }
 }
 
 /// Why weights cannot be read or written.
@@ -83,10 +122,10 @@ impl fmt::Debug for WeightsError {
 const RESERVED_NAME: &str = "__metadata__";
 
 fn dtype_of<T: Element>() -> Dtype {
-    use Dtype::{BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8};
     let name = T::DTYPE.to_string();
-    let mut all = [F32, F64, F16, BF16, I8, I16, I32, I64, U8, U16, U32, U64].into_iter();
-    all.find(|dtype| dtype.to_string().eq_ignore_ascii_case(&name))
+    ELEMENTS
+        .into_iter()
+        .find(|dtype| dtype.to_string().eq_ignore_ascii_case(&name))
         .expect("invariant: safetensors has each element type")
 }
 

@@ -103,3 +103,16 @@ fn events_are_framed_protobuf_records() {
     }
     assert!(rest.is_empty());
 }
+
+#[test]
+fn weights_are_encoded_as_tensors() {
+    #[derive(serde::Deserialize)]
+    struct Plain {
+        tensors: std::collections::BTreeMap<String, Tensor<i16>>,
+    }
+    let mut weights = Weights::new();
+    weights.insert("bias", &Tensor::from(vec![3_i16, -4]));
+    let value = actinic_python::Value::of(weights.clone()).unwrap();
+    assert_eq!(value.clone().decode::<Plain>().unwrap().tensors["bias"].as_slice(), [3, -4]);
+    assert_eq!(value.decode::<Weights>().unwrap(), weights);
+}
